@@ -80,7 +80,8 @@ impl Files {
     }
 
     pub(crate) fn rename(&self, from: &str, to: &str) -> Result<Entry, Failure> {
-        let (from, to) = (self.resolve(from), self.resolve(to));
+        let from = self.resolve(from);
+        let to = self.resolve(to);
         fs::symlink_metadata(&from).map_err(at(&from))?;
         make_parents(&to)?;
         match fs::rename(&from, &to) {
@@ -174,7 +175,8 @@ fn copy_below(from: &Path, to: &Path) -> io::Result<()> {
 
 /// The name of a user or a group.
 fn name_in(file: &str, id: u32) -> String {
-    let (text, id) = (fs::read_to_string(file).unwrap_or_default(), id.to_string());
+    let text = fs::read_to_string(file).unwrap_or_default();
+    let id = id.to_string();
     let line = text.lines().find(|line| line.split(':').nth(2) == Some(&id));
     line.and_then(|line| line.split(':').next()).map_or(id.clone(), str::to_owned)
 }

@@ -41,7 +41,8 @@ pub(crate) fn run(processes: &Processes, start: Start, starter: &Arc<TcpStream>)
 fn open_streams(start: &Start) -> io::Result<([Stdio; 3], Option<Arc<File>>, Outputs)> {
     if let Some(size) = start.terminal {
         let (own, other) = system::open_terminal(size)?;
-        let (own, streams) = (Arc::new(own), [other.try_clone()?.into(), other.try_clone()?.into(), other.into()]);
+        let own = Arc::new(own);
+        let streams = [other.try_clone()?.into(), other.try_clone()?.into(), other.into()];
         return Ok((streams, Some(Arc::clone(&own)), Outputs([Some((Stream::Terminal, own)), None])));
     }
     let file = |descriptor: OwnedFd| Arc::new(File::from(descriptor));

@@ -43,7 +43,8 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
         };
         drop(connection.set_nodelay(true));
         drop(wire::write(&connection, &greeting.to_owned()));
-        let (agent, connection) = (Arc::clone(&agent), Arc::new(connection));
+        let agent = Arc::clone(&agent);
+        let connection = Arc::new(connection);
         let own = Arc::clone(&connection);
         if let Err(error) = Builder::new().spawn(move || agent.converse(&own)) {
             drop(wire::write(&*connection, &Reply::Failed(Failure::of("no thread for the request", &error))));

@@ -175,7 +175,8 @@ pub(crate) fn attribute(path: &Path, name: &str) -> io::Result<String> {
 }
 
 pub(crate) fn set_attribute(path: &Path, name: &str, value: &str) -> io::Result<()> {
-    let (path, name) = (c_path(path)?, CString::new(name)?);
+    let path = c_path(path)?;
+    let name = CString::new(name)?;
     // SAFETY: the texts live until the call has returned.
     let result = unsafe { setxattr(path.as_ptr(), name.as_ptr(), value.as_ptr(), value.len(), 0) };
     checked(result).map(drop)

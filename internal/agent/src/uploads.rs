@@ -42,7 +42,8 @@ pub(crate) fn merge(from: &Path, into: &Path) -> Result<(), Failure> {
     let open = |directory: &Path| fs::set_permissions(directory, Permissions::from_mode(0o700)).map_err(at(into));
     open(from)?;
     for child in fs::read_dir(from).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(at(into))? {
-        let (source, target) = (child.path(), into.join(child.file_name()));
+        let source = child.path();
+        let target = into.join(child.file_name());
         let found = child.metadata().map_err(at(&target))?;
         if !found.is_dir() {
             fs::rename(&source, &target).map_err(at(&target))?;

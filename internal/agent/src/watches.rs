@@ -73,7 +73,8 @@ impl Watches {
         }
         let root = self.files.resolve(&watch.path);
         let failed = |error: io::Error| Failure::of(root.display(), &error);
-        let (inotify, settings) = (system::open_inotify().map_err(failed)?, watch.clone());
+        let inotify = system::open_inotify().map_err(failed)?;
+        let settings = watch.clone();
         let watcher =
             Watcher { root: root.clone(), settings, inotify, state: Mutex::default(), changed: Condvar::new() };
         watcher.add(&mut locked(&watcher.state), &root, false).map_err(failed)?;
@@ -209,7 +210,10 @@ struct Event {
 
 fn take_event(events: &mut &[u8]) -> Option<Event> {
     let mut word = || Some(u32::from_ne_bytes(events.split_off(..4)?.try_into().ok()?));
-    let (number, mask, renaming, length) = (word()?, word()?, word()?, word()?);
+    let number = word()?;
+    let mask = word()?;
+    let renaming = word()?;
+    let length = word()?;
     let name = String::from_utf8_lossy(events.split_off(..length as usize)?);
     Some(Event { directory: number.cast_signed(), mask, renaming, name: name.trim_end_matches('\0').to_owned() })
 }

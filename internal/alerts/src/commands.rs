@@ -73,7 +73,8 @@ fn add(
     request: &v1::AddAlertTargetRequest,
     now_ms: u64,
 ) -> Result<(), UserError> {
-    let (name, target) = (&request.name, Target::check(request)?);
+    let name = &request.name;
+    let target = Target::check(request)?;
     if DeploymentName::new(name.as_str()).is_err() {
         return Err(AlertError::InvalidName.into());
     }

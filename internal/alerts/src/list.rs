@@ -8,7 +8,8 @@ use crate::silence::Silences;
 
 /// Some services have their secret in the host, so that is only `with_hosts`.
 pub fn list(view: &View, with_hosts: bool, now_ms: u64) -> v1::AlertList {
-    let (state, silences) = (view.get::<AlertState>(CLUSTER_KEY), Silences::of(view, now_ms));
+    let state = view.get::<AlertState>(CLUSTER_KEY);
+    let silences = Silences::of(view, now_ms);
     let target = |target: &AlertTarget| v1::AlertTarget {
         name: target.name.clone(),
         service: target.service.clone(),

@@ -52,7 +52,8 @@ fn time(time_ms: u64) -> String {
 impl Notice {
     fn headline(&self) -> String {
         let Alert { what, since_ms, is_critical, ended_at_ms, .. } = &self.alert;
-        let (severity, since) = (if *is_critical { "CRITICAL" } else { "WARNING" }, time(*since_ms));
+        let severity = if *is_critical { "CRITICAL" } else { "WARNING" };
+        let since = time(*since_ms);
         match self.stage {
             Stage::Open => format!("{severity}: {what} (since {since})"),
             Stage::Escalated => format!("NOW {severity}: {what} (since {since})"),
@@ -108,7 +109,8 @@ impl Message {
         if length(&whole) <= limit {
             return whole;
         }
-        let (mut text, mut left_out) = (String::new(), self.notices.len());
+        let mut text = String::new();
+        let mut left_out = self.notices.len();
         for headline in self.notices.iter().map(Notice::headline) {
             if length(&text) + length(&headline) + LAST_LINE_ROOM > limit {
                 break;

@@ -84,7 +84,8 @@ impl Alerts {
     }
 
     async fn speak_for_cluster(&self) {
-        let (mut desk, mut desk_term) = (Desk::default(), None);
+        let mut desk = Desk::default();
+        let mut desk_term = None;
         loop {
             let next_look = Instant::now() + TICK;
             let view = self.0.store.view();
@@ -139,8 +140,10 @@ impl Alerts {
     async fn speak_for_node(&self) {
         let mut desk = Desk::default();
         loop {
-            let (next_look, problem) = (Instant::now() + TICK, self.0.lookout.cut_off());
-            let (view, has_majority) = (self.0.store.view(), problem.is_none());
+            let next_look = Instant::now() + TICK;
+            let problem = self.0.lookout.cut_off();
+            let view = self.0.store.view();
+            let has_majority = problem.is_none();
             let stored = view.get::<AlertState>(CLUSTER_KEY);
             let gets_it = |target: &&AlertTarget| {
                 let is_gone =

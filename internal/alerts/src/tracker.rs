@@ -110,7 +110,8 @@ impl Tracker {
         self.open_due(&findings.problems, &present, silences, now);
         self.quiet.clear();
         for (key, alert) in self.alerts.iter_mut().filter(|(_, alert)| alert.ended_at_ms.is_none()) {
-            let (problem, was_critical) = (present.by_key.get(key).copied(), alert.is_critical);
+            let problem = present.by_key.get(key).copied();
+            let was_critical = alert.is_critical;
             present.describe(alert, self.effects.entry(key.clone()).or_default(), problem);
             if alert.is_critical && !was_critical {
                 // That is news, and must not wait for the repeat.

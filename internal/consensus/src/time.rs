@@ -73,7 +73,8 @@ impl ClusterTime {
     /// The stamp of an entry proposed now, milliseconds since the Unix epoch. `applied` is the stamp of the last applied entry,
     /// `other_clocks` has the clocks of the other voters.
     pub(crate) fn stamp(&self, term: u64, applied: u64, other_clocks: &[Option<u64>]) -> u64 {
-        let (wall, monotonic) = (self.clock.now_ms(), self.clock.monotonic());
+        let wall = self.clock.now_ms();
+        let monotonic = self.clock.monotonic();
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let anchor = match state.anchor {
             Some(anchor) if anchor.term == term => anchor,

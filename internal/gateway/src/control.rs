@@ -29,7 +29,8 @@ pub(crate) async fn answer(
 ) -> Result<Response<Body>, Refusal> {
     let query = tokens::query(&request);
     let (head, body) = request.into_parts();
-    let (client, deadline) = (client(api, &head.headers).await?, Deadline::after(CALL_LIMIT));
+    let client = client(api, &head.headers).await?;
+    let deadline = Deadline::after(CALL_LIMIT);
     let fields = async || {
         let text = answer::read_whole(body, MOST_REQUEST_BYTES).await?;
         if text.is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&text).map_err(Refusal::invalid) }

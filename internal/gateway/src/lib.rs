@@ -99,7 +99,8 @@ impl Gateway {
         let Entrance { sandbox, tokens } =
             self.sandboxes.entrance(deployment, id).await.map_err(Refusal::of_sandbox)?;
         let link = connect::Link { sandboxes: self.sandboxes.clone(), sandbox };
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         if path == "/files" {
             tokens::check_file_request(&request, &tokens.access, jaco_text::now_ms())?;
             return transfer::answer(&link, request).await;

@@ -90,7 +90,8 @@ fn cookie_name(headers: &HeaderMap) -> &'static str {
 fn take_link<B>(request: &Request<B>, token: &str) -> Option<Response<Body>> {
     tokens::query(request).get(TOKEN_PARAMETER).filter(|given| tokens::is_same(given, token))?;
     let others = request.uri().query()?.split('&').filter(|pair| pair.split('=').next() != Some(TOKEN_PARAMETER));
-    let (others, name) = (Vec::from_iter(others).join("&"), cookie_name(request.headers()));
+    let others = Vec::from_iter(others).join("&");
+    let name = cookie_name(request.headers());
     // Two slashes at its beginning would make the path a host.
     let path = request.uri().path().trim_start_matches(['/', '\\']);
     let location = format!("/{path}{}{others}", if others.is_empty() { "" } else { "?" });

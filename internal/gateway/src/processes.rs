@@ -201,7 +201,8 @@ async fn stream_input(link: &Link, mut call: Call) -> Result<(), Refusal> {
     let InputEvent::Start { process } = call.message().await? else {
         return Err(Refusal::invalid("the first message must name the process"));
     };
-    let (mut agent, process) = (link.connect().await?, process.into());
+    let mut agent = link.connect().await?;
+    let process = process.into();
     while let Some(event) = call.next().await? {
         if let InputEvent::Data { input } = event {
             send_input(link, &mut agent, &process, input).await?;

@@ -103,7 +103,8 @@ impl<'a> Upload<'a> {
 }
 
 async fn upload_body(mut upload: Upload<'_>, body: Incoming, is_compressed: bool) -> Result<Value, Refusal> {
-    let (mut pieces, mut decoder) = (body.into_data_stream(), flate2::write::MultiGzDecoder::new(Vec::new()));
+    let mut pieces = body.into_data_stream();
+    let mut decoder = flate2::write::MultiGzDecoder::new(Vec::new());
     let damaged = |error: io::Error| Refusal::invalid(format!("the upload is no gzip: {error}"));
     while let Some(mut piece) = pieces.try_next().await.map_err(|_| Refusal::invalid("the upload has broken off"))? {
         if !is_compressed {
@@ -133,7 +134,8 @@ async fn upload_form(
 ) -> Result<Vec<Value>, Refusal> {
     let idle_bytes = Arc::new(AtomicUsize::new(0));
     let pieces = one_at_a_time(body.into_data_stream().map_err(io::Error::other), Arc::clone(&idle_bytes));
-    let (mut form, mut written) = (multer::Multipart::new(pieces, boundary), Vec::new());
+    let mut form = multer::Multipart::new(pieces, boundary);
+    let mut written = Vec::new();
     while let Some(mut field) = form.next_field().await.map_err(Refusal::invalid)? {
         if written.len() >= if path.is_some() { 1 } else { MOST_FILES } {
             return Err(Refusal::invalid("an upload has at most 1,000 files, and only one with a `path`"));

@@ -49,7 +49,8 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
     // The thread ends with the process if the daemon stays silent.
     std::thread::Builder::new().spawn(move || tell.send(input.read_line(&mut String::new())))?;
 
-    let (containers, mut paused) = (Vec::from_iter(words), Vec::new());
+    let containers = Vec::from_iter(words);
+    let mut paused = Vec::new();
     let mut was_disturbed = false;
     let ended = pause_all(socket, &containers, deadline, &mut paused).and_then(|end| {
         if end == End::Late {

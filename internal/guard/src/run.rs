@@ -199,7 +199,9 @@ impl<'a> Guard<'a> {
             return;
         }
         let left = kill_at.saturating_sub(boot_time());
-        let (socket, id, grace) = (orders.engine_socket.clone(), held.id.clone(), held.grace.min(left));
+        let socket = orders.engine_socket.clone();
+        let id = held.id.clone();
+        let grace = held.grace.min(left);
         log(&format!("the lease has ended: container {id} is stopped within {} s", left.as_secs_f32()));
         let spawned = std::thread::Builder::new().name("stop".to_owned()).spawn(move || {
             if let Err(error) = engine::stop(&socket, &id, grace) {

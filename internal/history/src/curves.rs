@@ -38,7 +38,8 @@ pub(crate) fn read(
         }
         Ok(points)
     };
-    let (of_node, mut curves) = (points_of(&Subject::NODE)?, Vec::new());
+    let of_node = points_of(&Subject::NODE)?;
+    let mut curves = Vec::new();
     for subject in &subjects {
         let points = points_of(subject)?;
         if points.iter().any(|point| point.samples > 0) {

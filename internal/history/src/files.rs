@@ -126,7 +126,8 @@ fn list(folder: &Path) -> io::Result<BTreeMap<Subject, u64>> {
         entries => entries?,
     };
     let describe = |path: PathBuf| {
-        let (file, mut head) = (File::open(path).ok()?, String::new());
+        let file = File::open(path).ok()?;
+        let mut head = String::new();
         let modified = file.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
         file.take(HEAD_BYTES as u64).read_to_string(&mut head).ok()?;
         Some((Subject::from_text(head.strip_prefix(MAGIC)?.trim_end_matches('\0'))?, modified.as_millis() as u64))

@@ -88,8 +88,10 @@ impl Sample {
         if answers.requests == 0 {
             return;
         }
-        let (deployment, service) = (route.deployment.to_string(), route.service.to_string());
-        let (requests, took) = (answers.requests as f64, answers.took.as_secs_f64());
+        let deployment = route.deployment.to_string();
+        let service = route.service.to_string();
+        let requests = answers.requests as f64;
+        let took = answers.took.as_secs_f64();
         let mut rates = row([requests, answers.errors as f64, took].map(|count| count / period.as_secs_f64().max(1.0)));
         // The sum stays a rate, so that a mean over slots and nodes weighs each request alike.
         if let Some(latency) = rates.values.last_mut() {

@@ -28,7 +28,8 @@ pub fn window(request: &v1::UsageHistoryRequest, now_ms: u64) -> Result<v1::Node
     // Rounded, so that the time which the request has taken does not make a day one slot longer.
     let slots = ((until_ms - since_ms + ring.slot_ms / 2) / ring.slot_ms).max(1);
     let slots_in_step = slots.div_ceil(request.points.into());
-    let (points, step_ms) = (slots.div_ceil(slots_in_step), slots_in_step * ring.slot_ms);
+    let points = slots.div_ceil(slots_in_step);
+    let step_ms = slots_in_step * ring.slot_ms;
     // A last point of only the running slot would often be empty.
     let end_slot = if slots_in_step == 1 { until_ms / ring.slot_ms } else { until_ms.div_ceil(ring.slot_ms) };
     Ok(v1::NodeHistoryRequest {

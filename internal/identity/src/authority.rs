@@ -261,7 +261,8 @@ impl Authority {
             return Err(SignError::AuthorityNotValid);
         }
         let period = Period::starting(now_ms, validity, back_dating);
-        let (first, last) = (facts.not_before_ms / 1000, facts.not_after_ms / 1000);
+        let first = facts.not_before_ms / 1000;
+        let last = facts.not_after_ms / 1000;
         Ok(Period { not_before: period.not_before.max(first), not_after: period.not_after.min(last) })
     }
 

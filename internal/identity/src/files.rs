@@ -214,7 +214,8 @@ impl NodeDirectory {
     }
 
     fn check_subjects(&self, certificate: &Certificate, authority: &Certificate) -> Result<(), FileError> {
-        let (node, root) = (&certificate.facts().subject, &authority.facts().subject);
+        let node = &certificate.facts().subject;
+        let root = &authority.facts().subject;
         if !matches!(node, Subject::Node { .. }) || node.cluster_id() != root.cluster_id() {
             return Err(self.damaged(CERTIFICATE, format!("it is a certificate of {node}")));
         }

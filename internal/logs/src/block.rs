@@ -175,7 +175,10 @@ pub(crate) enum Form {
 pub(crate) fn encode(entries: &[Entry], form: Form, state: Option<State>) -> std::io::Result<Vec<u8>> {
     let span = entries.iter().map(Span::of).reduce(Span::with);
     let mut sources: Vec<&Arc<Source>> = Vec::new();
-    let (mut times, mut origins, mut steps, mut texts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut origins = Vec::new();
+    let mut steps = Vec::new();
+    let mut texts = Vec::new();
     let (mut time_ns, mut next) = span.map_or((0, 0), |span| (span.earliest_ns, span.first));
     for Entry { number, source, line, .. } in entries {
         let step = line.time_ns.wrapping_sub(time_ns).cast_signed();
@@ -322,16 +325,21 @@ impl Header {
         let columns = self.unpack(body.get(..usize::try_from(self.column_bytes).ok()?)?)?;
         let mut rest = &columns[..];
         let mut column = || (0..self.lines).map(|_| decode_varint(&mut rest).ok()).collect::<Option<Vec<u64>>>();
-        let (times, origins, steps) = (column()?, column()?, column()?);
+        let times = column()?;
+        let origins = column()?;
+        let steps = column()?;
         let sources = Vec::from_iter(self.sources.iter().cloned().map(Arc::new));
         let mut texts = std::str::from_utf8(texts).ok()?.split_terminator('\n');
-        let (mut time_ns, mut next, mut entries) = (span.earliest_ns, span.first, Vec::new());
+        let mut time_ns = span.earliest_ns;
+        let mut next = span.first;
+        let mut entries = Vec::new();
         for ((time, origin), step) in times.into_iter().zip(origins).zip(steps) {
             time_ns = time_ns.wrapping_add((time >> 1) ^ (time & 1).wrapping_neg());
             let number = next.wrapping_add(step);
             next = number.wrapping_add(1);
             let source = sources.get(usize::try_from(origin >> STREAM_BITS).ok()?)?;
-            let (stream, text) = (stream_of(origin % (1 << STREAM_BITS)), texts.next()?);
+            let stream = stream_of(origin % (1 << STREAM_BITS));
+            let text = texts.next()?;
             let length_ns = if stream == LogStream::Lost { decode_varint(&mut rest).ok()? } else { 0 };
             let since_ns = time_ns.saturating_sub(length_ns);
             if wanted(&Candidate { source, since_ns, time_ns, stream, text }) {

@@ -125,7 +125,8 @@ impl Logs {
     /// Stores the lines of the containers. It ends only if a reader panics, and must not run twice at a time.
     pub async fn collect(&self) -> Result<(), UserError> {
         let mut changes = self.0.collector.0.subscribe();
-        let (mut readers, mut being_read) = (JoinSet::new(), BTreeSet::new());
+        let mut readers = JoinSet::new();
+        let mut being_read = BTreeSet::new();
         let mut storing_gaps = std::pin::pin!(self.0.gaps.store(self.disk()));
         loop {
             changes.mark_unchanged();
@@ -156,7 +157,8 @@ impl Logs {
             return;
         }
         followed.orders.send_modify(|order| (order.asked, order.is_being_removed) = (order.asked + 1, true));
-        let (asked, mut progress) = (followed.orders.borrow().asked, followed.progress.subscribe());
+        let asked = followed.orders.borrow().asked;
+        let mut progress = followed.progress.subscribe();
         let is_read = |progress: &Progress| progress.read_for.as_ref().is_some_and(|order| order.asked >= asked);
         if timeout(LAST_LINES_LIMIT, progress.wait_for(is_read)).await.is_err() {
             tracing::warn!(container, "the container is removed while its log is still being read");
@@ -166,7 +168,8 @@ impl Logs {
     /// Waits, for a limited time, until all that the `wanted` containers have printed so far is stored. Returns a warning for each of
     /// which it is not.
     pub(crate) async fn catch_up(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<String> {
-        let (deadline, mut known) = (Instant::now() + CATCH_UP_LIMIT, self.0.collector.0.subscribe());
+        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        let mut known = self.0.collector.0.subscribe();
         if timeout_at(deadline, known.wait_for(Option::is_some)).await.is_err() {
             return vec!["the newest lines may be missing, as the engine does not answer".to_owned()];
         }
@@ -183,7 +186,9 @@ impl Logs {
 
     /// In the place of [`Logs::catch_up`] while the disk is full: the engine's last lines that are not stored. They have no numbers.
     pub(crate) async fn unstored(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<(SeriesName, Entry)> {
-        let (parts, deadline, mut unstored) = (self.parts(), Instant::now() + CATCH_UP_LIMIT, Vec::new());
+        let parts = self.parts();
+        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        let mut unstored = Vec::new();
         for followed in self.0.collector.all().into_values() {
             let container = followed.orders.borrow().container.clone();
             if !container.has_log || !wanted(&container) {
@@ -193,7 +198,8 @@ impl Logs {
             let mut lines = parts
                 .engine
                 .read(&container.id, Reading { follow: false, since_ms: None, tail: Some(MOST_UNSTORED_LINES) });
-            let (mut last, mut bytes) = (VecDeque::new(), 0);
+            let mut last = VecDeque::new();
+            let mut bytes = 0;
             while let Ok(Some(Ok(line))) = timeout_at(deadline, lines.next()).await {
                 bytes += line.text.len();
                 last.push_back(line);
@@ -201,7 +207,8 @@ impl Logs {
                     bytes -= last.pop_front().map_or(bytes, |line| line.text.len());
                 }
             }
-            let (replica, revision) = (container.replica.to_string(), container.revision.unwrap_or(0));
+            let replica = container.replica.to_string();
+            let revision = container.revision.unwrap_or(0);
             let source = Arc::new(Source { replica, revision, host: parts.hostname.to_string() });
             let series =
                 SeriesName { deployment: container.deployment, service: container.service, origin: parts.node };

@@ -41,7 +41,9 @@ fn is_stand_in(view: &View, own: NodeId, receiver: &Node) -> bool {
 impl Logs {
     /// Sends each line of this node to a second one. It never ends, and must not run twice at a time.
     pub async fn send_copies(&self) {
-        let (mut appended, mut copied, mut failed_at) = (self.disk().appended(), Cursor::new(), BTreeMap::new());
+        let mut appended = self.disk().appended();
+        let mut copied = Cursor::new();
+        let mut failed_at = BTreeMap::new();
         loop {
             failed_at.retain(|_, at: &mut Instant| at.elapsed() < AVOIDED_FOR);
             let Some(receiver) = receiver(&self.parts().store.view(), self.parts().node, &failed_at) else {

@@ -60,8 +60,10 @@ pub struct ExportFailure {
 impl Logs {
     /// Sends each line that this node stores from the first call on. It ends only with an error of the disk, and must not run twice at a time.
     pub async fn export(&self, mut receiver: impl Receiver) -> Result<(), UserError> {
-        let (mut appended, mut cursor) = (self.disk().appended(), self.export_cursor().await?);
-        let (mut most_bytes, mut backoff) = (LARGEST_BATCH_BYTES, FIRST_PAUSE);
+        let mut appended = self.disk().appended();
+        let mut cursor = self.export_cursor().await?;
+        let mut most_bytes = LARGEST_BATCH_BYTES;
+        let mut backoff = FIRST_PAUSE;
         loop {
             appended.mark_unchanged();
             // Each attempt reads anew, so that it sends nothing that was purged meanwhile.
@@ -123,7 +125,8 @@ impl Logs {
     }
 
     fn note_export_failure(&self, reason: String, is_refusal: bool) {
-        let (now_ms, before) = (self.parts().clock.now_ms(), self.export_failure());
+        let now_ms = self.parts().clock.now_ms();
+        let before = self.export_failure();
         if before.as_ref().is_none_or(|before| before.reason != reason) {
             tracing::warn!(%reason, "the logs do not reach the server of log_export");
         }
@@ -137,7 +140,8 @@ impl Logs {
     }
 
     async fn export_cursor(&self) -> Result<Cursor, UserError> {
-        let (path, own) = (self.export_cursor_path(), self.parts().node);
+        let path = self.export_cursor_path();
+        let own = self.parts().node;
         let read = self.disk().with(move |disk| {
             let own_series = disk.series.iter().filter(|(name, _)| name.origin == own);
             let ends = Cursor::from_iter(own_series.map(|(name, series)| (name.to_string(), series.next())));
@@ -159,7 +163,8 @@ impl Logs {
 
     /// On a full disk the export goes on, and a restart repeats more lines.
     async fn save_export_cursor(&self, cursor: &Cursor) -> Result<(), UserError> {
-        let (path, cursor) = (self.export_cursor_path(), cursor.clone());
+        let path = self.export_cursor_path();
+        let cursor = cursor.clone();
         crate::unless_full(blocking(move || replace_file(&path, &serde_json::to_vec(&cursor)?)).await)
     }
 }

@@ -160,7 +160,8 @@ impl Logs {
                 // The node's status tells of a full disk.
                 unless_full(self.disk().with(disk::Disk::check_room).await)?;
             }
-            let (logs, now_ms) = (self.clone(), self.parts().clock.now_ms());
+            let logs = self.clone();
+            let now_ms = self.parts().clock.now_ms();
             let expire = move |disk: &mut disk::Disk| {
                 // It is asked under the lock, so that no container is new to it that has a position already.
                 if let Some(containers) = logs.0.collector.containers() {

@@ -41,13 +41,16 @@ impl Logs {
     }
 
     async fn send_stored(&self, request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {
-        let (query, own, host) = (Arc::new(Query::new(&request)?), self.parts().node, self.parts().hostname.as_str());
+        let query = Arc::new(Query::new(&request)?);
+        let own = self.parts().node;
+        let host = self.parts().hostname.as_str();
         let is_wanted = |container: &LoggedContainer| {
             query.wants_containers()
                 && query.wants_service(container.deployment.as_str(), container.service.as_str())
                 && query.wants_replica(container.replica.as_str())
         };
-        let (mut warnings, mut unstored) = (Vec::new(), Vec::new());
+        let mut warnings = Vec::new();
+        let mut unstored = Vec::new();
         match self.disk().with(Disk::check_room).await {
             Ok(()) => warnings = self.catch_up(is_wanted).await,
             Err(error) if error.code == ErrorCode::DiskFull => unstored = self.unstored(is_wanted).await,
@@ -89,7 +92,8 @@ impl Logs {
         &self,
         step: impl FnOnce() -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, UserError> {
-        let (turns, mut task) = (Arc::clone(&self.0.turns), JoinSet::new());
+        let turns = Arc::clone(&self.0.turns);
+        let mut task = JoinSet::new();
         task.spawn(async move {
             let turn = turns.acquire_owned().await;
             blocking(move || step().inspect(|_| drop(turn))).await
@@ -99,13 +103,15 @@ impl Logs {
     }
 
     async fn send_new(&self, mut request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {
-        let (own, search) = (self.parts().node, request.search.get_or_insert_default());
+        let own = self.parts().node;
+        let search = request.search.get_or_insert_default();
         let mut cursor = search.after.take().unwrap_or_default().next;
         // The cursor knows all series that this node had, so any other is new, whatever this node's clock says.
         if cursor.contains_key(&own.to_string()) {
             search.from_ms = None;
         }
-        let (query, mut appended) = (Arc::new(Query::new(&request)?), self.disk().appended());
+        let query = Arc::new(Query::new(&request)?);
+        let mut appended = self.disk().appended();
         self.disk().with(Disk::check_room).await?;
         outbox.send_lines(Vec::new(), None).await;
         loop {
@@ -148,7 +154,8 @@ impl Logs {
     /// Reads a container's log from the engine, one line a message. Releases without stored logs ask this way.
     pub fn read_engine(&self, request: &v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
         let reading = Reading { follow: request.follow, since_ms: request.since_ms, tail: request.tail };
-        let (replica_id, host) = (request.replica_id.clone(), self.parts().hostname.to_string());
+        let replica_id = request.replica_id.clone();
+        let host = self.parts().hostname.to_string();
         let message = move |line| {
             let line = v1::LogLine { replica_id: replica_id.clone(), host: host.clone(), ..line_to_wire(line) };
             v1::LogsResponse { event: Some(v1::logs_response::Event::Line(line)) }
@@ -163,7 +170,8 @@ fn stored(
     query: &Query,
     is_searched: impl Fn(&SeriesName) -> bool,
 ) -> std::io::Result<(Vec<Unread>, Cursor)> {
-    let (mut unread, mut cursor) = (Vec::new(), Cursor::new());
+    let mut unread = Vec::new();
+    let mut cursor = Cursor::new();
     for (name, series) in &disk.series {
         if !is_searched(name) || !query.wants_service(name.deployment.as_str(), name.service.as_str()) {
             continue;

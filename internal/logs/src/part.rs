@@ -61,8 +61,10 @@ impl Part {
             },
         };
         let bytes = read(&file, &range)?;
-        let (mut pieces, mut end) = (Vec::new(), 0);
-        let (mut next, mut lacks_block) = (self.span.first, false);
+        let mut pieces = Vec::new();
+        let mut end = 0;
+        let mut next = self.span.first;
+        let mut lacks_block = false;
         for block in block::locate(&bytes) {
             lacks_block |= block.start > end;
             end = block.body.end;
@@ -96,7 +98,8 @@ impl Part {
 
     /// Its lines from a number on. It ends with the block that brings their texts to `enough_bytes`.
     pub(crate) fn entries_from(&self, number: u64, enough_bytes: usize) -> io::Result<Vec<Entry>> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for piece in self.pieces()?.into_iter().filter(|piece| piece.span().next > number) {
             for entry in piece.entries()?.into_iter().filter(|entry| entry.number >= number) {
                 bytes += entry.line.text.len() + 1;

@@ -57,7 +57,8 @@ impl Logs {
                 continue;
             }
             for part in self.with_series(&name, Series::close_all).await? {
-                let (span, request) = (part.span, Arc::clone(&request));
+                let span = part.span;
+                let request = Arc::clone(&request);
                 let Some((blocks, lines)) = blocking(move || without(&part, &request.texts)).await? else { continue };
                 self.with_series(&name, move |series| series.replace_segment(span, &blocks)).await?;
                 if name.origin == self.parts().node {
@@ -94,7 +95,8 @@ fn without(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> 
     if !must_change {
         return Ok(None);
     }
-    let (mut blocks, mut lines) = (Vec::new(), 0);
+    let mut blocks = Vec::new();
+    let mut lines = 0;
     for piece in &pieces {
         let mut entries = piece.entries()?;
         for entry in entries.iter_mut().filter(|entry| has_text(&entry.line.text)) {

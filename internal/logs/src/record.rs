@@ -27,7 +27,9 @@ impl Logs {
     pub async fn record(&self, subject: Subject, lines: Vec<LogLine>) -> Result<(), UserError> {
         let (parts, Subject { deployment, service, replica, revision }) = (self.parts(), subject);
         let (Some(first), Some(last)) = (lines.first(), lines.last()) else { return Ok(()) };
-        let (stream, since_ns, time_ns) = (first.stream, first.time_ns, last.time_ns);
+        let stream = first.stream;
+        let since_ns = first.time_ns;
+        let time_ns = last.time_ns;
         let replica = replica.map_or_else(|| stream.as_str().to_owned(), |replica| replica.to_string());
         let source = Arc::new(Source { replica, revision, host: parts.hostname.to_string() });
         let series = SeriesName { deployment, service, origin: parts.node };

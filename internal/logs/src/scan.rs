@@ -115,7 +115,9 @@ impl Scan {
 
     /// The next lines, which may be none.
     pub(crate) fn step(&mut self) -> io::Result<Vec<(Arc<SeriesName>, Entry)>> {
-        let (began, mut found, mut bytes) = (Instant::now(), Vec::new(), 0);
+        let began = Instant::now();
+        let mut found = Vec::new();
+        let mut bytes = 0;
         while !self.is_done() && bytes < STEP_BYTES {
             if self.must_read() {
                 self.read_next()?;

@@ -51,8 +51,9 @@ impl Logs {
     ///
     /// Errors: `validation_failed` for a text or a field that cannot be used.
     pub async fn search(&self, request: v1::LogsRequest) -> Result<Search, UserError> {
-        let (follows, takes_batches, began_ms) =
-            (request.follow, request.search.is_some(), self.parts().clock.now_ms());
+        let follows = request.follow;
+        let takes_batches = request.search.is_some();
+        let began_ms = self.parts().clock.now_ms();
         let view = self.parts().store.view();
         let only_node = run_of(&view, &request.replica_id).map(|run| run.node);
         let request = for_nodes(&view, request, began_ms);

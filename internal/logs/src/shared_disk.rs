@@ -86,7 +86,8 @@ impl SharedDisk {
             })?;
             // Those with few new lines come first.
             behind.sort_by_key(|(_, number, _, part)| part.span.next.saturating_sub(part.span.first.max(*number)));
-            let (mut read, mut bytes) = (Vec::new(), 0);
+            let mut read = Vec::new();
+            let mut bytes = 0;
             for (name, number, gap, part) in behind {
                 let entries = Vec::from_iter(gap.into_iter().chain(part.entries_from(number, READ_OF_SERIES_BYTES)?));
                 bytes += entries.iter().map(|entry| entry.line.text.len() + 1).sum::<usize>();

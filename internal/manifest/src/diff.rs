@@ -66,7 +66,8 @@ impl fmt::Display for SpecDiff {
             writeln!(f, "+ {kind}/{name}")?;
         }
         for Update { kind, name, field, old, new } in &self.updates {
-            let (old, new) = (old.as_deref().unwrap_or("(none)"), new.as_deref().unwrap_or("(none)"));
+            let old = old.as_deref().unwrap_or("(none)");
+            let new = new.as_deref().unwrap_or("(none)");
             writeln!(f, "~ {kind}/{name} {field}: {old} -> {new}")?;
         }
         for Object { kind, name } in &self.removes {
@@ -94,7 +95,8 @@ pub fn diff(old: Option<Side<'_>>, new: Side<'_>) -> SpecDiff {
     let mut result = SpecDiff::default();
     let old_objects = old.map(objects).unwrap_or_default();
     let new_objects = objects(new);
-    let (old, new) = (old.map(|side| side.spec), new.spec);
+    let old = old.map(|side| side.spec);
+    let new = new.spec;
     for (key, fields) in &new_objects {
         let object = Object { kind: key.0, name: key.1.clone() };
         match old_objects.get(key) {
@@ -205,7 +207,8 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
 
 /// Separates a service's settings from the digests of its files, so that an edited file is one short line.
 fn without_contents(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpec, Fields) {
-    let (mut settings, mut files) = (service.clone(), Fields::new());
+    let mut settings = service.clone();
+    let mut files = Fields::new();
     // They come with the image's digest.
     settings.architectures.clear();
     settings.built_from = None;
@@ -340,7 +343,8 @@ fn marked_texts(compose_yaml: &str) -> BTreeMap<String, BTreeSet<&'static str>> 
 fn compare(object: &Object, old: &Fields, new: &Fields, updates: &mut Vec<Update>) {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     for field in names {
-        let (before, after) = (old.get(field), new.get(field));
+        let before = old.get(field);
+        let after = new.get(field);
         if before.map(|v| &v.text) == after.map(|v| &v.text) {
             continue;
         }

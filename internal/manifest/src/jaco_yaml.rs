@@ -89,7 +89,10 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     }
     let mut file = JacoFile::default();
     let mut acme = true;
-    let (mut email, mut routes, mut sandboxes, mut has_name) = (None, None, None, false);
+    let mut email = None;
+    let mut routes = None;
+    let mut sandboxes = None;
+    let mut has_name = false;
     for (key, value) in report.keyed(&root, &FILE) {
         match key {
             "deployment" => {

@@ -55,7 +55,9 @@ fn general(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Dia
     if base.is_null() {
         return over;
     }
-    let (base_kind, over_kind, over_at) = (base.kind(), over.kind(), over.at.clone());
+    let base_kind = base.kind();
+    let over_kind = over.kind();
+    let over_at = over.at.clone();
     match (base.value, over.value) {
         (Value::Map(entries), Value::Map(over)) => Node::map(merge_entries(entries, over, path, diagnostics), &base.at),
         (Value::List(mut items), Value::List(over)) => {
@@ -171,7 +173,8 @@ fn replace_keys(base: Node, over: Node) -> Node {
 fn sequence(node: Node) -> Node {
     match &node.value {
         Value::Scalar(scalar) if !scalar.is_null() => {
-            let (at, tag) = (node.at.clone(), node.tag);
+            let at = node.at.clone();
+            let tag = node.tag;
             Node { value: Value::List(vec![Node { tag: MergeTag::None, ..node }]), at, tag }
         }
         Value::Scalar(_) | Value::List(_) | Value::Map(_) => node,

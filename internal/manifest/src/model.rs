@@ -135,7 +135,8 @@ pub(crate) struct ServiceWithOverrides {
 impl ServiceWithOverrides {
     fn new(draft: Draft) -> Self {
         let placement = if draft.global { Placement::Global } else { Placement::Spread };
-        let (replicas, spot) = (draft.replicas.unwrap_or(1), draft.spot.clone());
+        let replicas = draft.replicas.unwrap_or(1);
+        let spot = draft.spot.clone();
         ServiceWithOverrides {
             draft,
             placement,

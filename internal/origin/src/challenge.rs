@@ -22,7 +22,9 @@ impl Challenge {
     /// The best of the challenges. Bearer is preferred, as it also works without a login.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Challenge> {
         let fields = headers.get_all(WWW_AUTHENTICATE).iter().map(|field| String::from_utf8_lossy(field.as_bytes()));
-        let (mut scheme, mut has_basic, mut server) = (String::new(), false, TokenServer::default());
+        let mut scheme = String::new();
+        let mut has_basic = false;
+        let mut server = TokenServer::default();
         for element in fields.flat_map(|field| elements(&field)) {
             // An element is `scheme`, `scheme name=value` or `name=value`.
             let (words, value) =
@@ -51,7 +53,9 @@ impl Challenge {
 
 /// Splits at the commas outside of quotes, and takes the quotes away.
 fn elements(field: &str) -> Vec<String> {
-    let (mut all, mut element, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut all = Vec::new();
+    let mut element = String::new();
+    let mut is_quoted = false;
     let mut characters = field.chars();
     while let Some(character) = characters.next() {
         match character {

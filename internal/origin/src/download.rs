@@ -84,7 +84,9 @@ impl Transfer {
         while self.resumes < MAX_RESUMES {
             tokio::time::sleep(Duration::from_secs(self.resumes)).await;
             self.resumes += 1;
-            let (requests, origin, blob) = (&self.requests, &self.origin, &self.blob);
+            let requests = &self.requests;
+            let origin = &self.origin;
+            let blob = &self.blob;
             match requests.retry(origin, || requests.get(origin, blob, &headers)).await {
                 Ok(answer) => return self.continue_with(answer),
                 // The registry may be restarting.

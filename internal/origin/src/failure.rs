@@ -60,7 +60,8 @@ impl Failure {
 
     /// For a status that means the same from the registry, its token server and its storage. `answer` describes the answer.
     pub(crate) fn of_status(origin: &Origin, status: StatusCode, headers: &HeaderMap, answer: String) -> Self {
-        let (registry, reason) = (origin.registry(), answer);
+        let registry = origin.registry();
+        let reason = answer;
         match (status.as_u16(), retry_after(headers, SystemTime::now())) {
             (429, pause) | (503, pause @ Some(_)) => Failure::Busy { reason, pause },
             (502..=504, _) => Failure::Passing(OriginError::Unreachable { registry, reason }),

@@ -17,7 +17,8 @@ pub(crate) async fn follow(
     start: &Url,
     mut headers: HeaderMap,
 ) -> Result<Answer, Failure> {
-    let (mut url, mut has_left) = (start.clone(), false);
+    let mut url = start.clone();
+    let mut has_left = false;
     for redirects in 0..=MAX_REDIRECTS {
         let sent = transport.get(origin.repository.registry(), &url, headers.clone()).await;
         let mut answer = sent.map_err(|error| match Failure::of_send(origin, error) {

@@ -67,11 +67,13 @@ impl Requests {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let (mut attempts, mut patience) = (0, PATIENCE);
+        let mut attempts = 0;
+        let mut patience = PATIENCE;
         let error = loop {
             self.keep_pause(origin, &mut patience).await?;
             attempts += 1;
-            let (is_last, backoff) = (attempts >= ATTEMPTS, Duration::from_secs(attempts.into()));
+            let is_last = attempts >= ATTEMPTS;
+            let backoff = Duration::from_secs(attempts.into());
             match Box::pin(attempt()).await {
                 Ok(value) => {
                     self.unreachable.remove(&(origin.registry(), origin.is_insecure));

@@ -56,7 +56,8 @@ pub fn login(url: &Url) -> Option<(String, String)> {
 
 /// Connects to the host and port of a URL. The caller sets the deadline for the lookup of its name.
 pub async fn connect(url: &Url) -> io::Result<TcpStream> {
-    let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
+    let host = url.host_str().unwrap_or_default();
+    let port = url.port_or_known_default().unwrap_or_default();
     let address: Uri = format!("http://{host}:{port}").parse().map_err(io::Error::other)?;
     // It tries IPv6 and IPv4 side by side: a host often has an IPv6 route that leads nowhere.
     let mut tcp = HttpConnector::new();

@@ -7,7 +7,8 @@ use crate::problem::{Kind, Problem};
 
 pub(crate) fn find(view: &View) -> Vec<Problem> {
     let problem = |target: &AlertTarget| {
-        let (name, failure) = (&target.name, view.get::<AlertState>(CLUSTER_KEY)?.failures.get(&target.id())?);
+        let name = &target.name;
+        let failure = view.get::<AlertState>(CLUSTER_KEY)?.failures.get(&target.id())?;
         let what = format!("alerts do not reach the target {name}: {}", failure.reason);
         let advice = format!("try `jaco alert test {name}`; if its URL has changed, remove it and add it again");
         Some(Problem { since_ms: Some(failure.since_ms), ..Problem::new(Kind::AlertTarget, name, &what, &advice) })

@@ -61,7 +61,8 @@ fn holds_up_others(problem: &Problem, deployment: &Deployment) -> bool {
 }
 
 fn waiting_data(deployment: &Deployment) -> Option<Problem> {
-    let (name, details) = (&deployment.name, &deployment.status_details);
+    let name = &deployment.name;
+    let details = &deployment.status_details;
     if reason(deployment) != Some(ErrorCode::DataMissing) {
         return None;
     }
@@ -93,7 +94,8 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
 
 fn failed_job(view: &View, job: &Job, deployment: &Deployment, of_nodes: &[Problem]) -> Option<Problem> {
     let failures = job.runs.iter().rev().filter(|run| !run.is_active()).take_while(|run| run.state == RunState::Failed);
-    let (last, first) = (failures.clone().next()?, failures.last()?);
+    let last = failures.clone().next()?;
+    let first = failures.last()?;
     // The abort of its changeover tells of it, and the job does not run again until the next.
     if last.trigger == RunTrigger::PreDeploy && last.revision != deployment.active_revision {
         return None;

@@ -103,7 +103,8 @@ fn disks(node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Optio
             (format!("the disk of the data directory on {host} is full, so that it stores no change"), true)
         }
         Some(disk) if is_nearly_full(disk) => {
-            let (folder, size) = (&disk.folder, size_text(disk.size_bytes));
+            let folder = &disk.folder;
+            let size = size_text(disk.size_bytes);
             (format!("the disk of {folder} on {host} ({size}) is nearly full"), true)
         }
         Some(disk) => {
@@ -127,7 +128,8 @@ fn waiting_data(view: &View, node: &Node) -> Option<Problem> {
 }
 
 fn log_export(node: &Node, vitals: &v1::Vitals) -> Option<Problem> {
-    let (host, failure) = (node.hostname.as_str(), vitals.log_export.as_ref()?);
+    let host = node.hostname.as_str();
+    let failure = vitals.log_export.as_ref()?;
     let what = format!("the logs of {host} do not reach their server: {}", failure.reason);
     let advice = format!("check that server, and `log_export` in the jacod.yaml of {host}");
     Some(Problem { since_ms: Some(failure.since_ms), ..Problem::new(Kind::LogExport, host, &what, &advice) })

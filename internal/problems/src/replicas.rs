@@ -176,7 +176,8 @@ impl<'a> Service<'a> {
             Some((kills.filter(|at_ms| self.now_ms.abs_diff(*at_ms) < KILL_MS).min()?, replica.desired))
         });
         let ((since_ms, first), subject) = (recent.min_by_key(|(at_ms, _)| *at_ms)?, &self.subject);
-        let (id, host) = (&first.id, &first.hostname);
+        let id = &first.id;
+        let host = &first.hostname;
         let (limit, advice) = match self.memory_limit {
             Some(bytes) => (
                 format!("at its limit of {}", size_text(bytes)),
@@ -195,7 +196,8 @@ impl<'a> Service<'a> {
 
     fn looping(&self) -> Option<Problem> {
         let loops = self.replicas.iter().filter_map(|replica| Some((replica.loops_since_ms(self.now_ms)?, replica)));
-        let (count, subject) = (loops.clone().count(), &self.subject);
+        let count = loops.clone().count();
+        let subject = &self.subject;
         let (since_ms, first) = loops.min_by_key(|(since_ms, _)| *since_ms)?;
         let ending = first.observed.and_then(|seen| seen.mishaps.last_ending);
         let how = match ending.map(|ending| ending.exit_code) {
@@ -212,7 +214,8 @@ impl<'a> Service<'a> {
     }
 
     fn missing(&self, of_nodes: &[Problem]) -> Option<Problem> {
-        let (working, subject) = (self.working(), &self.subject);
+        let working = self.working();
+        let subject = &self.subject;
         if working >= self.wanted {
             return None;
         }

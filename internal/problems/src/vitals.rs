@@ -37,7 +37,8 @@ impl RecentAnswers {
         if requests == 0 || (self.0.len() >= MAX_ROUTES && !self.0.contains_key(&route)) {
             return;
         }
-        let (of_route, answers) = (self.0.entry(route).or_default(), Minute { requests, errors });
+        let of_route = self.0.entry(route).or_default();
+        let answers = Minute { requests, errors };
         of_route.samples.push_back((time_ms, answers));
         if is_failing(&answers) {
             of_route.failing_since_ms.get_or_insert(time_ms);

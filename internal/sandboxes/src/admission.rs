@@ -23,7 +23,8 @@ impl Admission {
     ) -> Result<Admitted, UserError> {
         let mut changes = self.0.subscribe();
         loop {
-            let (room, mut is_admitted) = (room()?, false);
+            let room = room()?;
+            let mut is_admitted = false;
             self.0.send_if_modified(|under_way| {
                 let count = under_way.entry(prefix.clone()).or_default();
                 is_admitted = *count < room;

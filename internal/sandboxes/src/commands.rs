@@ -37,7 +37,8 @@ struct Terms {
 impl Sandboxes {
     /// Returns when the sandbox takes commands.
     pub async fn create(&self, request: v1::CreateSandboxRequest, by: &Requester) -> Result<v1::Sandbox, UserError> {
-        let (store, clock) = (&self.parts.store, &self.parts.clock);
+        let store = &self.parts.store;
+        let clock = &self.parts.clock;
         let view = store.linearizable_view().await.map_err(|error| error.user_error())?;
         let template = Template::find(&view, &by.deployments, &request.deployment, &request.template)?;
         if request.dry_run {
@@ -115,7 +116,8 @@ impl Sandboxes {
         &self,
         plan: impl Fn(&View) -> Result<(Transaction, Sandbox), UserError>,
     ) -> Result<Sandbox, UserError> {
-        let (store, mut planned) = (&self.parts.store, None);
+        let store = &self.parts.store;
+        let mut planned = None;
         let attempt = |view: &View| {
             let (transaction, sandbox) = plan(view)?;
             planned = Some(sandbox);
@@ -172,7 +174,8 @@ impl Sandboxes {
     ) -> Result<Sandbox, UserError> {
         self.commit(|view| {
             let before = records::find(view, by, id, self.parts.clock.now_ms())?;
-            let (after, mut transaction) = (change(view, before)?, Transaction::new(by.identity.as_str()));
+            let after = change(view, before)?;
+            let mut transaction = Transaction::new(by.identity.as_str());
             if after != *before {
                 records::put(&mut transaction, view, after.clone());
             }
@@ -231,7 +234,8 @@ impl Sandboxes {
 
     /// The running sandbox of a deployment with this id. It checks no right.
     pub async fn entrance(&self, deployment: &DeploymentName, id: &str) -> Result<Entrance, UserError> {
-        let (view, now_ms) = (self.view_with(id).await, self.parts.clock.now_ms());
+        let view = self.view_with(id).await;
+        let now_ms = self.parts.clock.now_ms();
         let sandbox =
             records::by_id(&view, id).filter(|found| found.deployment == *deployment && found.is_live(now_ms));
         let sandbox = sandbox.ok_or_else(|| Refusal::NotFound(id.to_owned()))?;

@@ -152,7 +152,8 @@ impl Exec {
         input: Input,
         mut complaint: Option<&mut Vec<u8>>,
     ) -> Result<i32, UserError> {
-        let (has_terminal, has_input) = (start.terminal.is_some(), start.has_input);
+        let has_terminal = start.terminal.is_some();
+        let has_input = start.has_input;
         let Reply::Started(pid) = in_time(agent.call(&Request::Start(start))).await? else {
             return Err(AgentError::unexpected().into());
         };
@@ -184,7 +185,8 @@ impl Exec {
 
     /// Passes on the input, and new sizes of the terminal.
     async fn feed(&self, pid: u32, mut input: Input, has_terminal: bool) -> Result<(), UserError> {
-        let (mut agent, process) = (self.sandboxes.connect(&self.sandbox).await?, Selector::Pid(pid));
+        let mut agent = self.sandboxes.connect(&self.sandbox).await?;
+        let process = Selector::Pid(pid);
         while let Some(v1::ExecRequest { message }) = input.next().await {
             let requests = match message {
                 Some(Message::Input(bytes)) => bytes

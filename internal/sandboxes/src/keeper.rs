@@ -99,7 +99,8 @@ impl Keeper {
         }
         let keeper = Arc::clone(self);
         let check = self.tasks.spawn(async move {
-            let (_turn, started) = (turn, keeper.start_and_remove(template.clone()).await);
+            let _turn = turn;
+            let started = keeper.start_and_remove(template.clone()).await;
             keeper.note_attempt(template, started.as_ref().err());
             started
         });
@@ -156,9 +157,11 @@ impl Keeper {
     }
 
     async fn start_agent(&self, order: &Order) -> Result<Found, UserError> {
-        let (machine, _turn) = (&self.parts.machine, self.starts.acquire().await);
+        let machine = &self.parts.machine;
+        let _turn = self.starts.acquire().await;
         let found = machine.start(order).await?;
-        let (deadline, mut attempts) = (Instant::now() + AGENT_START_LIMIT, 0);
+        let deadline = Instant::now() + AGENT_START_LIMIT;
+        let mut attempts = 0;
         let reason = loop {
             // A packet that comes before the sandbox's network is up gets no answer at all.
             let dialled = timeout(20 * AGENT_START_PAUSE, dial(&found, None)).await;
@@ -186,7 +189,8 @@ impl Keeper {
         let (found, connections) = {
             // The view is taken under the lock, so no pass judges a container as recorded by an older one.
             let mut holdings = self.holdings();
-            let (view, now_ms) = (self.parts.store.view(), self.parts.clock.now_ms());
+            let view = self.parts.store.view();
+            let now_ms = self.parts.clock.now_ms();
             let is_live =
                 view.on_node::<Sandbox>(self.parts.node).any(|record| record.id == *id && record.is_live(now_ms));
             let absent = if holdings.is_listed { Unavailable::Ended } else { Unavailable::NodeStarts };
@@ -234,7 +238,8 @@ impl Keeper {
     /// Begins the removals and the starts that are due.
     pub(crate) fn tend(self: &Arc<Self>) {
         let mut holdings = self.holdings();
-        let (view, clock) = (self.parts.store.view(), &self.parts.clock);
+        let view = self.parts.store.view();
+        let clock = &self.parts.clock;
         if !holdings.is_listed {
             return;
         }
@@ -294,7 +299,8 @@ impl Keeper {
     }
 
     fn note_attempt(&self, template: Template, failure: Option<&UserError>) {
-        let (failures, key) = (&mut self.holdings().failures, template.key());
+        let failures = &mut self.holdings().failures;
+        let key = template.key();
         match failure {
             None => drop(failures.remove(&key)),
             Some(error) => drop(failures.insert(key, (template, error.message.clone(), self.parts.clock.monotonic()))),
@@ -319,7 +325,8 @@ impl Keeper {
 
     /// Marks the records of the containers that have ended by themselves.
     pub(crate) fn report(&self) -> Transaction {
-        let (holdings, view) = (self.holdings(), self.parts.store.view());
+        let holdings = self.holdings();
+        let view = self.parts.store.view();
         let mut transaction = Transaction::new(Actor::Runtime);
         for record in holdings.lost(&view, self.parts.node, self.parts.clock.now_ms()) {
             let stopped = Some("its container has ended, for lack of memory or with its node".to_owned());

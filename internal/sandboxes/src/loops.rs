@@ -106,7 +106,8 @@ impl Sandboxes {
     }
 
     async fn tend_networks(&self) {
-        let (mut watcher, mut tended_for) = (self.parts.store.watch(WatchFrom::Now), None);
+        let mut watcher = self.parts.store.watch(WatchFrom::Now);
+        let mut tended_for = None;
         loop {
             let needed = self.keeper.needed_networks().map(|needed| (needed, self.keeper.container_count()));
             if needed != tended_for

@@ -109,8 +109,8 @@ fn check_life(ttl_ms: u64, whole_ms: u64, settings: &SandboxTemplate) -> Result<
 
 /// The slots that a further sandbox of this owner may take; never none.
 pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, Refusal> {
-    let (prefix, limit) =
-        (Sandbox::prefix_of(&template.deployment, &template.name, owner), template.settings.max_per_owner);
+    let prefix = Sandbox::prefix_of(&template.deployment, &template.name, owner);
+    let limit = template.settings.max_per_owner;
     // After the limit was lowered, some have slots above it.
     let live = view.list_prefix::<Sandbox>(&prefix).filter(|sandbox| sandbox.is_live(now_ms)).count();
     let room = (limit as usize).saturating_sub(live);

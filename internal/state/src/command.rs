@@ -216,7 +216,8 @@ fn stored_check(check: Check) -> StoredCheck {
 fn stored_write(write: Write) -> Result<StoredWrite, ProposeError> {
     let variant = match write {
         Write::Put(entity) => {
-            let (kind, key) = (entity.kind(), entity.key());
+            let kind = entity.kind();
+            let key = entity.key();
             match entity.encode() {
                 Ok(body) => WriteVariant::Put(StoredPut { kind: kind as u32, key, body: body.into() }),
                 Err(error) => return Err(ProposeError::Unencodable { kind, key, reason: error.to_string() }),

@@ -68,7 +68,8 @@ pub struct StateMachine {
 impl View {
     /// The view that a transaction would lead to. Nothing is committed.
     pub fn with(&self, transaction: crate::Transaction) -> Result<View, ProposeError> {
-        let (command, mut machine) = (Command::new(transaction)?, StateMachine { view: self.clone() });
+        let command = Command::new(transaction)?;
+        let mut machine = StateMachine { view: self.clone() };
         let meta = EntryMeta { index: self.index() + 1, term: self.term(), time_ms: self.now_ms() };
         machine.apply(meta, &command).into_result(&command, meta.index).map(|_| machine.view)
     }

@@ -252,7 +252,8 @@ impl View {
         spec: &DeploymentSpec,
         (service, number): (&jaco_types::ServiceName, u32),
     ) -> String {
-        let (index, key) = (jaco_types::ReplicaIndex::Index(number), node.to_string());
+        let index = jaco_types::ReplicaIndex::Index(number);
+        let key = node.to_string();
         let member = self.get::<jaco_types::Node>(&key).map(|node| &node.hostname);
         let host = member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname));
         let host = host.map_or("", jaco_types::Hostname::as_str);

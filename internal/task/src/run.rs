@@ -81,7 +81,8 @@ pub struct TaskContext {
 impl TaskContext {
     /// A context without a supervisor, for code that runs a single pass itself.
     pub fn standalone(name: &str) -> Self {
-        let (shutdown, pulse) = (CancellationToken::new(), Pulse::default());
+        let shutdown = CancellationToken::new();
+        let pulse = Pulse::default();
         TaskContext { name: name.into(), shutdown, pulse, next_run: Arc::default() }
     }
 

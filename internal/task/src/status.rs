@@ -113,7 +113,8 @@ impl TaskRecord {
             last_lag: Duration::ZERO,
             log: FailureLog::default(),
         };
-        let (ended, abort) = (CancellationToken::new(), OnceLock::new());
+        let ended = CancellationToken::new();
+        let abort = OnceLock::new();
         TaskRecord { name, shutdown, ended, abort, wake, pulse: Pulse::default(), progress: Mutex::new(progress) }
     }
 

@@ -78,7 +78,8 @@ impl Supervisor {
     /// Starts a loop: `body` runs at once, then on each `wake` and on the safety tick. Must be called inside a tokio runtime.
     pub fn spawn_loop<B: LoopBody>(&self, spec: LoopSpec, wake: Wake, body: B) {
         let record = TaskRecord::new(spec.name.clone(), CancellationToken::new(), Some(wake.clone()));
-        let (jitter, beat) = (Arc::clone(&self.inner.jitter), self.beat());
+        let jitter = Arc::clone(&self.inner.jitter);
+        let beat = self.beat();
         self.own(record, |record| run::run_loop(spec, wake, body, record, jitter, beat));
     }
 
@@ -92,7 +93,8 @@ impl Supervisor {
     {
         let wake = Wake::new();
         let record = TaskRecord::new(spec.name.clone(), CancellationToken::new(), Some(wake.clone()));
-        let (jitter, beat) = (Arc::clone(&self.inner.jitter), self.beat());
+        let jitter = Arc::clone(&self.inner.jitter);
+        let beat = self.beat();
         self.own(record, |record| async move {
             let woken = wake.clone();
             let waker = run::run_waker(move || waker(woken.clone()), Arc::clone(&record));

@@ -31,7 +31,8 @@ impl DeploymentLimit {
             let text = format!("a token is limited to 1 to {} deployments, not {}", Self::MAX_NAMES, entries.len());
             return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "deployments"));
         }
-        let (mut limit, any_label) = (DeploymentLimit::NONE, Self::entry_for_previews(""));
+        let mut limit = DeploymentLimit::NONE;
+        let any_label = Self::entry_for_previews("");
         for entry in entries.iter().map(AsRef::as_ref) {
             match entry.strip_suffix(&any_label) {
                 Some(original) => limit.originals.insert(DeploymentName::new(original)?),

@@ -138,7 +138,8 @@ impl Action {
 
     /// Leads to the page that asks first.
     pub(crate) fn button(&self, visitor: &Visitor) -> Markup {
-        let (address, label) = (address::link(&self.verb.path(), &self.fields()), self.verb.label());
+        let address = address::link(&self.verb.path(), &self.fields());
+        let label = self.verb.label();
         html! { @if self.verb.is_offered_to(visitor) { a.button href=(address) aria-label={ (label) " " (self.target) } { (label) } } }
     }
 

@@ -35,7 +35,8 @@ pub(crate) const ICON: Asset = Asset::new("/assets/icon.svg", "image/svg+xml", i
 impl Asset {
     const fn new(path: &'static str, content_type: &'static str, content: &'static str) -> Asset {
         // FNV-1a, which is short enough to run in the compiler.
-        let (mut hash, mut rest) = (0x811c_9dc5_u32, content.as_bytes());
+        let mut hash = 0x811c_9dc5_u32;
+        let mut rest = content.as_bytes();
         while let [byte, tail @ ..] = rest {
             (hash, rest) = ((hash ^ *byte as u32).wrapping_mul(0x0100_0193), tail);
         }

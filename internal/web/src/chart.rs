@@ -96,7 +96,8 @@ enum Shape {
 
 /// A path that is broken where nothing was measured.
 fn outline(values: &[f32], top: f32, shape: Shape) -> String {
-    let (mut path, mut start) = (String::new(), 0);
+    let mut path = String::new();
+    let mut start = 0;
     for run in values.chunk_by(|one, next| one.is_finite() == next.is_finite()) {
         let end = start + run.len();
         let y = |value: f32| HEIGHT - value / top * HEIGHT;

@@ -98,7 +98,8 @@ fn show(
 
 async fn act(visit: &Visit, path: &str, body: Body) -> Result<Response<Body>, UserError> {
     let fields = Query::parse(&read_form(body).await?);
-    let (action, id) = (Action::at(path, &fields)?, form::read_id(&fields.text(form::ID_FIELD)));
+    let action = Action::at(path, &fields)?;
+    let id = form::read_id(&fields.text(form::ID_FIELD));
     let remarks = Box::pin(action.perform(&visit.client, id)).await?;
     if remarks.is_empty() {
         return Ok(answers::see_other(&action.origin()));

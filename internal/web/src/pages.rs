@@ -125,7 +125,8 @@ impl Page {
             Some(request) if watched.is_none() => visit.client.status(request, deadline()).await?,
             Some(_) | None => v1::StatusResponse::default(),
         };
-        let (status, visitor) = (watched.unwrap_or(&asked), &visit.visitor);
+        let status = watched.unwrap_or(&asked);
+        let visitor = &visit.visitor;
         match self {
             Page::Overview => overview::load(visit, status).await,
             Page::Deployment(name) => deployment::load(visit, name, status).await,

@@ -19,7 +19,8 @@ const QUIT_TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// The outer error says why the server has given no answer.
 pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Result<Result<(), Undelivered>, String> {
-    let (mail, tls) = (compose(target, message)?, MailTls::of(url)?);
+    let mail = compose(target, message)?;
+    let tls = MailTls::of(url)?;
     let sent = async {
         let (stream, own_name) = mail_connection::open(url, tls, &target.roots).await?;
         let talk = async {

@@ -56,7 +56,9 @@ pub(crate) fn read_frame(content: &[u8], segment: u64, offset: usize, base: u32)
     if field(0)? != MARK {
         return None;
     }
-    let (length, durable, crc) = (field(4)? as usize, field(8)?, field(12)?);
+    let length = field(4)? as usize;
+    let durable = field(8)?;
+    let crc = field(12)?;
     let body = content.get(offset + FRAME_HEADER..(offset + FRAME_HEADER).checked_add(length)?)?;
     if crc != checksum(segment, base.checked_add(u32::try_from(offset).ok()?)?, durable, body) {
         return None;

@@ -166,7 +166,8 @@ impl Gate {
 
     /// Holds evidence against this node's disk, and closes the gate if the disk was put back. `log` must be newer than it.
     pub(crate) fn examine(&self, evidence: Evidence, log: &LogState) {
-        let (term, last) = (log.vote.map_or(0, |vote| vote.term), rules::log_end(log, &(self.view)()));
+        let term = log.vote.map_or(0, |vote| vote.term);
+        let last = rules::log_end(log, &(self.view)());
         let state = self.state();
         if rules::is_put_back(evidence, state.mark, term, last) {
             self.close(state);

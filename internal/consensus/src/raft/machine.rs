@@ -128,7 +128,8 @@ impl<R> Machine<R> {
         inner.checkpoint = Checkpoint { view: machine.view(), meta: meta.clone() };
         inner.snapshot = snapshot;
         drop(inner);
-        let (applied, membership_id) = (meta.last, meta.membership_id);
+        let applied = meta.last;
+        let membership_id = meta.membership_id;
         let membership = meta.membership.unwrap_or_default();
         Machine { machine, applied, membership, membership_id, shared, runtime: PhantomData }
     }

@@ -90,7 +90,8 @@ impl PeerNetwork {
         append_limit: Duration,
         gate: Arc<Gate>,
     ) -> Self {
-        let (addresses, clocks) = (Addresses::default(), Clocks::default());
+        let addresses = Addresses::default();
+        let clocks = Clocks::default();
         PeerNetwork {
             transport,
             node_id,
@@ -158,7 +159,8 @@ impl PeerNetwork {
         deadline: Duration,
     ) -> Result<PeerAnswer, TransportError> {
         self.gate.may_send(target.node_id, &call).map_err(TransportError::Refused)?;
-        let (to, request) = (target.node_id, self.request(target.node_id, call));
+        let to = target.node_id;
+        let request = self.request(target.node_id, call);
         let answered = tokio::time::timeout(deadline, self.transport.call(target, request, deadline)).await;
         self.accept(to, answered.unwrap_or(Err(TransportError::TimedOut))?)
     }
@@ -170,7 +172,8 @@ impl PeerNetwork {
         target: RaftTarget,
         requests: transport::BoxStream<PeerRequest>,
     ) -> Result<transport::BoxStream<Result<PeerAnswer, TransportError>>, TransportError> {
-        let (to, network) = (target.node_id, self.clone());
+        let to = target.node_id;
+        let network = self.clone();
         let answers = self.transport.stream(target, requests).await?;
         Ok(Box::pin(answers.map(move |answer| network.accept(to, answer?))))
     }
@@ -223,7 +226,8 @@ impl<R: Runtime> Link<R> {
     }
 
     fn error(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RPCError<Types<R>> {
-        let (id, target) = (self.network.node_id.0, self.node.0);
+        let id = self.network.node_id.0;
+        let target = self.node.0;
         rpc_error(id, target, action, timeout, error)
     }
 
@@ -269,7 +273,8 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
         let request = append_from_raft(request);
-        let (shape, term) = (AppendShape::of(&request), request.vote.term);
+        let shape = AppendShape::of(&request);
+        let term = request.vote.term;
         let answer = self.ask(PeerCall::Append(request), RPCTypes::AppendEntries, &option).await?;
         let PeerAnswer::Append(answer) = answer else { return Err(other_kind()) };
         self.network.note_answer(self.node, term, answer);
@@ -284,7 +289,8 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
     where
         S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
-        let (network, target) = (self.network.clone(), self.target());
+        let network = self.network.clone();
+        let target = self.target();
         let results: BoxStream<'s, AppendResult<R>> =
             Box::pin(stream::once(append_stream(network, target, input)).flatten());
         Box::pin(std::future::ready(Ok(results)))
@@ -353,7 +359,8 @@ where
     let Some(first) = input.next().await else { return Box::pin(stream::empty()) };
     let limit = network.append_limit;
     let deadline = Arc::new(AnswerDeadline::new(limit));
-    let (id, to) = (network.node_id, target.node_id);
+    let id = network.node_id;
+    let to = target.node_id;
     let failed = move |error: &TransportError| rpc_error::<R>(id.0, to.0, RPCTypes::AppendEntries, limit, error);
     let (counter, sender) = (deadline.clone(), network.clone());
     let (lender, input) = lend(input);
@@ -410,7 +417,8 @@ impl<R: Runtime> Link<R> {
         if let Some(vote) = answer.installed {
             return Ok(SnapshotResponse::new(vote_to_raft(vote)));
         }
-        let (mut next, mut under_way) = (answer.have, FuturesOrdered::new());
+        let mut next = answer.have;
+        let mut under_way = FuturesOrdered::new();
         loop {
             while under_way.len() < CHUNKS_UNDER_WAY && next < id.total {
                 let offset = next;
@@ -419,7 +427,8 @@ impl<R: Runtime> Link<R> {
                     break;
                 }
                 next += bytes.len() as u64;
-                let (end, sent) = (next, self.send_chunk(vote, &snapshot, id, offset, bytes));
+                let end = next;
+                let sent = self.send_chunk(vote, &snapshot, id, offset, bytes);
                 under_way.push_back(async move { sent.await.map(|answer| (end, answer)) });
             }
             // The receiver has all bytes and did not install the snapshot: there is nothing left to send.

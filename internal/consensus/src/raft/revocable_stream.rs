@@ -34,7 +34,8 @@ fn lock<S>(slot: &Mutex<SharedStream<S>>) -> MutexGuard<'_, SharedStream<S>> {
 impl<S> Drop for Lender<S> {
     fn drop(&mut self) {
         let mut slot = lock(&self.0);
-        let (stream, waiting) = (slot.stream.take(), slot.waiting.take());
+        let stream = slot.stream.take();
+        let waiting = slot.waiting.take();
         drop(slot);
         drop(stream);
         if let Some(waiting) = waiting {

@@ -56,10 +56,13 @@ impl<R: Runtime> Marking<R> {
         stored: StoredMark,
         randomness: Arc<dyn Randomness>,
     ) -> Self {
-        let (opened, testimony) = (Instant::now(), Testimony::default());
+        let opened = Instant::now();
+        let testimony = Testimony::default();
         let former_address = store.inner.former_address(&store.view());
         let marking = Marking { store, file, stored, randomness, opened, former_address, testimony, marked: None };
-        let (inner, view, original) = (&marking.store.inner, marking.store.view(), &marking.stored.original);
+        let inner = &marking.store.inner;
+        let view = marking.store.view();
+        let original = &marking.stored.original;
         let has_witness = has_marks(&view, inner.node_id) && (view.count::<Node>() > 1 || inner.has_moved(&view));
         // A copy that was given the address of its original is meant to replace it.
         if !original.is_empty() && *original != inner.address {
@@ -74,7 +77,8 @@ impl<R: Runtime> Marking<R> {
     pub(super) async fn run(mut self) {
         // Until raft's task has run, its metrics have no voters, and every node would take itself for the only one.
         self.store.answers().await;
-        let (mut checks, mut last_error) = (self.store.inner.gate.subscribe(), String::new());
+        let mut checks = self.store.inner.gate.subscribe();
+        let mut last_error = String::new();
         loop {
             let before = checks.borrow_and_update().clone();
             match self.pass(&before).await {
@@ -104,7 +108,8 @@ impl<R: Runtime> Marking<R> {
     }
 
     async fn pass(&mut self, check: &SelfCheck) -> Result<(), PassError> {
-        let (inner, view) = (self.store.inner.clone(), self.store.view());
+        let inner = self.store.inner.clone();
+        let view = self.store.view();
         match check {
             SelfCheck::Copy { original } => {
                 self.unless_stopped(inner.ask_witnesses(&self.testimony)).await?;

@@ -173,7 +173,8 @@ impl<R: Runtime> Inner<R> {
     fn successor(&self) -> Option<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (replication, answers) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let replication = metrics.replication.as_ref()?;
+        let answers = metrics.heartbeat.as_ref()?;
         let other_voters = metrics.membership_config.membership().voter_ids().filter(|voter| *voter != self.node_id.0);
         let alive = other_voters.filter(|voter| {
             let last = answers.get(voter).and_then(Option::as_ref);

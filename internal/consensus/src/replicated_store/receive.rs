@@ -94,7 +94,8 @@ impl<R: Runtime> Inner<R> {
     async fn check(&self, from: NodeId, request: &PeerRequest) -> Result<(), Refusal> {
         let refused = |code, message| Err(Refusal::new(code, message));
         if request.incarnation != self.incarnation {
-            let (found, expected) = (request.incarnation, self.incarnation);
+            let found = request.incarnation;
+            let expected = self.incarnation;
             let message = format!("the request is of incarnation {found:016x}, and this node of {expected:016x}");
             return refused(RefusalCode::OtherIncarnation, message);
         }
@@ -192,7 +193,8 @@ async fn receive_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: SnapshotChunk) 
 async fn store_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: &SnapshotChunk) -> Result<ChunkAnswer, Refusal> {
     // The same snapshot may arrive a second time while the first is being installed.
     let _one_at_a_time = inner.installing.lock().await;
-    let (vote, id) = (chunk.vote, chunk.id);
+    let vote = chunk.vote;
+    let id = chunk.id;
     if inner.machine.hub.view().index() >= id.index {
         let vote = vote_from_raft(&inner.raft.metrics().borrow_watched().vote);
         return Ok(ChunkAnswer { have: id.total, installed: Some(vote) });
@@ -325,7 +327,9 @@ fn append_stream<R: Runtime>(
     requests: impl Stream<Item = Result<PeerRequest, Refusal>> + Send + 'static,
 ) -> BoxStream<PeerResponse> {
     let under_way = Arc::new(Mutex::new(UnderWay::default()));
-    let (accepting, answering, ending) = (under_way.clone(), under_way.clone(), under_way);
+    let accepting = under_way.clone();
+    let answering = under_way.clone();
+    let ending = under_way;
     let serving = inner.clone();
     let accepted = requests.then(move |request| {
         let inner = serving.clone();

@@ -66,7 +66,8 @@ pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
     // Everything that takes a lock comes before the metrics are borrowed. Otherwise there would be a deadlock when raft waits to write
     // new metrics in between.
     let view = inner.machine.hub.view();
-    let (applied_index, store) = (view.index(), inner.machine.fullness.usage(&view));
+    let applied_index = view.index();
+    let store = inner.machine.fullness.usage(&view);
     let snapshot_index = inner.machine.snapshot_index();
     let log = inner.log.usage();
     let metrics = inner.raft.metrics();

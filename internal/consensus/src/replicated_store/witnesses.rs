@@ -34,7 +34,8 @@ pub(super) struct Testimony {
 impl<R: Runtime> Inner<R> {
     /// This node's state, and what it knows of the node `of`.
     pub(super) fn testify(&self, of: NodeId) -> CheckAnswer {
-        let (view, log) = (self.machine.hub.view(), self.log.state());
+        let view = self.machine.hub.view();
+        let log = self.log.state();
         let membership = membership_from_raft(self.raft.metrics().borrow_watched().membership_config.membership());
         let is_of_use = view.index() > 0 && rules::is_only_voter(&membership, of);
         CheckAnswer {
@@ -87,7 +88,8 @@ impl<R: Runtime> Inner<R> {
 
     /// The other nodes, each with every address that it may have now. `earlier` may name some that this disk does not know.
     fn witnesses(&self, earlier: &Testimony) -> BTreeSet<(NodeId, String)> {
-        let (view, own) = (self.machine.hub.view(), self.testify(self.node_id));
+        let view = self.machine.hub.view();
+        let own = self.testify(self.node_id);
         let newest = earlier.answers.values().chain([&own]).max_by_key(|answer| rules::rank(answer.last));
         let members = newest.into_iter().flat_map(|answer| &answer.membership.members);
         let members = members.map(|member| (NodeId(member.node_id), member.address.clone()));
@@ -119,7 +121,8 @@ impl<R: Runtime> Inner<R> {
         let ask = |(node, address)| self.ask(node, address, CheckRequest::default()).map(move |answer| (node, answer));
         let mut questions: FuturesUnordered<_> = self.witnesses(earlier).into_iter().map(ask).collect();
         let mut probe = std::pin::pin!(self.find_original(self.node_id, &own));
-        let (mut testimony, mut is_probing) = (Testimony::default(), !own.is_copy);
+        let mut testimony = Testimony::default();
+        let mut is_probing = !own.is_copy;
         while testimony.original.is_none() {
             tokio::select! {
                 biased;

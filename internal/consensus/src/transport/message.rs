@@ -218,7 +218,8 @@ impl PeerRequest {
     pub fn decode(bytes: Bytes) -> Result<PeerRequest, MessageError> {
         let (incarnation, body) = decode::<RequestBody>(REQUEST_MAGIC, bytes)?;
         let call = body.call.ok_or_else(|| unknown("request"))?;
-        let (from, to) = (NodeId(body.from), NodeId(body.to));
+        let from = NodeId(body.from);
+        let to = NodeId(body.to);
         Ok(PeerRequest { incarnation, from, to, address: body.address, preface: body.preface, call })
     }
 }

@@ -78,13 +78,15 @@ impl RecoveryKey {
         bytes[..KEY].copy_from_slice(self.0.bytes());
         bytes[KEY..].copy_from_slice(&checksum(self.0.bytes()));
         let mut text = Zeroizing::new(String::with_capacity(CHARACTERS + CHARACTERS / GROUP));
-        let (mut bits, mut bit_count, mut written) = (0u32, 0u32, 0usize);
+        let mut bits = 0u32;
+        let mut bit_count = 0u32;
+        let mut written = 0usize;
         for byte in bytes.iter() {
             bits = bits << 8 | u32::from(*byte);
             bit_count += 8;
             while bit_count >= 5 {
                 bit_count -= 5;
-                if written > 0 && written % GROUP == 0 {
+                if written > 0 && written.is_multiple_of(GROUP) {
                     text.push('-');
                 }
                 let index = usize::try_from(bits >> bit_count & 31).unwrap_or(0);

@@ -53,7 +53,8 @@ impl Root {
 
     /// Checks what path validation leaves out: the validity of the authority itself, and the cluster id.
     pub(super) fn check(&self, leaf: &Certificate, now: UnixTime) -> Result<(), Refusal> {
-        let (root, now_ms) = (self.certificate.facts(), now.as_secs().saturating_mul(1000));
+        let root = self.certificate.facts();
+        let now_ms = now.as_secs().saturating_mul(1000);
         if now_ms > root.not_after_ms {
             return Err(Refusal::Expired);
         }

@@ -64,7 +64,8 @@ impl ProducesTickets for SessionTickets {
     }
 
     fn encrypt(&self, session: &[u8]) -> Option<Vec<u8>> {
-        let (hour, nonce) = (self.hour().to_be_bytes(), *random::bytes::<NONCE_BYTES>().ok()?);
+        let hour = self.hour().to_be_bytes();
+        let nonce = *random::bytes::<NONCE_BYTES>().ok()?;
         let sealed = cipher(self.secrets.load().first()?, hour)?.encrypt(&nonce.into(), session).ok()?;
         Some([&hour[..], &nonce, &sealed].concat())
     }

@@ -72,8 +72,10 @@ impl Reader {
 
     /// Returns a gap if the container has gone before its log was read to the end.
     pub(super) async fn run(mut self) -> Option<Printed> {
-        let (mut orders, mut pause) = (self.followed.orders.subscribe(), FIRST_PAUSE);
-        let (mut failure, mut read_through_start) = (None, None);
+        let mut orders = self.followed.orders.subscribe();
+        let mut pause = FIRST_PAUSE;
+        let mut failure = None;
+        let mut read_through_start = None;
         loop {
             let order = orders.borrow_and_update().clone();
             if order.is_gone {
@@ -113,7 +115,8 @@ impl Reader {
 
     /// Stores all lines that the engine has and sends, until the container ends.
     async fn read(&mut self) -> Result<(), UserError> {
-        let (id, series) = (self.followed.id(), self.series());
+        let id = self.followed.id();
+        let series = self.series();
         let stored = move |disk: &mut Disk| Ok((disk.position(&id), disk.positions_lost_at_ns(&series)));
         let (position, lost_at_ns) = self.logs.disk().with(stored).await?;
         self.set_position(position);
@@ -193,9 +196,12 @@ impl Reader {
         let is_watched = self.stalled_at.is_none() || self.stalled_at != self.position;
         let mut lines = stall::read(&self.logs, self.followed.id(), reading, is_watched);
         let mut resume = Resume::new(self.position, window.tail);
-        let (mut batch, mut bytes, mut position) = (Vec::new(), 0, self.position);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut position = self.position;
         let mut lacks_beginning = self.position.is_none() && window.tail.is_some();
-        let (mut last_lines, mut store_at) = (LastLines::default(), Instant::now());
+        let mut last_lines = LastLines::default();
+        let mut store_at = Instant::now();
         let ended = loop {
             let awaited_since_ms = self.logs.parts().clock.now_ms();
             let next = if batch.is_empty() {
@@ -293,7 +299,8 @@ impl Reader {
     }
 
     fn printed(&self, lines: Vec<LogLine>, position: Option<Position>) -> Printed {
-        let (parts, container) = (self.logs.parts(), self.followed.orders.borrow().container.clone());
+        let parts = self.logs.parts();
+        let container = self.followed.orders.borrow().container.clone();
         let revision = container.revision.or(self.position.map(|position| position.revision)).unwrap_or(0);
         let source = Source { replica: container.replica.to_string(), revision, host: parts.hostname.to_string() };
         Printed {

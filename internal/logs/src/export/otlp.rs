@@ -33,8 +33,10 @@ pub(super) struct Batch {
 impl Batch {
     /// Takes the first lines, up to `most_bytes`, and at least one. The series take turns, so that a noisy one does not hold up the others.
     pub(super) fn of(read: Vec<(SeriesName, Vec<Entry>)>, most_bytes: usize) -> io::Result<Batch> {
-        let (mut request, mut next) = (ExportLogsServiceRequest::default(), Cursor::new());
-        let (mut lines, mut bytes) = (0, 0);
+        let mut request = ExportLogsServiceRequest::default();
+        let mut next = Cursor::new();
+        let mut lines = 0;
+        let mut bytes = 0;
         let share = most_bytes / read.len().max(1);
         for (name, entries) in read {
             let (mut by_source, bytes_before) = (BTreeMap::<_, Vec<LogRecord>>::new(), bytes);

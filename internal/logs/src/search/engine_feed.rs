@@ -31,7 +31,9 @@ pub(super) fn open(
         if node.id == parts.node { asked.logs.read_engine(&request) } else { parts.peers.read_engine(node, request) };
     let revision = view.get::<ReplicaDesired>(replica.id.as_str()).map_or(0, |desired| desired.revision);
     let source = Source { replica: replica.id.to_string(), revision, host: node.hostname.to_string() };
-    let (query, service, id) = (Arc::clone(&asked.query), replica.service.to_string(), replica.id.clone());
+    let query = Arc::clone(&asked.query);
+    let service = replica.service.to_string();
+    let id = replica.id.clone();
     let searched = move |message: v1::LogsResponse| {
         let mut lines = Vec::new();
         // The engine counts `since` in whole seconds.

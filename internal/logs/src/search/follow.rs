@@ -47,7 +47,8 @@ struct Following {
 pub(super) async fn send_new(asked: Asked, warned_of: BTreeSet<NodeId>, client: &Client) {
     let (streams, open, by_engine, heard_until_ms, containers) = Default::default();
     let mut following = Following { asked, streams, open, by_engine, heard_until_ms, containers, warned_of };
-    let (mut tick, mut was_deleted) = (interval(TICK), false);
+    let mut tick = interval(TICK);
+    let mut was_deleted = false;
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

@@ -57,7 +57,9 @@ impl Feed {
 pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Client) -> u64 {
     let mut by_first_line: BTreeMap<(u64, u64, usize), Feed> = BTreeMap::new();
     let mut unsorted = Vec::from_iter(feeds.into_iter().enumerate());
-    let (mut held, mut last, mut uncounted_ms) = (Held::default(), None, 0);
+    let mut held = Held::default();
+    let mut last = None;
+    let mut uncounted_ms = 0;
     loop {
         for (place, mut feed) in unsorted.drain(..) {
             if feed.lines.is_empty() {
@@ -115,7 +117,8 @@ impl Held {
     }
 
     fn take_batch(&mut self) -> Vec<v1::LogLine> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some(line) = self.lines.pop_front()
         {

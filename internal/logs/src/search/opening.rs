@@ -41,7 +41,8 @@ impl Opened {
 type FirstAnswer = Result<(Cursor, Answers<v1::LogsResponse>), UserError>;
 
 pub(super) async fn open(asked: &Asked) -> Opened {
-    let (view, own) = (asked.logs.parts().store.view(), asked.logs.parts().node);
+    let view = asked.logs.parts().store.view();
+    let own = asked.logs.parts().node;
     let down = view.list::<Node>().filter(|node| node.id != own && is_down(&view, node.id));
     let mut missing = BTreeMap::from_iter(down.map(|node| (node.id, "it is down".to_owned())));
     // The nodes must know whose copies to give, so all are asked again when one turns out to be missing.

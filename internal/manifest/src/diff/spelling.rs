@@ -51,7 +51,8 @@ pub(super) fn value(path: &str, value: &Value) -> String {
 /// `number` divided by 10^`digits`: `0.5`.
 fn decimal(number: u64, digits: u32) -> String {
     let divisor = 10_u64.pow(digits);
-    let (whole, rest) = (number / divisor, number % divisor);
+    let whole = number / divisor;
+    let rest = number % divisor;
     let rest = format!("{rest:0digits$}", digits = digits as usize);
     match rest.trim_end_matches('0') {
         "" => whole.to_string(),
@@ -72,7 +73,8 @@ fn duration(nanos: u64) -> String {
     if nanos < SECOND {
         return format!("{}ms", decimal(nanos, 6));
     }
-    let (hours, minutes) = (nanos / SECOND / 3600, nanos / SECOND / 60 % 60);
+    let hours = nanos / SECOND / 3600;
+    let minutes = nanos / SECOND / 60 % 60;
     let mut text = String::new();
     for (number, unit) in [(hours, "h"), (minutes, "m")] {
         if number > 0 {

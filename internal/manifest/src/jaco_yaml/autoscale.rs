@@ -21,7 +21,8 @@ static AUTOSCALE: Table = Table {
 };
 
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Autoscale {
-    let (mut settings, mut has_target) = (Autoscale { max: 0, ..Autoscale::default() }, false);
+    let mut settings = Autoscale { max: 0, ..Autoscale::default() };
+    let mut has_target = false;
     for (key, value) in report.keyed(field, &AUTOSCALE) {
         has_target |= matches!(key, "cpu" | "memory" | "requests_per_second") && !value.is_off();
         let mut window = |default| read::long_duration(report, &value).map_or(default, |time| time.as_millis() as u64);

@@ -50,7 +50,11 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<JobEntry> 
 }
 
 fn job(report: &mut Report<'_>, field: &Field<'_>) -> Option<JobEntry> {
-    let (mut name, mut command, mut cron, mut zone, mut spec) = (None, None, None, None, JobSpec::default());
+    let mut name = None;
+    let mut command = None;
+    let mut cron = None;
+    let mut zone = None;
+    let mut spec = JobSpec::default();
     for (key, value) in report.keyed(field, &JOB) {
         match key {
             "name" => name = read::service_name(report, &value),

@@ -54,7 +54,9 @@ struct Given {
 
 /// A check without a port has the port 0, until the service's ports are known.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> {
-    let (mut common, mut start_period, mut own) = (Given::default(), START_PERIOD, [None, None]);
+    let mut common = Given::default();
+    let mut start_period = START_PERIOD;
+    let mut own = [None, None];
     if field.scalar().is_some() {
         if let Some(path) = field.scalar().map(|scalar| &scalar.text).filter(|text| text.starts_with('/')) {
             report.invalid(field, format!("a path needs its key: write `probe: {{http: {}}}`", shorten(path)));

@@ -51,10 +51,14 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Ve
 }
 
 fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route> {
-    let (mut domain, mut service, mut port) = (None, None, None);
+    let mut domain = None;
+    let mut service = None;
+    let mut port = None;
     let mut tls = if acme { RouteTls::Auto } else { RouteTls::Off };
-    let (mut path, mut strip_path) = (Some(String::new()), false);
-    let (mut given, mut options) = (Vec::new(), RouteOptions::default());
+    let mut path = Some(String::new());
+    let mut strip_path = false;
+    let mut given = Vec::new();
+    let mut options = RouteOptions::default();
     for (key, value) in report.keyed(field, &ROUTE) {
         if !value.is_null() {
             given.push(key);

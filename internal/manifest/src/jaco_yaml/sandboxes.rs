@@ -53,7 +53,8 @@ static TEMPLATE: Table = Table {
 
 /// The templates, and the route of their domain.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> (Vec<TemplateEntry>, Option<Route>) {
-    let (mut templates, mut domain) = (Vec::new(), None);
+    let mut templates = Vec::new();
+    let mut domain = None;
     let mut tls = if acme { RouteTls::Auto } else { RouteTls::Off };
     for (key, value) in report.keyed(field, &SANDBOXES) {
         match key {
@@ -69,7 +70,9 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> (V
         report.invalid(field, NO_TEMPLATES);
     }
     let route = domain.zip(templates.first()).map(|((domain, spot), first)| {
-        let (path, service, options) = (String::new(), first.name.clone(), RouteOptions::default());
+        let path = String::new();
+        let service = first.name.clone();
+        let options = RouteOptions::default();
         Route { spec: RouteSpec { domain, path, service, port: ROUTE_PORT, tls, strip_path: false, options }, spot }
     });
     (templates, route)

@@ -72,10 +72,19 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<ServiceOve
 }
 
 fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride> {
-    let (mut name, mut replicas, mut mode, mut hosts) = (None, None, None, None);
-    let (mut networks, mut exclusive, mut reschedule) = (None, false, Reschedule::Auto);
-    let (mut has_name, mut keep_client_address, mut autoscale) = (false, false, None);
-    let (mut on_secret_change, mut pre_backup, mut probe) = (OnSecretChange::default(), None, None);
+    let mut name = None;
+    let mut replicas = None;
+    let mut mode = None;
+    let mut hosts = None;
+    let mut networks = None;
+    let mut exclusive = false;
+    let mut reschedule = Reschedule::Auto;
+    let mut has_name = false;
+    let mut keep_client_address = false;
+    let mut autoscale = None;
+    let mut on_secret_change = OnSecretChange::default();
+    let mut pre_backup = None;
+    let mut probe = None;
     for (key, value) in report.keyed(field, &SERVICE) {
         match key {
             "name" => {

@@ -93,7 +93,8 @@ pub(super) fn build_map(node: Node) -> Node {
     if node.as_str().is_none() {
         return node;
     }
-    let (at, tag) = (node.at.clone(), node.tag);
+    let at = node.at.clone();
+    let tag = node.tag;
     let entry = Entry { key: "context".to_owned(), at: at.clone(), value: node };
     Node { tag, ..Node::map(vec![entry], &at) }
 }

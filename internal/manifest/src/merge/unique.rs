@@ -106,7 +106,8 @@ fn entry_key(item: &Node, key: Key) -> Option<String> {
         Key::Port => match item.as_str() {
             Some(text) => Some(short_port(text)),
             None => field("target").map(|target| {
-                let (ip, published) = (field("host_ip").unwrap_or_default(), field("published").unwrap_or_default());
+                let ip = field("host_ip").unwrap_or_default();
+                let published = field("published").unwrap_or_default();
                 port_key(ip, published, target, field("protocol").unwrap_or("tcp"))
             }),
         },

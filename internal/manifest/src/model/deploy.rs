@@ -92,7 +92,8 @@ fn generic_resources(report: &mut Report<'_>, field: &Field<'_>) -> Amounts {
     let mut amounts = Amounts::new();
     for item in report.items(field) {
         for (_, discrete) in report.keyed(&item, &keys::GENERIC_RESOURCE) {
-            let (mut kind, mut count) = (None, None);
+            let mut kind = None;
+            let mut count = None;
             for (key, value) in report.keyed(&discrete, &keys::DISCRETE_RESOURCE) {
                 if key == "kind" {
                     kind = read::text(report, &value);

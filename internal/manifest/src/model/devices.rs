@@ -39,7 +39,9 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Devic
 }
 
 fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<DeviceMapping> {
-    let (mut source, mut target, mut permissions) = (None, None, None);
+    let mut source = None;
+    let mut target = None;
+    let mut permissions = None;
     for (key, value) in report.keyed(field, &keys::DEVICE) {
         let text = read::text(report, &value);
         match key {

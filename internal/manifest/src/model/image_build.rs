@@ -25,7 +25,8 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
     let mut build = ReadBuild { spec: BuildSpec::default(), secrets: BTreeSet::new() };
     let settings =
         if field.scalar().is_some() { vec![("context", field.clone())] } else { report.keyed(field, &keys::BUILD) };
-    let (spec, mut dockerfiles) = (&mut build.spec, Vec::new());
+    let spec = &mut build.spec;
+    let mut dockerfiles = Vec::new();
     for (key, value) in settings {
         match key {
             "context" => spec.context = context(report, &value),
@@ -160,7 +161,8 @@ fn secret(
     } else {
         report.keyed(field, &keys::SECRET_MOUNT)
     };
-    let (mut key, mut id) = (None, None);
+    let mut key = None;
+    let mut id = None;
     for (setting, value) in settings {
         match setting {
             "source" => key = read::text(report, &value),

@@ -280,13 +280,15 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: Long) -> Option<
         report.invalid(field, "has no valid `target`");
         return None;
     };
-    let (target, read_only) = (clean(&target), long.read_only);
+    let target = clean(&target);
+    let read_only = long.read_only;
     match (kind, long.source) {
         ("tmpfs", _) => Some(Mount::Tmpfs(TmpfsMount { target, size: long.size, mode: long.mode, read_only })),
         ("bind", Some(source)) if !source.starts_with('/') => Some(project_mount(&source, target, read_only)),
         ("bind", Some(source)) => {
             let source = bind_source(report, field, &source)?;
-            let (create_host_path, propagation) = (long.create_host_path, long.propagation);
+            let create_host_path = long.create_host_path;
+            let propagation = long.propagation;
             Some(Mount::Bind { source, target, read_only, create_host_path, propagation })
         }
         ("bind", None) => {

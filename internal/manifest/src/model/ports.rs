@@ -59,7 +59,8 @@ impl Exposed {
             );
         }
         let text = |(protocol, range): &(Protocol, RangeInclusive<u16>)| {
-            let (first, last) = (range.start(), range.end());
+            let first = range.start();
+            let last = range.end();
             let ports = if first == last { first.to_string() } else { format!("{first}-{last}") };
             format!("{ports}/{}", protocol.as_str())
         };
@@ -185,7 +186,9 @@ fn short(text: &str) -> Result<Publication, String> {
 
 fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Publication> {
     let mut address = String::new();
-    let (mut host, mut target, mut protocol) = (None, None, Protocol::Tcp);
+    let mut host = None;
+    let mut target = None;
+    let mut protocol = Protocol::Tcp;
     for (key, value) in report.keyed(field, &keys::PORT) {
         let Some(text) = read::text(report, &value) else { continue };
         let problem = match key {

@@ -27,7 +27,9 @@ pub(super) fn read_mounts(report: &mut Report<'_>, section: &str, field: &Field<
 }
 
 fn mount(report: &mut Report<'_>, section: &str, field: &Field<'_>) -> Option<SecretMount> {
-    let (mut mount, mut source, mut target) = (SecretMount { mode: 0o444, ..SecretMount::default() }, None, None);
+    let mut mount = SecretMount { mode: 0o444, ..SecretMount::default() };
+    let mut source = None;
+    let mut target = None;
     let settings = if field.scalar().is_some() {
         vec![("source", field.clone())]
     } else {
@@ -83,9 +85,11 @@ pub(super) fn declared(
     let mut specs = BTreeMap::new();
     for (section, field) in sections {
         let table = if *section == "secrets" { &keys::SECRET } else { &keys::CONFIG };
-        let (entries, before) = (report.entries(field), specs.len());
+        let entries = report.entries(field);
+        let before = specs.len();
         for entry in entries {
-            let (key, child) = (format!("{section}.{}", entry.key), field.child(entry));
+            let key = format!("{section}.{}", entry.key);
+            let child = field.child(entry);
             let settings = report.keyed(&child, table);
             if used.contains_key(&key) {
                 specs.insert(key, declaration(report, &entry.key, &child, &settings));
@@ -103,7 +107,8 @@ pub(super) fn declared(
 }
 
 fn declaration(report: &mut Report<'_>, key: &str, field: &Field<'_>, settings: &[(&str, Field<'_>)]) -> SecretSpec {
-    let (mut sources, mut content) = (Vec::new(), String::new());
+    let mut sources = Vec::new();
+    let mut content = String::new();
     for (setting, value) in settings {
         match *setting {
             "file" => sources.extend(read::text(report, value).map(SecretSource::File)),

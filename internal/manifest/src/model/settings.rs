@@ -148,7 +148,8 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     }
     let full = if text.contains('/') { text } else { format!("linux/{text}") };
     let mut parts = full.splitn(3, '/');
-    let (system, architecture) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let system = parts.next().unwrap_or_default();
+    let architecture = parts.next().unwrap_or_default();
     if system != "linux" {
         report.refused("platform.other", field, "only Linux containers are run; use linux/amd64, linux/arm64, …");
         return None;
@@ -231,7 +232,8 @@ fn extra_hosts(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
 }
 
 fn extra_host(report: &mut Report<'_>, field: &Field<'_>, name: &str, address: &str, lines: &mut Vec<String>) {
-    let (name, address) = (name.trim(), address.trim());
+    let name = name.trim();
+    let address = address.trim();
     let bare = address.strip_prefix('[').and_then(|a| a.strip_suffix(']')).unwrap_or(address);
     if name.is_empty() || (bare != "host-gateway" && bare.parse::<std::net::IpAddr>().is_err()) {
         report.invalid(field, "is not `name:address` with an IP address or `host-gateway`");
@@ -258,7 +260,8 @@ fn ulimit(report: &mut Report<'_>, field: &Field<'_>) -> Option<Ulimit> {
     if field.scalar().is_some() {
         return read::integer(report, field, -1, i64::MAX).map(|both| Ulimit { soft: both, hard: both });
     }
-    let (mut soft, mut hard) = (None, None);
+    let mut soft = None;
+    let mut hard = None;
     for (key, value) in report.keyed(field, &keys::ULIMIT) {
         let number = read::integer(report, &value, -1, i64::MAX);
         match key {

@@ -63,7 +63,8 @@ pub(crate) fn networks(
 /// One network, and its explicit name.
 fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (NetworkSpec, Option<String>) {
     let mut spec = NetworkSpec::default();
-    let (mut name, mut is_external) = (None, false);
+    let mut name = None;
+    let mut is_external = false;
     for (key, value) in report.keyed(field, &keys::NETWORK) {
         match key {
             "driver" => network_driver(report, &value),

@@ -37,7 +37,8 @@ fn parse(
     if reader.reading == Reading::Compose && !text.contains(&b'\n') {
         text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
-    let (used, implicit) = (RefCell::new(&mut reader.interpolator.used), &reader.interpolator.implicit);
+    let used = RefCell::new(&mut reader.interpolator.used);
+    let implicit = &reader.interpolator.implicit;
     let outer = |name: &str| {
         used.borrow_mut().insert(name.to_owned());
         outer(name)
@@ -92,10 +93,13 @@ const NAMED: usize = 4;
 /// Folds `env_file` into `environment` and `label_file` into `labels`: an explicit value wins, then a later file. An environment key
 /// without a value gets the value of the project's variable with that name. Returns the bytes that were copied from files.
 pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variables: &Variables) -> usize {
-    let (mut cache, mut unset, mut copied) = (Cache::new(), BTreeSet::new(), 0);
+    let mut cache = Cache::new();
+    let mut unset = BTreeSet::new();
+    let mut copied = 0;
     let Some(Value::Map(services)) = document.get_mut("services").map(|services| &mut services.value) else { return 0 };
     for service in services {
-        let (name, service) = (&service.key, &mut service.value);
+        let name = &service.key;
+        let service = &mut service.value;
         copied += fold(reader, service, (name, "label_file", "labels"), variables, &mut cache);
         copied += fold(reader, service, (name, "env_file", "environment"), variables, &mut cache);
         pass_through(reader, service, name, variables, &mut unset);
@@ -144,7 +148,8 @@ fn fold(
     let Ok(explicit) = explicit else { return 0 };
     let is_compose = reader.reading == Reading::Compose;
     let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
-    let (mut folded, mut copied) = (Folded::default(), 0);
+    let mut folded = Folded::default();
+    let mut copied = 0;
     for reference in references(reader, &entry.value, &field) {
         if reader.is_exhausted() {
             return copied;

@@ -225,7 +225,8 @@ fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, r
                 Some(known) if same(&known.value, &resource.value) => {}
                 Some(known) => {
                     let name = quote(&resource.key);
-                    let (here, there) = (&known.at, &resource.at);
+                    let here = &known.at;
+                    let there = &resource.at;
                     let message = format!(
                         "{} {name} is in this project ({}:{}) and differently in the included one ({}:{}); rename one, or change \
                          the included one in an override file",

@@ -115,7 +115,8 @@ impl Builder {
             return Err(refused(message, at));
         };
         let depth = self.frames.len() + depth_of(&anchored.node, self.budget.depth);
-        let (size, plain) = (anchored.size, anchored.plain);
+        let size = anchored.size;
+        let plain = anchored.plain;
         if depth > self.budget.depth {
             return Err(self.too_deep(at));
         }

@@ -42,7 +42,8 @@ impl Slip {
             }
             Slip::OutdentedInQuotes => {
                 let (quoted, after) = rest.split_at_checked(quoted_length(rest)?)?;
-                let (pad, breaks) = (offset - line_start + 1, quoted.matches('\n').count());
+                let pad = offset - line_start + 1;
+                let breaks = quoted.matches('\n').count();
                 // Anything else after the quote means that an earlier one was not closed.
                 let ends_value =
                     after.trim_start_matches([' ', '\t']).chars().next().is_none_or(|next| ",]}#\r\n".contains(next));

@@ -52,7 +52,8 @@ impl Placeholder {
 
     /// The text with a value in the place of each placeholder.
     pub fn fill(text: &str, value: impl Fn(Placeholder) -> String) -> String {
-        let (mut filled, mut done) = (String::new(), 0);
+        let mut filled = String::new();
+        let mut done = 0;
         for (range, placeholder) in Self::find(text) {
             filled += &text[done..range.start];
             filled += &value(placeholder);

@@ -17,7 +17,8 @@ impl Action {
         let ((deployment, service), name) = (self.deployment_and_service(), self.target.clone());
         match self.verb {
             Verb::Scale { replicas } => {
-                let (change, replicas) = (ServiceChange::Scale.into(), [(service, replicas)].into());
+                let change = ServiceChange::Scale.into();
+                let replicas = [(service, replicas)].into();
                 let request =
                     v1::ChangeServicesRequest { deployment, change, replicas, request_id, ..Default::default() };
                 return Ok(client.change_services(request, deadline()).await?.remarks);

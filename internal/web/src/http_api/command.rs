@@ -32,7 +32,8 @@ const FORMS: [(&str, Method, &str); 6] = [
 impl Command {
     pub(super) fn read(method: &Method, path: &str, mut options: Options) -> Result<Command, UserError> {
         let mut words = path.strip_prefix(PREFIX).unwrap_or_default().split('/');
-        let (verb, names) = (words.next().unwrap_or_default(), Vec::from_iter(words));
+        let verb = words.next().unwrap_or_default();
+        let names = Vec::from_iter(words);
         let Some((_, expected, form)) = FORMS.into_iter().find(|(known, ..)| *known == verb) else {
             let verbs = FORMS.map(|(verb, ..)| verb).join(", ");
             return Err(UserError::new(ErrorCode::RouteNotFound, format!("{PREFIX} is followed by one of {verbs}")));
@@ -46,7 +47,8 @@ impl Command {
             return Err(misuse());
         }
         let name = |position: usize| names.get(position).copied().unwrap_or_default().to_owned();
-        let (deployment, service) = (name(0), name(1));
+        let deployment = name(0);
+        let service = name(1);
         let command = match (verb, names.len()) {
             ("status", 0..=2) => Command::Status(v1::StatusRequest { deployment, service }),
             ("problems", 0..=1) => Command::Problems(v1::StatusRequest { deployment, service }),
@@ -74,7 +76,8 @@ impl Command {
                 })
             }
             ("rollback", 1) => {
-                let (to, dry_run) = (options.number("to")?, options.switch("dry_run")?);
+                let to = options.number("to")?;
+                let dry_run = options.switch("dry_run")?;
                 Command::Rollback(v1::RollbackRequest { deployment, to, dry_run, request_id: None })
             }
             _ => return Err(misuse()),
@@ -86,7 +89,8 @@ impl Command {
 
 /// The options are the flags of `jaco logs`, with the same defaults.
 fn logs(options: &mut Options) -> Result<v1::LogsRequest, UserError> {
-    let (follow, tail) = (options.switch("follow")?, options.number("tail")?);
+    let follow = options.switch("follow")?;
+    let tail = options.number("tail")?;
     let sources = options.all("source");
     let mut search = v1::LogSearch {
         from_ms: options.one("since", parse_time)?,

@@ -14,9 +14,11 @@ const MOST_ROWS: usize = 200;
 
 /// The newest first. Without types, of all.
 pub(super) async fn newest(visit: &Visit, types: &[&str], most: usize) -> Result<Vec<v1::AuditEvent>, UserError> {
-    let (types, last) = (types.iter().map(ToString::to_string).collect(), u32::try_from(most).ok());
+    let types = types.iter().map(ToString::to_string).collect();
+    let last = u32::try_from(most).ok();
     let request = v1::AuditQueryRequest { types, last, ..Default::default() };
-    let (mut answers, mut events) = (visit.client.audit(request, deadline()).await?, VecDeque::new());
+    let mut answers = visit.client.audit(request, deadline()).await?;
+    let mut events = VecDeque::new();
     while let Some(answer) = answers.next().await? {
         answer.events.into_iter().for_each(|event| events.push_front(event));
         events.truncate(most);

@@ -32,10 +32,8 @@ fn render(visitor: &Visitor, routes: &[v1::Route], all: &[v1::Certificate]) -> M
 
 /// A link, unless its domain is a wildcard.
 pub(super) fn url(route: &v1::Route) -> Markup {
-    let (scheme, name) = (
-        if route.tls == "off" { "http" } else { "https" },
-        format!("{}{}", route.domain, route.path.trim_end_matches('/')),
-    );
+    let scheme = if route.tls == "off" { "http" } else { "https" };
+    let name = format!("{}{}", route.domain, route.path.trim_end_matches('/'));
     html! {
         @if route.domain.contains('*') { (name) } @else { a href={ (scheme) "://" (name) } rel="noreferrer" { (name) } }
     }

@@ -109,7 +109,8 @@ pub(in crate::replicated_store) async fn run<R: Runtime>(inner: Arc<Inner<R>>, m
 
 /// Opens a stream, and serves it until it ends.
 async fn serve<R: Runtime>(inner: Arc<Inner<R>>, NewStream { target, queue }: NewStream) {
-    let (leader, network) = (target.node_id, inner.network.clone());
+    let leader = target.node_id;
+    let network = inner.network.clone();
     let (messages, mut outgoing) = mpsc::channel(1);
     let requests = stream::poll_fn(move |context| outgoing.poll_recv(context))
         .map(move |message| network.request(leader, PeerCall::Proposals(message)));
@@ -165,7 +166,9 @@ async fn exchange<F: Future<Output = ()>>(
 
 /// Takes the proposals of one message from the queue, without those whose caller has given up.
 fn gather(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<ProposalRequest>, Vec<oneshot::Sender<Answered>>) {
-    let (mut proposals, mut callers, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut proposals = Vec::new();
+    let mut callers = Vec::new();
+    let mut bytes = 0;
     let queued = std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()));
     for Queued { proposal, answer } in queued.filter(|queued| !queued.answer.is_closed()).take(MAX_PROPOSALS) {
         bytes += proposal.entry.len();
