@@ -29,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.node }} reaches no majority, so nothing can change or fail over'
-          description: 'Bring nodes back, or see docs/operations/recovery.md.'
+          description: 'Bring nodes back, or see docs/guides/recovery.md.'
       - alert: JacoDeploymentPending
         expr: max by (deployment) (jaco_deployment_active{job="jaco"}) == 0
         for: 15m

@@ -1,4 +1,4 @@
-# Scrapes all nodes of a cluster, and all replicas with the label jaco.io/metrics-port. See docs/operations/monitoring.md.
+# Scrapes all nodes of a cluster, and all replicas with the label jaco.io/metrics-port. See docs/guides/monitoring.md.
 # Beside this file are the token of a viewer (jaco.token), the cluster's ca.crt (jaco-ca.crt), and alerts.yml.
 rule_files: [alerts.yml]
 scrape_configs:

@@ -5,25 +5,25 @@ bucket=(https://s3.example.com "http://${outside:?}:8333")
 
 a_database_with_backups() {
     cp "${repository:?}/tests/backups/s3.env" .
-    page docs/operations/backup.md
+    page docs/guides/backup.md
     soon curl -sS "http://$outside:8333"
     echo DB_PASSWORD=sesame >.env
-    page docs/operations/database.md
+    page docs/guides/database.md
     block 'stop_grace_period' 'volumes: {db: {}}' '  cache: {image: "redis:7", volumes: ["cache:/data"]}
 volumes: {db: {}, cache: {}}' >compose.yaml
     apply
     sql shop "CREATE TABLE orders AS SELECT 'first order'"
 
-    page docs/operations/backup.md
+    page docs/guides/backup.md
     follow 'jaco backup init' "${bucket[@]}"
     follow 'for the whole cluster'
     says 'Europe/Berlin' jaco backup status
-    page docs/operations/database.md
+    page docs/guides/database.md
     follow 'jaco backup now shop'
 }
 
 a_table_was_dropped() {
-    page docs/operations/database.md
+    page docs/guides/database.md
     sql shop 'DROP TABLE orders'
     follow '--as shop-old' '"2026-12-29 14:05"' '0s --yes'
     says 'first order' sql shop 'TABLE orders'
@@ -32,7 +32,7 @@ a_table_was_dropped() {
     follow 'as of one moment' '--at 2h' '--at 0s --yes'
     soon says 'first order' sql shop 'TABLE orders'
 
-    page docs/operations/backup.md
+    page docs/guides/backup.md
     (
         set -a
         # shellcheck source=/dev/null
@@ -43,7 +43,7 @@ a_table_was_dropped() {
 }
 
 backups_without_restic() {
-    page docs/operations/backup-sets.md
+    page docs/guides/backup-sets.md
     follow 'jaco backup --file' /backups/ ./
     tested_by 'the last 7 stay' backups_come_by_themselves_and_are_verified
     follow '--freeze-limit 30s' 'sudo jaco backup schedule' 'sudo jaco backup' shop/data shop/db
@@ -53,7 +53,7 @@ backups_without_restic() {
 }
 
 the_checklist() {
-    page docs/operations/production.md
+    page docs/guides/production.md
     jaco alert add heartbeat --name checklist <<<"http://$outside:8333/healthz"
     follow 'jaco doctor'
     jaco alert remove checklist
@@ -61,27 +61,27 @@ the_checklist() {
 
 # The server of the database has died.
 one_server_is_lost() {
-    page docs/operations/when-a-server-dies.md
+    page docs/guides/when-a-server-dies.md
     soon says "$1*DOWN" jaco node list
     follow 'jaco backup restore --node' node2 "$1 --yes"
     soon says 'first order' sql shop 'TABLE orders'
     tested_by 'sudo jaco restore' postgres_has_every_row_after_a_dropped_table_a_dead_server_and_a_lost_cluster
 
-    page docs/operations/recovery.md
+    page docs/guides/recovery.md
     follow 'jaco cluster rotate-key'
     follow 'lists what ends' 'remove host3' "remove --force $1" 'jaco cluster rotate-ca  ' "refuses --yes jaco cluster rotate-ca"
     lacks "$1" jaco node list
 }
 
 what_other_suites_run() {
-    page docs/operations/recovery.md
+    page docs/guides/recovery.md
     tested_by 'jaco cluster recover' the_only_survivor_recovers_the_cluster
     not_run 'jaco.old' 'it needs systemd on a node of an old incarnation'
     not_run '--drop-old' 'it needs a fourth node that is off'
-    page docs/operations/server-snapshots.md
+    page docs/guides/server-snapshots.md
     tested_by 'jaco node reset' a_server_is_copied_and_put_back
     tested_by 'accept-data' a_server_is_copied_and_put_back
-    page docs/operations/install.md
+    page docs/guides/install.md
     tested_by 'install.sh' three_bare_hosts_become_a_cluster
     tested_by 'jaco cluster upgrade' three_nodes_are_upgraded_under_load
     not_run 'make release' 'it builds for two architectures, which takes half an hour'

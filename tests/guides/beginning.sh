@@ -52,7 +52,7 @@ END
     docker compose up --detach
     soon docker compose exec db psql --host localhost --username postgres --command "CREATE TABLE notes AS SELECT 'from compose'"
 
-    page docs/coming-from-compose.md
+    page docs/guides/coming-from-compose.md
     follow 'cd /srv/notes' 'jaco apply' "exits 3 '--copy-' jaco apply"
     follow 'docker compose stop'
     follow '--copy-compose-data'
@@ -70,7 +70,7 @@ in_swarm() { docker exec "$(docker ps -q -f name=shop_db)" psql --host localhost
 
 coming_from_swarm() {
     in_new_folder stacks
-    page docs/operations/coming-from-swarm.md
+    page docs/guides/coming-from-swarm.md
     block 'version: "3.8"' >stack.yml
     docker swarm init --advertise-addr "${node1:?}"
     printf sesame | docker secret create db_password -

@@ -3,7 +3,7 @@
 
 a_second_environment() {
     in_new_folder shop
-    page docs/operations/second-environment.md
+    page docs/guides/second-environment.md
     block 'image: postgres:15' >compose.yaml
     block 'only-for-staging' >staging.env
     block 'deployment: shop-staging' >jaco.staging.yaml
@@ -26,7 +26,7 @@ log_in() { jaco exec shop/app sh -c 'PGPASSWORD=${0:-$(cat /tmp/password)} psql 
 changing_a_password() {
     local database
     in_new_folder shop
-    page docs/operations/changing-a-password.md
+    page docs/guides/changing-a-password.md
     # The application reads its password once, as most do.
     # shellcheck disable=SC2016 # It is the container's variable.
     block 'image: shop-app' 'image: shop-app' 'image: python:3.11
@@ -53,14 +53,14 @@ ci_and_previews() {
     as_job() { export JACO_SERVER=${node2:?}:7000 JACO_CA_FINGERPRINT=$fingerprint JACO_TOKEN=$1; }
     as_operator() { unset JACO_SERVER JACO_CA_FINGERPRINT JACO_TOKEN; }
 
-    page docs/operations/deploying-from-ci.md
+    page docs/guides/deploying-from-ci.md
     follow 'jaco token issue'
     as_job "$(grep -E '^[0-9a-f]{64}$' "${said:?}")"
     COMMIT=1.22 follow 'jaco whoami'
     printed 'shop-ci*Applied revision'
     as_operator
 
-    page docs/operations/previews.md
+    page docs/guides/previews.md
     block 'domain: previews.example.org' >>jaco.yaml
     apply
     follow '--ttl 3d'
@@ -75,12 +75,12 @@ ci_and_previews() {
 
 sandboxes() {
     in_new_folder boxes
-    page docs/operations/sandboxes.md
+    page docs/guides/sandboxes.md
     block 'image: python:3.11' >jaco.yaml
     follow 'answer.py'
     printed 42
     follow '--role sandbox'
-    page docs/operations/e2b.md
+    page docs/guides/e2b.md
     tested_by 'pip install e2b' the_sdks_of_e2b_work_unchanged
 }
 
@@ -93,7 +93,7 @@ offer_a_route() {
 
 start_the_balancer() {
     local addresses=(192.0.2.1 "${node1:?}" 192.0.2.2 "$node2" 192.0.2.3 "${node3:?}")
-    page docs/operations/traffic.md
+    page docs/guides/traffic.md
     follow 'for node in' "${addresses[@]}"
     printed '403?403?403'
     block 'listen http' "${addresses[@]}" >haproxy.cfg
@@ -102,7 +102,7 @@ start_the_balancer() {
 }
 
 each_request_is_answered() {
-    page docs/operations/traffic.md
+    page docs/guides/traffic.md
     for _ in $(seq 12); do
         follow 'curl -sS -i' 192.0.2.10 127.0.0.1
         printed '200 OK'

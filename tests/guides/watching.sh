@@ -5,14 +5,14 @@ logs_and_usage() {
     write_the_shop
     apply
     soon says 200 visit shop.example.org
-    page docs/operations/logs.md
+    page docs/guides/logs.md
     follow 'the last 5 minutes' 'jaco logs shop/web -f' 'for_a_moment jaco logs shop/web -f'
     printed 'GET / HTTP'
     follow 'the answers with 5xx'
     echo 'Ready to accept' >leaked.key
     follow 'jaco logs purge' <<<hunter2
     says '(purged) connections' jaco logs shop/cache
-    page docs/operations/usage.md
+    page docs/guides/usage.md
     follow 'jaco top --since'
     printed host1
 }
@@ -21,7 +21,7 @@ alerts() {
     mkdir -p www
     touch www/beat
     busybox httpd -p 2586 -h "$PWD/www" </dev/null >/dev/null 2>&1
-    page docs/operations/watching.md
+    page docs/guides/watching.md
     tested_by 'jaco alert add ntfy' ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lines
     follow 'jaco alert add heartbeat' <<<"http://${node1:?}:2586/beat"
     follow 'the problems, each with what to do'
@@ -31,17 +31,17 @@ alerts() {
 
 scripts_and_scrapers() {
     cp /var/lib/jaco/node/ca.crt .
-    page docs/operations/http-api.md
+    page docs/guides/http-api.md
     follow 'api status/shop' node1 "$node1"
     printed '"revision"*"revision"'
-    page docs/operations/monitoring.md
+    page docs/guides/monitoring.md
     follow 'jaco.token' 'chown prometheus' 'chown nobody' /usr/share/jaco/ "${repository:?}/packaging/monitoring/"
     says jaco_ curl -fsS --cacert jaco-ca.crt -H "Authorization: Bearer $(cat jaco.token)" "https://$node1:7000/metrics"
     not_run 'systemctl edit' 'it opens an editor'
 }
 
 certificates_and_the_dashboard() {
-    page docs/operations/certificates.md
+    page docs/guides/certificates.md
     not_run 'acme_eab_key_id' 'it needs an account at a CA'
     not_run '/etc/jaco/dns-hook present' 'it shows what the leader calls'
     follow '--domains lan,home.arpa'
@@ -50,7 +50,7 @@ certificates_and_the_dashboard() {
         -addext subjectAltName=DNS:shop.example.org -addext basicConstraints=critical,CA:false -keyout key.pem -out fullchain.pem
     follow 'jaco certificate add'
 
-    page docs/operations/dashboard.md
+    page docs/guides/dashboard.md
     follow 'prints a link' 'jaco ui' 'for_a_moment jaco ui'
     printed localhost
     not_run 'ssh -t' 'it needs a second machine with ssh'

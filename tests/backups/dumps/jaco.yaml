@@ -1,4 +1,4 @@
-# The recipes of docs/operations/database.md.
+# The recipes of docs/guides/database.md.
 deployment: dumps
 services:
   - name: postgres

@@ -71,7 +71,7 @@ faults_of_the_directory() {
     refuses 'backup_incompatible*is damaged' jaco backup verify
     refuses 'backup_incompatible*backup of dumps has failed*is damaged' jaco backup now dumps
 
-    # The repair of docs/operations/backup.md.
+    # The repair of docs/guides/backup.md.
     refuses "$(basename "$pack" | cut -c 1-8)" plain check --read-data
     local snapshots
     mapfile -t snapshots < <(plain find --json --pack "$(basename "$pack")" | jq -r '.[].snapshot' | sort -u)

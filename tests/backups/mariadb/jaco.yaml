@@ -1,4 +1,4 @@
-# The recipe of docs/operations/database.md.
+# The recipe of docs/guides/database.md.
 deployment: mariadb
 services:
   - name: db
