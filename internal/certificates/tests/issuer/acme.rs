@@ -10,7 +10,7 @@ use jaco_state::{Store, Transaction};
 use jaco_types::{AcmeAccount, ErrorCode, ManagedCertificate, RouteTls::Auto};
 use serde_json::{Value, json};
 
-use crate::ca::{DEBIAN_12, Pebble, newest, post, refusing};
+use crate::ca::{DEBIAN_12, Pebble, ScriptedCa, newest, post};
 use crate::leader::{Leader, domain, until};
 
 const NAME: &str = "shop.example";
@@ -93,9 +93,9 @@ async fn a_domain_that_does_not_point_here_is_explained_and_backed_off_by_every_
 #[tokio::test]
 async fn limits_and_caa_are_named_and_retry_after_binds_the_operator_too() {
     let mut leader = Leader::new();
-    let (limited, _server) = refusing(&leader, "rateLimited", "Retry-After: 18446744073709551615\r\n").await;
-    let (forbidden, _server) = refusing(&leader, "caa", "").await;
-    leader.lead(&limited, |_| {}).await;
+    let limited = ScriptedCa::refusing(&leader, "rateLimited", "Retry-After: 18446744073709551615\r\n").await;
+    let forbidden = ScriptedCa::refusing(&leader, "caa", "").await;
+    leader.lead(&limited.directory, |_| {}).await;
     leader.route(NAME, Auto);
     leader.result("rate_limited").await;
     assert_eq!(
@@ -103,7 +103,7 @@ async fn limits_and_caa_are_named_and_retry_after_binds_the_operator_too() {
         leader.now() + 7 * 86_400_000
     );
     assert_eq!(leader.change(Change::Retry(domain(NAME))).await.unwrap_err().code, ErrorCode::CertFailed);
-    leader.set(&[("acme_ca", &forbidden)]).await.unwrap();
+    leader.set(&[("acme_ca", &forbidden.directory)]).await.unwrap();
     assert!(leader.result("caa").await.contains("CAA record"));
 }
 
@@ -112,9 +112,9 @@ async fn staging_comes_first_and_never_blocks_production_for_ever() {
     let (mut leader, production) = start(DEBIAN_12, json!({})).await;
     let good = Pebble::start(DEBIAN_12, &leader, json!({"certificateValidityPeriod": 600})).await;
     let blind = Pebble::start(DEBIAN_12, &leader, json!({"httpPort": 1})).await;
-    let (broken, _server) = refusing(&leader, "malformed", "").await;
+    let broken = ScriptedCa::refusing(&leader, "malformed", "").await;
     for (before, (directory, held_back)) in
-        [(&good.directory, 0), (&broken, 0), (&blind.directory, 2)].into_iter().enumerate()
+        [(&good.directory, 0), (&broken.directory, 0), (&blind.directory, 2)].into_iter().enumerate()
     {
         let name = format!("{before}.{NAME}");
         leader

@@ -1,13 +1,13 @@
-//! Runs the CAs of the tests: Pebble with its DNS server, and one that refuses everything.
+//! Runs the CAs of the tests: Pebble with its DNS server, and ones that answer by a script.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use jaco_identity::{HelloReader, SessionTickets, SystemWallClock, WallClock, WebAcceptor};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
@@ -94,28 +94,86 @@ pub(crate) async fn post(base: &str, path: &str, body: Value) {
     assert!(Command::new("curl").args(arguments).status().await.unwrap().success());
 }
 
-/// Serves a directory that answers every signed request with this problem. Pebble knows neither CAA records nor limits.
-pub(crate) async fn refusing(leader: &Leader, problem: &'static str, fields: &'static str) -> (String, JoinSet<()>) {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("https://localhost:{}/", listener.local_addr().unwrap().port());
-    let certificate = leader.ca_root.issue(&domain("localhost"), SystemWallClock.now_ms()).unwrap();
-    let acceptor = WebAcceptor::new(&certificate, &Arc::new(SessionTickets::new(SystemWallClock))).unwrap();
-    let problem_type = format!("urn:ietf:params:acme:error:{problem}");
-    let body = json!({"newNonce": url, "newAccount": url, "newOrder": url, "type": problem_type}).to_string();
-    let serve = async move {
-        let mut bytes = vec![0; 4096];
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let length = stream.read(&mut bytes).await.unwrap();
-            let hello = HelloReader::default().read(&bytes[..length]).unwrap().unwrap();
-            let mut stream = acceptor.accept(hello, stream).await.unwrap();
-            let status = if stream.read_u8().await.unwrap() == b'P' { 403 } else { 200 };
-            let answer = format!(
-                "HTTP/1.1 {status} \r\nReplay-Nonce: n\r\n{fields}Content-Length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            stream.write_all(answer.as_bytes()).await.unwrap();
-            let _closed = stream.read_to_end(&mut Vec::new()).await;
-        }
-    };
-    (url, JoinSet::from_iter([serve]))
+/// The answer of a [`ScriptedCa`] to a signed request.
+pub(crate) struct Answer {
+    pub(crate) status: u16,
+    /// Header fields, each with its line break.
+    pub(crate) fields: String,
+    pub(crate) body: Value,
+}
+
+impl Answer {
+    pub(crate) fn problem(kind: &str, fields: &str) -> Answer {
+        let body = json!({"type": format!("urn:ietf:params:acme:error:{kind}")});
+        Answer { status: 403, fields: fields.to_owned(), body }
+    }
+
+    pub(crate) fn created(url: &str, body: Value) -> Answer {
+        Answer { status: 201, fields: format!("Location: {url}\r\n"), body }
+    }
+}
+
+/// A signed request to a [`ScriptedCa`].
+pub(crate) struct Asked<'a> {
+    /// The URL of the CA, without a path.
+    pub(crate) base: &'a str,
+    /// `/account`, `/order`, or a path that the script has named.
+    pub(crate) path: &'a str,
+    /// Counts the requests for this path, from 1.
+    pub(crate) number: usize,
+}
+
+/// A CA for what Pebble cannot do: CAA records, limits, and orders that never end. It checks no signature.
+pub(crate) struct ScriptedCa {
+    pub(crate) directory: String,
+    paths: Arc<Mutex<Vec<String>>>,
+    _server: JoinSet<()>,
+}
+
+impl ScriptedCa {
+    pub(crate) async fn start(leader: &Leader, script: impl Fn(&Asked<'_>) -> Answer + Send + 'static) -> ScriptedCa {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let base = format!("https://localhost:{}", listener.local_addr().unwrap().port());
+        let directory = format!("{base}/directory");
+        let certificate = leader.ca_root.issue(&domain("localhost"), SystemWallClock.now_ms()).unwrap();
+        let acceptor = WebAcceptor::new(&certificate, &Arc::new(SessionTickets::new(SystemWallClock))).unwrap();
+        let paths: Arc<Mutex<Vec<String>>> = Arc::default();
+        let seen = Arc::clone(&paths);
+        let answer_to = move |request_line: &str| {
+            let Some(path) = request_line.strip_prefix("POST ").and_then(|rest| rest.split(' ').next()) else {
+                let [nonce, account, order] = ["nonce", "account", "order"].map(|path| format!("{base}/{path}"));
+                let body = json!({"newNonce": nonce, "newAccount": account, "newOrder": order});
+                return Answer { status: 200, fields: String::new(), body };
+            };
+            let mut seen = seen.lock().unwrap();
+            seen.push(path.to_owned());
+            script(&Asked { base: &base, path, number: seen.iter().filter(|other| *other == path).count() })
+        };
+        let serve = async move {
+            let mut bytes = vec![0; 4096];
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let length = stream.read(&mut bytes).await.unwrap();
+                let hello = HelloReader::default().read(&bytes[..length]).unwrap().unwrap();
+                let mut stream = BufReader::new(acceptor.accept(hello, stream).await.unwrap());
+                let mut request_line = String::new();
+                stream.read_line(&mut request_line).await.unwrap();
+                let Answer { status, fields, body } = answer_to(&request_line);
+                let body = body.to_string();
+                let head = format!("HTTP/1.1 {status} \r\nReplay-Nonce: n\r\n{fields}Content-Length: {}", body.len());
+                stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+                let _closed = stream.read_to_end(&mut Vec::new()).await;
+            }
+        };
+        ScriptedCa { directory, paths, _server: JoinSet::from_iter([serve]) }
+    }
+
+    /// Answers every signed request with this problem.
+    pub(crate) async fn refusing(leader: &Leader, problem: &'static str, fields: &'static str) -> ScriptedCa {
+        ScriptedCa::start(leader, move |_| Answer::problem(problem, fields)).await
+    }
+
+    /// The paths of the signed requests so far.
+    pub(crate) fn asked(&self) -> Vec<String> {
+        self.paths.lock().unwrap().clone()
+    }
 }

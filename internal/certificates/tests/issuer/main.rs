@@ -5,5 +5,7 @@
 
 mod acme;
 mod ca;
+mod commands;
+mod faulty_ca;
 mod leader;
 mod other_sources;
