@@ -5,9 +5,9 @@ use std::time::Duration;
 use instant_acme::{Account, CertificateIdentifier, ExternalAccountKey, NewAccount};
 use jaco_identity::WebFacts;
 use jaco_state::View;
-use jaco_types::{AcmeAccount, AcmeSettings, Claim, ClaimKind, IssuedCertificate, UserError, is_email_address};
+use jaco_types::{AcmeAccount, AcmeSettings, Claim, ClaimKind, IssuedCertificate, is_email_address};
 
-use crate::errors::key_error;
+use crate::error::{JobError, KeyError};
 use crate::job::Job;
 use crate::plan;
 use crate::settings::decode_hmac_key;
@@ -59,15 +59,15 @@ impl<'a> Session<'a> {
             }
         }
         let view = job.issuer.store.view();
-        let stored = view.get::<AcmeAccount>(&account_name).ok_or_else(|| key_error("the account is gone"))?;
+        let stored = view.get::<AcmeAccount>(&account_name).ok_or(KeyError::AccountGone)?;
         let credentials = serde_json::from_str(job.unseal(&view, stored, &stored.credentials)?.reveal())
-            .map_err(|_| key_error("the account is damaged"))?;
+            .map_err(|_| KeyError::AccountDamaged)?;
         let account = Account::builder_with_http(Box::new(https.clone())).from_credentials(credentials).await?;
         Ok(Session { job, settings, account, account_name, https: https.clone() })
     }
 
     /// Stores the time for renewal that the CA suggests (RFC 9773), and returns the pause until the next question.
-    pub(crate) async fn ask_renewal_time(job: &'a Job, settings: &'a AcmeSettings) -> Result<Duration, UserError> {
+    pub(crate) async fn ask_renewal_time(job: &'a Job, settings: &'a AcmeSettings) -> Result<Duration, JobError> {
         let issued = job.record(&job.issuer.store.view()).issued;
         let Some((id, issued)) = issued.as_ref().and_then(renewal_id).zip(issued) else { return Ok(ASK_EVERY) };
         let https = Https::new(&settings.ca_root).await?;
@@ -119,9 +119,9 @@ async fn create_account(
     let (account, credentials) = Account::builder_with_http(Box::new(https.clone()))
         .create(&new, directory.to_owned(), binding.as_ref())
         .await?;
-    let credentials = serde_json::to_string(&credentials).map_err(key_error)?.into();
+    let credentials = serde_json::to_string(&credentials).map_err(KeyError::AccountNotEncoded)?.into();
     let stored = job.edit(|edit| {
-        let credentials = edit.keyring.seal_text::<AcmeAccount>(name, &credentials).map_err(key_error)?;
+        let credentials = edit.keyring.seal_text::<AcmeAccount>(name, &credentials)?;
         edit.transaction.check_absent::<AcmeAccount>(name).put(AcmeAccount {
             name: name.to_owned(),
             url: account.id().to_owned(),

@@ -3,12 +3,9 @@
 use std::net::IpAddr;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{
-    CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardLogin, DashboardSite, Domain, ErrorCode, Route, RouteTls,
-    UserError,
-};
+use jaco_types::{CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardLogin, DashboardSite, Domain, Route, RouteTls};
 
-use crate::errors::invalid;
+use crate::error::{SettingError, SettingProblem};
 
 /// Of the keys of these settings.
 pub(crate) const PREFIX: &str = "dashboard_";
@@ -30,38 +27,35 @@ pub(crate) fn settings_of(site: &DashboardSite) -> [(&'static str, String); 3] {
     ]
 }
 
-pub(crate) fn set_one(site: &mut DashboardSite, key: &str, value: &str) -> Result<(), UserError> {
-    let refusal = |problem: &str| invalid(format!("{key}: {problem}")).with("field", key);
+pub(crate) fn set_one(site: &mut DashboardSite, key: &str, value: &str) -> Result<(), SettingProblem> {
     match (key, value) {
         ("dashboard_api", "true") => site.serves_api = true,
         ("dashboard_api", "false" | "") => site.serves_api = false,
-        ("dashboard_api", _) => return Err(refusal("the value must be true or false")),
+        ("dashboard_api", _) => return Err(SettingProblem::NoSwitch),
         ("dashboard_tls", "auto" | "") => site.tls = RouteTls::Auto,
         ("dashboard_tls", "internal") => site.tls = RouteTls::Internal,
         ("dashboard_tls", "off") => site.tls = RouteTls::Off,
-        ("dashboard_tls", _) => return Err(refusal("the value must be auto, internal or off")),
+        ("dashboard_tls", _) => return Err(SettingProblem::NoTlsMode),
         ("dashboard_domain", "") => site.domain = None,
         ("dashboard_domain", _) => {
-            let is_one_name = !value.contains('*') && value.parse::<IpAddr>().is_err();
-            let domain = Domain::new(&value.to_ascii_lowercase()).ok().filter(|_| is_one_name);
-            site.domain = Some(domain.ok_or_else(|| refusal("write one name, such as jaco.example.org"))?);
+            if value.contains('*') || value.parse::<IpAddr>().is_ok() {
+                return Err(SettingProblem::NoSingleName);
+            }
+            site.domain = Some(Domain::new(&value.to_ascii_lowercase()).map_err(|_| SettingProblem::NoSingleName)?);
         }
-        _ => {
-            return Err(refusal("the settings of the dashboard are dashboard_domain, dashboard_tls and dashboard_api"));
-        }
+        _ => return Err(SettingProblem::UnknownDashboardKey),
     }
     Ok(())
 }
 
 /// Writes the record, if it has changed.
-pub(crate) fn write(transaction: &mut Transaction, view: &View, site: DashboardSite) -> Result<(), UserError> {
+pub(crate) fn write(transaction: &mut Transaction, view: &View, site: DashboardSite) -> Result<(), SettingError> {
     let before = site_of(view);
     if site == before {
         return Ok(());
     }
     if !view.cluster().is_some_and(ClusterMeta::has_dashboard_site) {
-        let text = "a node runs a version without the dashboard: upgrade every node first";
-        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        return Err(SettingError::DashboardUpgradePending);
     }
     if site.domain != before.domain {
         check_no_route(transaction, view, &site)?;
@@ -85,12 +79,13 @@ pub fn end_logins<'a>(
     }
 }
 
-fn check_no_route(transaction: &mut Transaction, view: &View, site: &DashboardSite) -> Result<(), UserError> {
+fn check_no_route(transaction: &mut Transaction, view: &View, site: &DashboardSite) -> Result<(), SettingError> {
     let Some(domain) = &site.domain else { return Ok(()) };
     if let Some(route) = view.list::<Route>().find(|route| site.collides_with(&route.domain, route.tls)) {
-        let (owner, taken) = (&route.deployment, &route.domain);
-        let text = format!("deployment {owner} has a route on {taken}; the dashboard needs a domain of its own");
-        return Err(UserError::new(ErrorCode::RouteConflict, text).with("domain", taken).with("owner", owner));
+        return Err(SettingError::DashboardDomainTaken {
+            domain: route.domain.clone(),
+            owner: route.deployment.clone(),
+        });
     }
     // An apply that takes one of these names at the same moment writes its claim.
     let wildcard = domain.as_str().split_once('.').map(|(_, base)| format!("*.{base}"));

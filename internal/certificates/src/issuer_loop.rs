@@ -14,7 +14,7 @@ use jaco_types::{
 };
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::errors::key_error;
+use crate::error::{JobError, KeyError};
 use crate::issuer::Issuer;
 use crate::job::{Goal, Job};
 use crate::plan::{self, DAY_MS, Supply};
@@ -49,7 +49,7 @@ impl Issuer {
     }
 
     /// The writes that belong to no job.
-    fn upkeep(&self, view: &View) -> Result<Transaction, UserError> {
+    fn upkeep(&self, view: &View) -> Result<Transaction, JobError> {
         let (domains, now_ms) = (view.certificate_domains(), self.clock.now_ms());
         let mut transaction = Transaction::new(Actor::System);
         if view.version::<AcmeSettings>(CLUSTER_KEY).is_none() {
@@ -64,12 +64,12 @@ impl Issuer {
         }
         let tickets = view.get::<TicketSecrets>(CLUSTER_KEY);
         if !domains.is_empty() && tickets.is_none_or(|tickets| now_ms.abs_diff(tickets.made_at_ms) >= DAY_MS) {
-            let secret = SessionTickets::new_secret().map_err(key_error)?;
+            let secret = SessionTickets::new_secret().map_err(KeyError::Random)?;
             let sealed = self
                 .sealing
                 .keyring_for(&mut transaction, view)?
                 .seal_text::<TicketSecrets>(CLUSTER_KEY, &secret)
-                .map_err(key_error)?;
+                .map_err(KeyError::Seal)?;
             let secrets =
                 [sealed].into_iter().chain(tickets.and_then(|tickets| tickets.secrets.first().cloned())).collect();
             transaction.check_unchanged::<TicketSecrets>(CLUSTER_KEY, view.version::<TicketSecrets>(CLUSTER_KEY));
@@ -91,7 +91,7 @@ struct JobState {
 
 struct IssuerLoop {
     issuer: Arc<Issuer>,
-    tasks: JoinSet<Result<Duration, UserError>>,
+    tasks: JoinSet<Result<Duration, JobError>>,
     jobs: BTreeMap<Domain, JobState>,
     creating_account: Arc<tokio::sync::Mutex<()>>,
     warn_at: Duration,
@@ -140,8 +140,8 @@ fn goals(view: &View, term: u64, now_ms: u64) -> BTreeMap<&Domain, Goal> {
 impl IssuerLoop {
     fn collect_ended_jobs(&mut self) {
         while let Some(ended) = self.tasks.try_join_next_with_id() {
-            let (id, result) =
-                ended.unwrap_or_else(|error| (error.id(), Err(UserError::internal("the job broke off", error))));
+            let (id, result) = ended.unwrap_or_else(|error| (error.id(), Err(JobError::BrokeOff(error))));
+            let result = result.map_err(UserError::from);
             let mut jobs = self.jobs.iter_mut();
             let Some((domain, job)) = jobs.find(|(_, job)| job.task.as_ref().is_some_and(|task| task.id() == id))
             else {

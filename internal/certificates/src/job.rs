@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use jaco_identity::Keyring;
-use jaco_state::{Retry, Transaction, UpdateError, View, update};
+use jaco_state::{Retry, Transaction, View, update};
 use jaco_types::secret::SecretText;
-use jaco_types::{Actor, CertificateSource, Domain, ManagedCertificate, SealedValue, Stored, UserError};
+use jaco_types::{Actor, CertificateSource, Domain, ManagedCertificate, SealedValue, Stored};
 
-use crate::errors::key_error;
+use crate::error::{JobError, KeyError};
 use crate::issuer::Issuer;
 
 /// The conditions under which a job was started. It is stopped when one of them changes.
@@ -44,14 +44,14 @@ impl Job {
         view: &View,
         record: &T,
         value: &SealedValue,
-    ) -> Result<SecretText, UserError> {
-        self.issuer.sealing.keyring(view)?.open_text(record, value).map_err(key_error)
+    ) -> Result<SecretText, JobError> {
+        Ok(self.issuer.sealing.keyring(view)?.open_text(record, value).map_err(KeyError::Seal)?)
     }
 
     /// Changes the domain's record, unless another leader has taken over.
-    pub(crate) async fn edit(&self, change: impl Fn(&mut Edit<'_>) -> Result<(), UserError>) -> Result<(), UserError> {
+    pub(crate) async fn edit(&self, change: impl Fn(&mut Edit<'_>) -> Result<(), KeyError>) -> Result<(), JobError> {
         let key = self.domain.as_str();
-        let plan = |view: &View| {
+        let plan = |view: &View| -> Result<Option<Transaction>, JobError> {
             let mut transaction = Transaction::new(Actor::System);
             transaction
                 .check_term(self.goal.term)
@@ -64,9 +64,7 @@ impl Job {
             }
             Ok(Some(edit.transaction).filter(|transaction| !transaction.is_empty()))
         };
-        update(&self.issuer.store, Retry::default(), plan)
-            .await
-            .map(drop)
-            .map_err(UpdateError::<UserError>::into_user_error)
+        update(&self.issuer.store, Retry::default(), plan).await?;
+        Ok(())
     }
 }

@@ -12,7 +12,7 @@
 mod acme;
 mod change;
 mod dashboard_site;
-mod errors;
+mod error;
 mod issuer;
 mod issuer_loop;
 mod job;

@@ -1,9 +1,9 @@
 //! Turns a certificate into its stored form, in which the key is sealed.
 
 use jaco_identity::{Keyring, WebCertificate, WebFacts};
-use jaco_types::{IssuedCertificate, Stored, UserError};
+use jaco_types::{IssuedCertificate, Stored};
 
-use crate::errors::key_error;
+use crate::error::KeyError;
 
 /// The stored form of a certificate, for the record of this type and key.
 pub(crate) fn seal_certificate<T: Stored>(
@@ -11,9 +11,8 @@ pub(crate) fn seal_certificate<T: Stored>(
     record_key: &str,
     certificate: &WebCertificate,
     now_ms: u64,
-) -> Result<IssuedCertificate, UserError> {
-    let WebFacts { chain, issuer, serial, not_before_ms, not_after_ms, .. } =
-        WebFacts::read(&certificate.chain).map_err(key_error)?;
-    let key = keyring.seal_text::<T>(record_key, &certificate.key).map_err(key_error)?;
+) -> Result<IssuedCertificate, KeyError> {
+    let WebFacts { chain, issuer, serial, not_before_ms, not_after_ms, .. } = WebFacts::read(&certificate.chain)?;
+    let key = keyring.seal_text::<T>(record_key, &certificate.key)?;
     Ok(IssuedCertificate { chain, key, issuer, serial, not_before_ms, not_after_ms, stored_at_ms: now_ms })
 }

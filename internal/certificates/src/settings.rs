@@ -7,10 +7,10 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jaco_identity::{Keyring, WebFacts};
 use jaco_state::{Transaction, View};
 use jaco_types::secret::{HIDDEN, SecretText};
-use jaco_types::{AcmeSettings, CLUSTER_KEY, ClusterMeta, UserError, is_email_address};
+use jaco_types::{AcmeSettings, CLUSTER_KEY, ClusterMeta, is_email_address};
 
 use crate::dashboard_site;
-use crate::errors::{invalid, key_error};
+use crate::error::{KeyError, SettingError, SettingProblem};
 use crate::plan::LETS_ENCRYPT;
 
 const MAX_VALUE_BYTES: usize = 1024;
@@ -37,21 +37,23 @@ pub fn settings_of(cluster: &ClusterMeta, acme: &AcmeSettings) -> BTreeMap<&'sta
 
 /// Checks the value of a setting that is a text, and returns it as it is stored. An empty text means the default.
 pub fn check_setting(key: &str, value: &str) -> Result<String, String> {
+    stored_text(key, value).map_err(|problem| problem.to_string())
+}
+
+fn stored_text(key: &str, value: &str) -> Result<String, SettingProblem> {
     let is_https =
         || value.parse::<http::Uri>().is_ok_and(|url| url.scheme_str() == Some("https") && !value.contains('@'));
-    let problem = match key {
-        "acme_ca" if value.is_empty() => return Ok(LETS_ENCRYPT.to_owned()),
-        _ if value.is_empty() => return Ok(String::new()),
-        "acme_ca_root" => return WebFacts::read(value).map(|root| root.chain).map_err(|error| error.to_string()),
-        "acme_ca" if !is_https() => "is not an https URL",
-        "acme_email" if !is_email_address(value) => "is not an e-mail address",
-        "acme_eab_hmac_key" if decode_hmac_key(value).is_none() => "is not base64url",
-        _ if value.len() > MAX_VALUE_BYTES || !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
-            "is too long, or has spaces"
-        }
-        _ => return Ok(value.to_owned()),
-    };
-    Err(format!("the value {problem}"))
+    let is_short_word = || value.len() <= MAX_VALUE_BYTES && value.bytes().all(|byte| byte.is_ascii_graphic());
+    match key {
+        "acme_ca" if value.is_empty() => Ok(LETS_ENCRYPT.to_owned()),
+        _ if value.is_empty() => Ok(String::new()),
+        "acme_ca_root" => WebFacts::read(value).map(|root| root.chain).map_err(SettingProblem::NoCertificate),
+        "acme_ca" if !is_https() => Err(SettingProblem::NoHttpsUrl),
+        "acme_email" if !is_email_address(value) => Err(SettingProblem::NoEmailAddress),
+        "acme_eab_hmac_key" if decode_hmac_key(value).is_none() => Err(SettingProblem::NoBase64),
+        _ if !is_short_word() => Err(SettingProblem::NoShortWord),
+        _ => Ok(value.to_owned()),
+    }
 }
 
 pub(crate) fn decode_hmac_key(text: &str) -> Option<Vec<u8>> {
@@ -64,24 +66,21 @@ pub(crate) fn set(
     view: &View,
     keyring: &Keyring,
     values: &BTreeMap<String, SecretText>,
-) -> Result<(), UserError> {
+) -> Result<(), SettingError> {
     let (Some(mut cluster), Some(mut acme)) = (view.cluster().cloned(), view.get::<AcmeSettings>(CLUSTER_KEY).cloned())
     else {
-        return Err(UserError::new(
-            jaco_types::ErrorCode::NoLeader,
-            "the leader has not stored the settings yet; try again",
-        ));
+        return Err(SettingError::NotStoredYet);
     };
     let mut site = dashboard_site::site_of(view);
     for (key, value) in values {
         if key.starts_with(dashboard_site::PREFIX) {
-            dashboard_site::set_one(&mut site, key, value.reveal())?;
+            dashboard_site::set_one(&mut site, key, value.reveal()).map_err(|problem| problem.of(key))?;
         } else {
             set_one(&mut cluster, &mut acme, keyring, key, value.reveal())?;
         }
     }
     if acme.eab_key_id.is_empty() != acme.eab_hmac_key.is_none() {
-        return Err(invalid("acme_eab_key_id and acme_eab_hmac_key belong together; set both in one command"));
+        return Err(SettingError::HalfExternalAccount);
     }
     let all = settings_of(&cluster, &acme).into_iter().chain(dashboard_site::settings_of(&site));
     transaction.audit("cluster_set", all.filter(|(key, _)| values.contains_key(*key)));
@@ -101,17 +100,16 @@ fn set_one(
     keyring: &Keyring,
     key: &str,
     value: &str,
-) -> Result<(), UserError> {
-    let refusal = |problem: &str| invalid(format!("{key}: {problem}")).with("field", key);
-    let text = || check_setting(key, value).map_err(|problem| refusal(&problem));
-    let switch = || value.parse().map_err(|_| refusal("the value must be true or false"));
+) -> Result<(), SettingError> {
+    let text = || stored_text(key, value).map_err(|problem| problem.of(key));
+    let switch = || value.parse().map_err(|_| SettingProblem::NoSwitch.of(key));
     match key {
         "acme_ca" => acme.ca = text()?,
         "acme_ca_root" => acme.ca_root = text()?,
         "acme_eab_hmac_key" if value.is_empty() => acme.eab_hmac_key = None,
         "acme_eab_hmac_key" => {
             acme.eab_hmac_key =
-                Some(keyring.seal_text::<AcmeSettings>(CLUSTER_KEY, &text()?.into()).map_err(key_error)?)
+                Some(keyring.seal_text::<AcmeSettings>(CLUSTER_KEY, &text()?.into()).map_err(KeyError::Seal)?)
         }
         "acme_eab_key_id" => acme.eab_key_id = text()?,
         "acme_email" => acme.email = text()?,
@@ -122,14 +120,10 @@ fn set_one(
             let silence =
                 humantime::parse_duration(value).ok().filter(|silence| ClusterMeta::NODE_DOWN_AFTER.contains(silence));
             cluster.node_down_after_ms =
-                silence.ok_or_else(|| refusal("the value must be between 5s and 10m"))?.as_millis() as u64;
+                silence.ok_or_else(|| SettingProblem::SilenceOutOfRange.of(key))?.as_millis() as u64;
         }
-        "ipam_pool" | "mesh_cidr" => return Err(refusal("it was fixed by `jaco cluster init`")),
-        _ => {
-            return Err(refusal(
-                "the cluster has no such setting; `jaco cluster settings` lists them, and all others are in each node's jacod.yaml",
-            ));
-        }
+        "ipam_pool" | "mesh_cidr" => return Err(SettingProblem::Fixed.of(key)),
+        _ => return Err(SettingProblem::UnknownKey.of(key)),
     }
     Ok(())
 }

@@ -1,12 +1,11 @@
 //! Describes the certificates for `status`, the log and the metrics. Pure.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use jaco_state::View;
 use jaco_types::{
     CLUSTER_KEY, CertificateSource, CustomCertificate, Domain, IssuedCertificate, ManagedCertificate, RouteTls,
 };
 
+use crate::error::date;
 use crate::plan::{self, Staging, Supply};
 
 /// The state of a domain's certificate.
@@ -97,8 +96,4 @@ impl<'a> CertificateStatus<'a> {
         self.next_attempt_ms =
             Some(plan::next_attempt_ms(record, source, plan::settings_version(view), now_ms)).filter(|at| *at > now_ms);
     }
-}
-
-pub(crate) fn date(time_ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string()
 }

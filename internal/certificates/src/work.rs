@@ -5,12 +5,12 @@ use std::time::Duration;
 use jaco_identity::WebCertificate;
 use jaco_types::{
     AcmeSettings, CLUSTER_KEY, CertificateFailure, CertificateSource, FailureClass, InternalAuthority,
-    ManagedCertificate, UserError,
+    ManagedCertificate,
 };
 
 use crate::acme::failure::{Failure, OrderError};
 use crate::acme::{Session, diagnosis};
-use crate::errors::key_error;
+use crate::error::{JobError, KeyError};
 use crate::job::{Edit, Job};
 use crate::plan::{self, MINUTE_MS};
 use crate::seal::seal_certificate;
@@ -35,9 +35,9 @@ pub(crate) enum Work {
 
 impl Job {
     /// Returns the pause before the same work may be done again. The backoff after a failed order is in the store instead.
-    pub(crate) async fn run(self, work: Work) -> Result<Duration, UserError> {
+    pub(crate) async fn run(self, work: Work) -> Result<Duration, JobError> {
         // A new leader may not have applied the last order of its predecessor yet.
-        let view = self.issuer.store.linearizable_view().await.map_err(|error| error.user_error())?;
+        let view = self.issuer.store.linearizable_view().await?;
         let (record, now_ms) = (self.record(&view), self.issuer.clock.now_ms());
         let is_due = plan::next_attempt_ms(&record, &self.goal.source, self.goal.settings_version, now_ms) <= now_ms;
         let settings = view
@@ -57,7 +57,7 @@ impl Job {
         Ok(Duration::ZERO)
     }
 
-    async fn sign(&self) -> Result<(), UserError> {
+    async fn sign(&self) -> Result<(), JobError> {
         let view = self.issuer.store.view();
         let Some(authority) = view.get::<InternalAuthority>(CLUSTER_KEY) else { return Ok(()) };
         let now_ms = self.issuer.clock.now_ms();
@@ -67,19 +67,16 @@ impl Job {
             .issued
             .is_some_and(|issued| !(issued.not_before_ms..issued.not_after_ms).contains(&now_ms));
         if looks_invalid && !plan::is_clock_credible(&view, &authority.root, now_ms) {
-            return Err(UserError::new(
-                jaco_types::ErrorCode::CertFailed,
-                "the leader's clock is wrong, so the certificate is not replaced; set the clock",
-            ));
+            return Err(JobError::WrongClock);
         }
         let root = WebCertificate {
             chain: authority.root.chain.clone(),
             key: self.unseal(&view, authority, &authority.root.key)?,
         };
-        self.store_certificate(&root.issue(&self.domain, now_ms).map_err(key_error)?, "internal").await
+        self.store_certificate(&root.issue(&self.domain, now_ms).map_err(KeyError::Certificate)?, "internal").await
     }
 
-    async fn order(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> Result<Duration, UserError> {
+    async fn order(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> Result<Duration, JobError> {
         let on_staging = self.issuer.staging.applies(settings, record);
         if let Some(missing) = diagnosis::missing_name(&*self.issuer.surroundings, &self.domain).await {
             if record.failure.as_ref().is_none_or(|last| last.class != missing.class || last.source != self.goal.source)
@@ -99,12 +96,12 @@ impl Job {
             }
             Ok(certificate) => self.store_certificate(&certificate, "production").await?,
             Err(OrderError::Failed(failure)) => self.store_failure(&failure, on_staging).await?,
-            Err(OrderError::Store(error)) => return Err(error),
+            Err(OrderError::Interrupted(error)) => return Err(error),
         }
         Ok(Duration::ZERO)
     }
 
-    async fn store_certificate(&self, certificate: &WebCertificate, environment: &str) -> Result<(), UserError> {
+    async fn store_certificate(&self, certificate: &WebCertificate, environment: &str) -> Result<(), JobError> {
         let domain = self.domain.as_str();
         self.edit(|Edit { record, transaction, keyring, .. }| {
             let issued =
@@ -125,7 +122,7 @@ impl Job {
         Ok(())
     }
 
-    async fn store_failure(&self, failure: &Failure, on_staging: bool) -> Result<(), UserError> {
+    async fn store_failure(&self, failure: &Failure, on_staging: bool) -> Result<(), JobError> {
         let (domain, class) = (self.domain.as_str(), failure.class);
         let environment = if on_staging { "staging" } else { "production" };
         tracing::warn!(

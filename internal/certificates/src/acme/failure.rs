@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use instant_acme::{Error, Problem};
-use jaco_types::{FailureClass, UserError};
+use jaco_types::FailureClass;
+
+use crate::error::{JobError, KeyError};
 
 /// A text from the CA is cut to this length, because it is stored.
 const MAX_CHARACTERS: usize = 700;
@@ -13,7 +15,7 @@ pub(crate) enum OrderError {
     /// The failure is stored and backed off.
     Failed(Failure),
     /// This node cannot write or open a record, usually because it no longer leads.
-    Store(UserError),
+    Interrupted(JobError),
 }
 
 #[derive(Debug)]
@@ -109,8 +111,14 @@ impl From<Error> for OrderError {
     }
 }
 
-impl From<UserError> for OrderError {
-    fn from(error: UserError) -> Self {
-        OrderError::Store(error)
+impl From<JobError> for OrderError {
+    fn from(error: JobError) -> Self {
+        OrderError::Interrupted(error)
+    }
+}
+
+impl From<KeyError> for OrderError {
+    fn from(error: KeyError) -> Self {
+        OrderError::Interrupted(error.into())
     }
 }

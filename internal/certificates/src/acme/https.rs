@@ -12,11 +12,13 @@ use hyper_util::rt::TokioIo;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use jaco_identity::WebConnector;
 use jaco_state::BoxFuture;
-use jaco_types::{HTTPS_PORT, UserError};
+use jaco_types::HTTPS_PORT;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+
+use crate::error::JobError;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for one address of the CA. A host often has an IPv6 route that leads nowhere.
@@ -40,13 +42,12 @@ pub(super) struct Notes {
 }
 
 impl Https {
-    pub(super) async fn new(extra_roots: &str) -> Result<Self, UserError> {
-        let failed = |reason: String| UserError::internal("the trusted roots cannot be loaded", reason);
+    pub(super) async fn new(extra_roots: &str) -> Result<Self, JobError> {
         let roots = extra_roots.to_owned();
         let loaded = tokio::task::spawn_blocking(move || WebConnector::new(&roots))
             .await
-            .map_err(|error| failed(error.to_string()))?;
-        Ok(Https { connector: loaded.map_err(|error| failed(error.to_string()))?, notes: Arc::default() })
+            .map_err(|error| JobError::Roots(error.into()))?;
+        Ok(Https { connector: loaded.map_err(|error| JobError::Roots(error.into()))?, notes: Arc::default() })
     }
 
     pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {

@@ -10,7 +10,7 @@ use jaco_types::{AcmeAccount, AcmeOrder, AcmeSettings, FailureClass, ManagedCert
 use super::failure::{Failure, OrderError, Remedy};
 use super::https::Https;
 use super::{Session, renewal_id};
-use crate::errors::key_error;
+use crate::error::KeyError;
 use crate::job::{Edit, Job};
 use crate::plan::{self, ORDER_WINDOW_MS};
 
@@ -62,7 +62,7 @@ impl Session<'_> {
             Box::pin(self.validate(&mut order)).await?;
         }
         if order.state().status == OrderStatus::Ready {
-            order.finalize_csr(&WebCertificate::request(domain, &key).map_err(key_error)?).await?;
+            order.finalize_csr(&WebCertificate::request(domain, &key).map_err(KeyError::Certificate)?).await?;
         }
         let certificate = WebCertificate { chain: order.poll_certificate(&POLLING).await?, key };
         let problem = match certificate.check() {
@@ -103,9 +103,9 @@ impl Session<'_> {
             return Err(Failure { retry_after: Some(Duration::from_millis(end_ms - now_ms)), ..failure }.into());
         }
         let order = self.send_order(&record, is_last_try).await?;
-        let key = WebCertificate::new_key().map_err(key_error)?;
+        let key = WebCertificate::new_key().map_err(KeyError::Certificate)?;
         job.edit(|Edit { record, transaction, view, keyring }| {
-            let key = keyring.seal_text::<ManagedCertificate>(job.domain.as_str(), &key).map_err(key_error)?;
+            let key = keyring.seal_text::<ManagedCertificate>(job.domain.as_str(), &key)?;
             record.order =
                 Some(AcmeOrder { account: name.to_owned(), url: order.url().to_owned(), key, key_authorization: None });
             if let Some(mut account) = view.get::<AcmeAccount>(name).cloned() {

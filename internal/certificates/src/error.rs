@@ -1,0 +1,225 @@
+//! Says why a command or a job has failed, and gives each failure its code and details.
+//!
+//! A failed order is no such error: it is stored in the domain's record, see [`crate::acme::failure`].
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use jaco_identity::{RandomError, SealError, WebError};
+use jaco_state::{ProposeError, UpdateError};
+use jaco_types::{DeploymentName, Domain, ErrorCode, UserError};
+use tokio::task::JoinError;
+
+/// Why a key cannot be made, sealed or opened.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error(transparent)]
+    Seal(#[from] SealError),
+    #[error(transparent)]
+    Certificate(#[from] WebError),
+    #[error(transparent)]
+    Random(#[from] RandomError),
+    #[error(transparent)]
+    AccountNotEncoded(serde_json::Error),
+    /// The parser's text is left out, because it may quote the account's key.
+    #[error("the account is damaged")]
+    AccountDamaged,
+    #[error("the account is gone")]
+    AccountGone,
+}
+
+/// Why a job has ended without storing a result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JobError {
+    #[error("the leader's clock is wrong, so the certificate is not replaced; set the clock")]
+    WrongClock,
+    #[error("the trusted roots cannot be loaded")]
+    Roots(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("the job broke off")]
+    BrokeOff(#[source] JoinError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    /// The store or the data keys have refused, usually because this node no longer leads.
+    #[error(transparent)]
+    Cluster(#[from] UserError),
+}
+
+/// Why a command of an operator is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error("a node runs a version without this command: upgrade every node first")]
+    UpgradePending,
+    #[error(transparent)]
+    BadCertificate(WebError),
+    #[error("the certificate has no DNS name in subjectAltName, so no browser accepts it")]
+    NoDnsName,
+    #[error("the certificate of {name} has expired at {}; get a new one", date(*.at_ms))]
+    Expired { name: Domain, at_ms: u64 },
+    #[error("the certificate of {name} is valid only from {}; add it then", date(*.from_ms))]
+    NotValidYet { name: Domain, from_ms: u64 },
+    #[error("a cluster has at most {limit} custom certificates; remove one with `jaco certificate remove`")]
+    TooManyCertificates { limit: usize },
+    #[error(
+        "it would replace the certificate that serves {routed}, and does not cover that name; \
+         if that is meant, run `jaco certificate remove '{name}'` first"
+    )]
+    LosesCover { name: Domain, routed: Domain },
+    #[error("no custom certificate is named {name}; the one that covers it is named '{covering}'")]
+    NamedOtherwise { name: Domain, covering: Domain },
+    #[error("no custom certificate is named {0}; certificates that JACO has got itself go with their routes")]
+    NotCustom(Domain),
+    #[error("{0} has no failed order; `jaco certificate list` shows its state")]
+    NothingToRetry(Domain),
+    #[error("the CA's limits allow no order for {domain} before {}; it is made then", date(*.until_ms))]
+    HeldByCa { domain: Domain, until_ms: u64 },
+    #[error("--domains takes 1 to {limit} domains without `*.`; each includes all names below it")]
+    BadZones { limit: usize },
+    #[error(
+        "there is an internal authority for {zones}; \
+         --replace makes a new root, which every client has to install again"
+    )]
+    AuthorityExists { zones: String },
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    /// This node lacks the newest data key.
+    #[error(transparent)]
+    Cluster(#[from] UserError),
+}
+
+/// Why `jaco cluster set` is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingError {
+    #[error("the leader has not stored the settings yet; try again")]
+    NotStoredYet,
+    #[error("{key}: {problem}")]
+    Refused { key: String, problem: SettingProblem },
+    #[error("acme_eab_key_id and acme_eab_hmac_key belong together; set both in one command")]
+    HalfExternalAccount,
+    #[error("a node runs a version without the dashboard: upgrade every node first")]
+    DashboardUpgradePending,
+    #[error("deployment {owner} has a route on {domain}; the dashboard needs a domain of its own")]
+    DashboardDomainTaken { domain: Domain, owner: DeploymentName },
+    #[error(transparent)]
+    Key(#[from] KeyError),
+}
+
+/// What is wrong with the key or the value of one setting.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SettingProblem {
+    #[error("the value is not an https URL")]
+    NoHttpsUrl,
+    #[error("the value is not an e-mail address")]
+    NoEmailAddress,
+    #[error("the value is not base64url")]
+    NoBase64,
+    #[error("the value is too long, or has spaces")]
+    NoShortWord,
+    #[error(transparent)]
+    NoCertificate(WebError),
+    #[error("the value must be true or false")]
+    NoSwitch,
+    #[error("the value must be between 5s and 10m")]
+    SilenceOutOfRange,
+    #[error("the value must be auto, internal or off")]
+    NoTlsMode,
+    #[error("write one name, such as jaco.example.org")]
+    NoSingleName,
+    #[error("it was fixed by `jaco cluster init`")]
+    Fixed,
+    #[error(
+        "the cluster has no such setting; `jaco cluster settings` lists them, \
+         and all others are in each node's jacod.yaml"
+    )]
+    UnknownKey,
+    #[error("the settings of the dashboard are dashboard_domain, dashboard_tls and dashboard_api")]
+    UnknownDashboardKey,
+}
+
+impl SettingProblem {
+    /// The error of the setting with this key.
+    pub(crate) fn of(self, key: &str) -> SettingError {
+        SettingError::Refused { key: key.to_owned(), problem: self }
+    }
+}
+
+impl From<ProposeError> for JobError {
+    fn from(error: ProposeError) -> Self {
+        JobError::Cluster(error.user_error())
+    }
+}
+
+impl From<UpdateError<JobError>> for JobError {
+    fn from(error: UpdateError<JobError>) -> Self {
+        match error {
+            UpdateError::Plan(error) => error,
+            UpdateError::Propose(error) => error.into(),
+        }
+    }
+}
+
+impl From<KeyError> for UserError {
+    fn from(error: KeyError) -> Self {
+        UserError::internal("a key cannot be made, sealed or opened on this node", error)
+    }
+}
+
+impl From<JobError> for UserError {
+    fn from(error: JobError) -> Self {
+        let text = error.to_string();
+        match error {
+            JobError::WrongClock => UserError::new(ErrorCode::CertFailed, text),
+            JobError::Roots(reason) => UserError::internal(text, reason),
+            JobError::BrokeOff(reason) => UserError::internal(text, reason),
+            JobError::Key(error) => error.into(),
+            JobError::Cluster(error) => error,
+        }
+    }
+}
+
+impl From<ChangeError> for UserError {
+    fn from(error: ChangeError) -> Self {
+        let text = error.to_string();
+        match error {
+            ChangeError::UpgradePending => UserError::new(ErrorCode::VersionIncompatible, text),
+            ChangeError::BadCertificate(_)
+            | ChangeError::NoDnsName
+            | ChangeError::Expired { .. }
+            | ChangeError::NotValidYet { .. }
+            | ChangeError::LosesCover { .. }
+            | ChangeError::BadZones { .. } => UserError::new(ErrorCode::ValidationFailed, text),
+            ChangeError::TooManyCertificates { .. } => UserError::new(ErrorCode::RequestTooLarge, text),
+            ChangeError::NamedOtherwise { name: domain, .. }
+            | ChangeError::NotCustom(domain)
+            | ChangeError::NothingToRetry(domain) => {
+                UserError::new(ErrorCode::CertificateNotFound, text).with("domain", domain)
+            }
+            ChangeError::HeldByCa { domain, .. } => UserError::new(ErrorCode::CertFailed, text).with("domain", domain),
+            ChangeError::AuthorityExists { .. } => UserError::new(ErrorCode::NameConflict, text),
+            ChangeError::Setting(error) => error.into(),
+            ChangeError::Key(error) => error.into(),
+            ChangeError::Cluster(error) => error,
+        }
+    }
+}
+
+impl From<SettingError> for UserError {
+    fn from(error: SettingError) -> Self {
+        let text = error.to_string();
+        match error {
+            SettingError::NotStoredYet => UserError::new(ErrorCode::NoLeader, text),
+            SettingError::Refused { key, .. } => UserError::new(ErrorCode::ValidationFailed, text).with("field", key),
+            SettingError::HalfExternalAccount => UserError::new(ErrorCode::ValidationFailed, text),
+            SettingError::DashboardUpgradePending => UserError::new(ErrorCode::VersionIncompatible, text),
+            SettingError::DashboardDomainTaken { domain, owner } => {
+                UserError::new(ErrorCode::RouteConflict, text).with("domain", domain).with("owner", owner)
+            }
+            SettingError::Key(error) => error.into(),
+        }
+    }
+}
+
+/// A time as errors and warnings show it.
+pub(crate) fn date(time_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string()
+}
