@@ -28,7 +28,7 @@ const ASK_EVERY: Duration = Duration::from_hours(6);
 const ASK_AT_MOST_EVERY: Duration = Duration::from_secs(60);
 
 /// An open account, for one job.
-pub(crate) struct Session<'a> {
+pub(crate) struct OpenAccount<'a> {
     job: &'a Job,
     settings: &'a AcmeSettings,
     account: Account,
@@ -37,7 +37,7 @@ pub(crate) struct Session<'a> {
     https: Https,
 }
 
-impl<'a> Session<'a> {
+impl<'a> OpenAccount<'a> {
     /// Opens the account for the domain's contact, and creates it if there is none.
     async fn open(
         job: &'a Job,
@@ -55,7 +55,7 @@ impl<'a> Session<'a> {
         if view.get::<AcmeAccount>(&account_name).is_none() {
             let _only_one = job.creating_account.lock().await;
             if job.issuer.store.view().get::<AcmeAccount>(&account_name).is_none() {
-                create_account(job, settings, https, (directory, contact), &account_name).await?;
+                create_account(job, settings, https, &Registration { directory, contact, name: &account_name }).await?;
             }
         }
         let view = job.issuer.store.view();
@@ -63,17 +63,18 @@ impl<'a> Session<'a> {
         let credentials = serde_json::from_str(job.unseal(&view, stored, &stored.credentials)?.reveal())
             .map_err(|_| KeyError::AccountDamaged)?;
         let account = Account::builder_with_http(Box::new(https.clone())).from_credentials(credentials).await?;
-        Ok(Session { job, settings, account, account_name, https: https.clone() })
+        Ok(OpenAccount { job, settings, account, account_name, https: https.clone() })
     }
 
     /// Stores the time for renewal that the CA suggests (RFC 9773), and returns the pause until the next question.
     pub(crate) async fn ask_renewal_time(job: &'a Job, settings: &'a AcmeSettings) -> Result<Duration, JobError> {
         let issued = job.record(&job.issuer.store.view()).issued;
-        let Some((id, issued)) = issued.as_ref().and_then(renewal_id).zip(issued) else { return Ok(ASK_EVERY) };
+        let Some(issued) = issued else { return Ok(ASK_EVERY) };
+        let Some(id) = renewal_id(&issued) else { return Ok(ASK_EVERY) };
         let https = Https::new(&settings.ca_root).await?;
         let asked = async {
             Ok::<_, OrderError>(
-                Session::open(job, settings, &settings.ca, &https).await?.account.renewal_info(&id).await?,
+                OpenAccount::open(job, settings, &settings.ca, &https).await?.account.renewal_info(&id).await?,
             )
         };
         // Many CAs suggest nothing. The certificate is then renewed at two thirds of its life.
@@ -101,13 +102,22 @@ fn deployment_contact<'v>(job: &Job, view: &'v View) -> Option<&'v str> {
     view.active_spec(&claim.owner)?.acme_email.as_deref().filter(|address| is_email_address(address))
 }
 
+/// An account that is about to be created.
+struct Registration<'a> {
+    directory: &'a str,
+    /// An e-mail address, or empty.
+    contact: &'a str,
+    /// The key of its [`AcmeAccount`].
+    name: &'a str,
+}
+
 async fn create_account(
     job: &Job,
     settings: &AcmeSettings,
     https: &Https,
-    (directory, contact): (&str, &str),
-    name: &str,
+    registration: &Registration<'_>,
 ) -> Result<(), OrderError> {
+    let Registration { directory, contact, name } = *registration;
     let hmac_key =
         settings.eab_hmac_key.as_ref().map(|key| job.unseal(&job.issuer.store.view(), settings, key)).transpose()?;
     let binding = hmac_key

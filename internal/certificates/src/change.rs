@@ -73,7 +73,7 @@ impl Change {
             if let Some(request) = request {
                 transaction.request_id(request);
             }
-            Ok(Some(transaction).filter(|transaction| !transaction.is_empty()))
+            if transaction.is_empty() { Ok(None) } else { Ok(Some(transaction)) }
         };
         update(store, Retry::default(), plan).await.map(drop).map_err(UpdateError::<ChangeError>::into_user_error)
     }
@@ -99,8 +99,9 @@ fn add(
         return Err(ChangeError::TooManyCertificates { limit: MAX_CUSTOM });
     }
     let loses_cover = |routed: &&Domain| {
-        view.custom_certificate(routed).is_some_and(|present| present.name == name)
-            && !domains.iter().any(|domain| domain.covers(routed))
+        let is_served_by_replaced = view.custom_certificate(routed).is_some_and(|present| present.name == name);
+        let stays_covered = domains.iter().any(|domain| domain.covers(routed));
+        is_served_by_replaced && !stays_covered
     };
     if let Some(routed) = view.certificate_domains().into_keys().find(loses_cover) {
         return Err(ChangeError::LosesCover { name, routed: routed.clone() });
@@ -133,6 +134,7 @@ fn retry(transaction: &mut Transaction, view: &View, domain: &Domain, now_ms: u6
         return Err(ChangeError::HeldByCa { domain: domain.clone(), until_ms: failure.retry_not_before_ms });
     }
     failure.backoff_until_ms = 0;
+    // The stored order may be what keeps failing.
     record.order = None;
     transaction.check_unchanged::<ManagedCertificate>(key, view.version::<ManagedCertificate>(key)).put(record);
     transaction.audit("certificate_retry", [("domain", key)]);

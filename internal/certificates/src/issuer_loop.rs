@@ -50,20 +50,19 @@ impl Issuer {
 
     /// The writes that belong to no job.
     fn upkeep(&self, view: &View) -> Result<Transaction, JobError> {
-        let (domains, now_ms) = (view.certificate_domains(), self.clock.now_ms());
+        let domains = view.certificate_domains();
+        let now_ms = self.clock.now_ms();
         let mut transaction = Transaction::new(Actor::System);
         if view.version::<AcmeSettings>(CLUSTER_KEY).is_none() {
             transaction.check_absent::<AcmeSettings>(CLUSTER_KEY).put(self.first_settings.clone());
         }
-        for unused in view
-            .list::<ManagedCertificate>()
-            .filter(|record| !domains.contains_key(&record.domain))
-            .take(DELETES_AT_ONCE)
-        {
+        let is_unused = |record: &&ManagedCertificate| !domains.contains_key(&record.domain);
+        for unused in view.list::<ManagedCertificate>().filter(is_unused).take(DELETES_AT_ONCE) {
             transaction.delete::<ManagedCertificate>(unused.domain.as_str());
         }
         let tickets = view.get::<TicketSecrets>(CLUSTER_KEY);
-        if !domains.is_empty() && tickets.is_none_or(|tickets| now_ms.abs_diff(tickets.made_at_ms) >= DAY_MS) {
+        let is_secret_due = tickets.is_none_or(|tickets| now_ms.abs_diff(tickets.made_at_ms) >= DAY_MS);
+        if is_secret_due && !domains.is_empty() {
             let secret = SessionTickets::new_secret().map_err(KeyError::Random)?;
             let sealed = self
                 .sealing
@@ -105,9 +104,8 @@ impl LoopBody for IssuerLoop {
         // The view is taken afterwards, so that it has the results of these jobs.
         self.collect_ended_jobs();
         let view = issuer.store.view();
-        let (Leadership::Leader { term }, true) =
-            (issuer.store.leadership(), view.cluster().is_some_and(ClusterMeta::has_https))
-        else {
+        let has_https = view.cluster().is_some_and(ClusterMeta::has_https);
+        let (Leadership::Leader { term }, true) = (issuer.store.leadership(), has_https) else {
             self.stop_jobs_except(&BTreeMap::new());
             return Ok(());
         };
@@ -150,7 +148,8 @@ impl IssuerLoop {
             if let Err(error) = &result {
                 tracing::warn!(%domain, %error, details = ?error.details, "work on a certificate was interrupted");
             }
-            (job.task, job.rests_until) = (None, self.issuer.clock.monotonic() + result.unwrap_or(ERROR_PAUSE));
+            job.task = None;
+            job.rests_until = self.issuer.clock.monotonic() + result.unwrap_or(ERROR_PAUSE);
         }
     }
 
@@ -166,7 +165,8 @@ impl IssuerLoop {
             .collect();
         due.sort_by_key(|(work, domain, _)| (*work, self.jobs.get(domain).map(|job| job.rests_until)));
         for (work, domain, goal) in due {
-            if self.tasks.len() >= if work == Work::Renew { MAX_JOBS } else { MAX_JOBS / 2 } {
+            let limit = if work == Work::Renew { MAX_JOBS } else { MAX_JOBS / 2 };
+            if self.tasks.len() >= limit {
                 break;
             }
             let job = Job {
@@ -182,7 +182,8 @@ impl IssuerLoop {
 
     fn due_work(&self, view: &View, domain: &Domain, goal: &Goal) -> Option<Work> {
         let clock = &self.issuer.clock;
-        let (record, now_ms) = (view.get::<ManagedCertificate>(domain.as_str()), clock.now_ms());
+        let record = view.get::<ManagedCertificate>(domain.as_str());
+        let now_ms = clock.now_ms();
         let is_due = record
             .is_none_or(|record| plan::next_attempt_ms(record, &goal.source, goal.settings_version, now_ms) <= now_ms);
         let is_issued = record.is_some_and(|record| record.source.as_ref() == Some(&goal.source));
@@ -193,7 +194,7 @@ impl IssuerLoop {
             (false, _) => return None,
         };
         let is_busy = |job: &JobState| job.task.is_some() || (job.work == work && clock.monotonic() < job.rests_until);
-        (!self.jobs.get(domain).is_some_and(is_busy)).then_some(work)
+        if self.jobs.get(domain).is_some_and(is_busy) { None } else { Some(work) }
     }
 
     fn warn_of_expiry(&mut self, view: &View) {

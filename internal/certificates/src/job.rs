@@ -62,7 +62,7 @@ impl Job {
             if view.get(key) != Some(&edit.record) {
                 edit.transaction.put(edit.record);
             }
-            Ok(Some(edit.transaction).filter(|transaction| !transaction.is_empty()))
+            if edit.transaction.is_empty() { Ok(None) } else { Ok(Some(edit.transaction)) }
         };
         update(&self.issuer.store, Retry::default(), plan).await?;
         Ok(())

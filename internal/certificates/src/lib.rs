@@ -13,6 +13,7 @@ mod acme;
 mod change;
 mod dashboard_site;
 mod error;
+mod failed_attempt;
 mod issuer;
 mod issuer_loop;
 mod job;

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CLOCK_SKEW_DETAIL, CLUSTER_KEY, CertificateFailure, CertificateSource, CustomCertificate, Domain,
-    FailureClass, InternalAuthority, IssuedCertificate, ManagedCertificate, NodeStatus, RouteTls,
+    AcmeSettings, CLOCK_SKEW_DETAIL, CLUSTER_KEY, CertificateSource, CustomCertificate, Domain, FailureClass,
+    InternalAuthority, IssuedCertificate, ManagedCertificate, NodeStatus, RouteTls,
 };
 
 #[cfg(test)]
@@ -25,6 +25,8 @@ const PRIVATE_ZONES: [&str; 10] =
 const TAKE_OVER_MS: u64 = 3 * DAY_MS;
 /// Failed validations on staging after which production is tried all the same.
 const STAGING_TRIES: u32 = 3;
+/// Failures in a row for which a busy CA may name the pause.
+const PAUSES_NAMED_BY_CA: u32 = 5;
 /// Let's Encrypt allows an account 300 orders in three hours. New domains leave a part of them to renewals.
 const NEW_ORDERS: usize = 250;
 pub(crate) const ORDER_WINDOW_MS: u64 = 3 * HOUR_MS;
@@ -68,14 +70,15 @@ pub(crate) enum Supply<'a> {
 /// A custom certificate comes first. When nobody has replaced it near its end, a managed one is ordered.
 pub(crate) fn supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls, now_ms: u64) -> Supply<'a> {
     match (view.custom_certificate(domain), managed_supply(view, domain, tls)) {
-        (Some(custom), managed @ Supply::Managed(_))
-            if now_ms + TAKE_OVER_MS >= custom.issued.not_after_ms && is_overdue(&custom.issued, now_ms) =>
-        {
-            managed
-        }
+        (Some(custom), managed @ Supply::Managed(_)) if is_forgotten(&custom.issued, now_ms) => managed,
         (Some(custom), _) => Supply::Custom(custom),
         (None, managed) => managed,
     }
+}
+
+/// Whether a custom certificate is about to end. One with a life of a few days is always that near to its end, so it must be overdue too.
+fn is_forgotten(custom: &IssuedCertificate, now_ms: u64) -> bool {
+    now_ms + TAKE_OVER_MS >= custom.not_after_ms && is_overdue(custom, now_ms)
 }
 
 /// Whether this leader may replace an internal certificate. With a wrong clock it would replace good ones by some that no client accepts.
@@ -147,17 +150,18 @@ pub(crate) fn next_attempt_ms(
     settings_version: u64,
     now_ms: u64,
 ) -> u64 {
-    let issued = record.issued.as_ref().filter(|_| record.source.as_ref() == Some(source));
-    let failure =
-        record.failure.as_ref().filter(|failure| failure.source == *source && !is_from_future(failure.at_ms, now_ms));
-    let pause_end = |failure: &CertificateFailure| {
-        failure.retry_not_before_ms.max(if failure.settings_version == settings_version {
-            failure.backoff_until_ms
-        } else {
-            0
-        })
+    let is_from_source = record.source.as_ref() == Some(source);
+    let due_ms = match &record.issued {
+        Some(issued) if is_from_source => renewal_ms(record, issued, now_ms),
+        Some(_) | None => 0,
     };
-    issued.map_or(0, |issued| renewal_ms(record, issued, now_ms)).max(failure.map_or(0, pause_end))
+    let Some(failure) = &record.failure else { return due_ms };
+    if failure.source != *source || is_from_future(failure.at_ms, now_ms) {
+        return due_ms;
+    }
+    // New settings may have removed the cause, so they end the backoff. The wait that the CA has asked for stays.
+    let backoff_until_ms = if failure.settings_version == settings_version { failure.backoff_until_ms } else { 0 };
+    due_ms.max(backoff_until_ms).max(failure.retry_not_before_ms)
 }
 
 /// Whether a leader whose clock was ahead wrote this time. Waiting for it could let a certificate expire.
@@ -205,7 +209,10 @@ pub(crate) fn pause_of_busy_ca(
     retry_after: Option<std::time::Duration>,
     failures: u32,
 ) -> Option<u64> {
-    let asked = retry_after.filter(|_| class == FailureClass::CaUnreachable && failures <= 5)?;
+    if class != FailureClass::CaUnreachable || failures > PAUSES_NAMED_BY_CA {
+        return None;
+    }
+    let asked = retry_after?;
     Some(u64::try_from(asked.as_millis()).unwrap_or(HOUR_MS).clamp(5_000, HOUR_MS))
 }
 
@@ -218,5 +225,6 @@ pub(crate) fn holds_production_back(class: FailureClass, failures: u32) -> bool 
 /// When an account that has made these orders may order for a new domain again; `None` if it may now.
 pub(crate) fn orders_paused_until(orders_ms: &[u64], now_ms: u64) -> Option<u64> {
     let oldest = orders_ms.iter().rev().filter(|at| !is_from_future(**at, now_ms)).nth(NEW_ORDERS - 1)?;
-    Some(oldest + ORDER_WINDOW_MS).filter(|end| *end > now_ms)
+    let end_ms = oldest + ORDER_WINDOW_MS;
+    (end_ms > now_ms).then_some(end_ms)
 }

@@ -45,8 +45,8 @@ pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
 /// Why a domain cannot get a certificate until an operator acts, if that is so.
 pub fn obstacle(view: &View, domain: &Domain, tls: RouteTls) -> Option<String> {
     match plan::supply(view, domain, tls, view.now_ms()) {
-        Supply::Blocked { advice, .. } => tls.needs_certificate().then_some(advice),
-        Supply::Custom(_) | Supply::Managed(_) => None,
+        Supply::Blocked { advice, .. } if tls.needs_certificate() => Some(advice),
+        Supply::Blocked { .. } | Supply::Custom(_) | Supply::Managed(_) => None,
     }
 }
 
@@ -93,7 +93,7 @@ impl<'a> CertificateStatus<'a> {
         if let Some(failure) = record.failure.as_ref().filter(|failure| failure.source == *source) {
             (self.last_result, self.message) = (failure.class.as_str(), Some(failure.message.clone()));
         }
-        self.next_attempt_ms =
-            Some(plan::next_attempt_ms(record, source, plan::settings_version(view), now_ms)).filter(|at| *at > now_ms);
+        let due_ms = plan::next_attempt_ms(record, source, plan::settings_version(view), now_ms);
+        self.next_attempt_ms = (due_ms > now_ms).then_some(due_ms);
     }
 }

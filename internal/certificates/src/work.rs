@@ -3,26 +3,18 @@
 use std::time::Duration;
 
 use jaco_identity::WebCertificate;
-use jaco_types::{
-    AcmeSettings, CLUSTER_KEY, CertificateFailure, CertificateSource, FailureClass, InternalAuthority,
-    ManagedCertificate,
-};
+use jaco_types::{AcmeSettings, CLUSTER_KEY, CertificateSource, InternalAuthority, ManagedCertificate};
 
 use crate::acme::failure::{Failure, OrderError};
-use crate::acme::{Session, diagnosis};
+use crate::acme::{OpenAccount, diagnosis};
 use crate::error::{JobError, KeyError};
+use crate::failed_attempt::{FailedAttempt, end_staging};
 use crate::job::{Edit, Job};
-use crate::plan::{self, MINUTE_MS};
+use crate::plan;
 use crate::seal::seal_certificate;
 
 /// How often a name that does not exist is looked up again.
 const LOOKUP_EVERY: Duration = Duration::from_secs(20);
-/// Failures in a row after which an order is given up for a new one.
-const RESUMED_AT_MOST: u32 = 3;
-/// Staging has generous limits.
-const STAGING_BACKOFF_MS: u64 = 5 * MINUTE_MS;
-/// Failures in a row of the same class that are audited. More would push other events out of the audit log.
-const AUDITED_FAILURES: u32 = 3;
 
 /// The kinds of jobs, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,16 +30,16 @@ impl Job {
     pub(crate) async fn run(self, work: Work) -> Result<Duration, JobError> {
         // A new leader may not have applied the last order of its predecessor yet.
         let view = self.issuer.store.linearizable_view().await?;
-        let (record, now_ms) = (self.record(&view), self.issuer.clock.now_ms());
+        let record = self.record(&view);
+        let now_ms = self.issuer.clock.now_ms();
         let is_due = plan::next_attempt_ms(&record, &self.goal.source, self.goal.settings_version, now_ms) <= now_ms;
-        let settings = view
-            .get::<AcmeSettings>(CLUSTER_KEY)
-            .filter(|_| plan::settings_version(&view) == self.goal.settings_version)
-            .cloned();
+        if plan::settings_version(&view) != self.goal.settings_version {
+            return Ok(Duration::ZERO);
+        }
+        let Some(settings) = view.get::<AcmeSettings>(CLUSTER_KEY).cloned() else { return Ok(Duration::ZERO) };
         drop(view);
-        let Some(settings) = settings else { return Ok(Duration::ZERO) };
         match (work, &self.goal.source) {
-            (Work::AskRenewalTime, _) => return Box::pin(Session::ask_renewal_time(&self, &settings)).await,
+            (Work::AskRenewalTime, _) => return Box::pin(OpenAccount::ask_renewal_time(&self, &settings)).await,
             (Work::Issue | Work::Renew, _) if !is_due => {}
             (Work::Issue | Work::Renew, CertificateSource::Internal { .. }) => self.sign().await?,
             (Work::Issue | Work::Renew, CertificateSource::Acme { .. }) => {
@@ -79,15 +71,18 @@ impl Job {
     async fn order(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> Result<Duration, JobError> {
         let on_staging = self.issuer.staging.applies(settings, record);
         if let Some(missing) = diagnosis::missing_name(&*self.issuer.surroundings, &self.domain).await {
-            if record.failure.as_ref().is_none_or(|last| last.class != missing.class || last.source != self.goal.source)
-            {
+            let is_stored = record
+                .failure
+                .as_ref()
+                .is_some_and(|last| last.class == missing.class && last.source == self.goal.source);
+            if !is_stored {
                 self.store_failure(&missing, on_staging).await?;
             }
             return Ok(LOOKUP_EVERY);
         }
         let directory = if on_staging { &self.issuer.staging.directory } else { &settings.ca };
-        match Session::obtain(self, settings, directory).await {
-            Ok(_trial) if on_staging => {
+        match OpenAccount::obtain(self, settings, directory).await {
+            Ok(_untrusted) if on_staging => {
                 self.edit(|edit| {
                     end_staging(&mut edit.record);
                     Ok(())
@@ -123,7 +118,8 @@ impl Job {
     }
 
     async fn store_failure(&self, failure: &Failure, on_staging: bool) -> Result<(), JobError> {
-        let (domain, class) = (self.domain.as_str(), failure.class);
+        let domain = self.domain.as_str();
+        let class = failure.class;
         let environment = if on_staging { "staging" } else { "production" };
         tracing::warn!(
             domain,
@@ -133,8 +129,8 @@ impl Job {
             "no certificate was issued"
         );
         self.edit(|Edit { record, transaction, .. }| {
-            let stored = self.failure_record(record, failure, on_staging);
-            if stored.count <= AUDITED_FAILURES || record.failure.as_ref().is_none_or(|last| last.class != class) {
+            let attempt = FailedAttempt { failure, goal: &self.goal, on_staging, at_ms: self.issuer.clock.now_ms() };
+            if attempt.is_audited(record) {
                 transaction.audit(
                     "certificate_failed",
                     [
@@ -145,50 +141,9 @@ impl Job {
                     ],
                 );
             }
-            // An order is still good when the CA was only away, unless the order itself is stuck.
-            record.order.take_if(|_| class != FailureClass::CaUnreachable || stored.count >= RESUMED_AT_MOST);
-            if on_staging && class != FailureClass::NameNotFound && !plan::holds_production_back(class, stored.count) {
-                end_staging(record);
-            } else {
-                record.failure = Some(stored);
-            }
+            attempt.write_to(record);
             Ok(())
         })
         .await
     }
-
-    fn failure_record(&self, record: &ManagedCertificate, failure: &Failure, on_staging: bool) -> CertificateFailure {
-        let at_ms = self.issuer.clock.now_ms();
-        let before =
-            record.failure.as_ref().filter(|last| last.source == self.goal.source).map_or(0, |last| last.count);
-        let (count, backoff_ms) = if failure.class == FailureClass::NameNotFound {
-            // The CA was not asked.
-            (before, 0)
-        } else if let Some(pause_ms) = plan::pause_of_busy_ca(failure.class, failure.retry_after, before + 1) {
-            (before + 1, pause_ms)
-        } else if on_staging {
-            (before + 1, STAGING_BACKOFF_MS)
-        } else {
-            (before + 1, plan::backoff_ms(before + 1, record.issued.as_ref(), at_ms))
-        };
-        // A wait that is no rate limit must not outlast a short-lived certificate.
-        let longest_wait_ms = if failure.class == FailureClass::RateLimited { u64::MAX } else { plan::HOUR_MS };
-        CertificateFailure {
-            class: failure.class,
-            message: failure.message.clone(),
-            count,
-            at_ms,
-            backoff_until_ms: at_ms + backoff_ms,
-            retry_not_before_ms: failure
-                .retry_after
-                .map_or(0, |wait| at_ms + longest_wait_ms.min(wait.as_millis() as u64)),
-            source: self.goal.source.clone(),
-            settings_version: self.goal.settings_version,
-        }
-    }
-}
-
-/// Makes the domain due for an order in production.
-fn end_staging(record: &mut ManagedCertificate) {
-    (record.staging_done, record.order, record.failure) = (true, None, None);
 }

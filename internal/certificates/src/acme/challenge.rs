@@ -6,14 +6,14 @@ use jaco_types::{FailureClass, ManagedCertificate};
 use super::failure::{Failure, OrderError};
 use super::hook::DnsHook;
 use super::order::POLLING;
-use super::{Session, diagnosis};
+use super::{OpenAccount, diagnosis};
 
-impl Session<'_> {
+impl OpenAccount<'_> {
     /// Returns when the order is ready to be finalized.
     pub(super) async fn validate(&self, order: &mut Order) -> Result<(), OrderError> {
         let authorization = order.authorizations().next().await.transpose()?.map(|authorization| authorization.status);
         match (self.job.domain.wildcard_base(), &self.job.issuer.dns_hook) {
-            _ if authorization != Some(AuthorizationStatus::Pending) => Ok(verdict(order).await?),
+            _ if authorization != Some(AuthorizationStatus::Pending) => Ok(await_validation(order).await?),
             (None, _) => self.validate_http01(order).await,
             (Some(base), Some(hook)) => Ok(validate_dns01(order, base, hook).await?),
             (Some(base), None) => Ok(self.validate_dns_persist01(order, base).await?),
@@ -21,14 +21,14 @@ impl Session<'_> {
     }
 
     async fn validate_http01(&self, order: &mut Order) -> Result<(), OrderError> {
-        let (issuer, domain) = (&self.job.issuer, &self.job.domain);
+        let issuer = &self.job.issuer;
+        let domain = &self.job.domain;
         let answer = key_authorization(order, ChallengeType::Http01).await?;
         self.job
             .edit(|edit| {
-                edit.record
-                    .order
-                    .iter_mut()
-                    .for_each(|order| order.key_authorization = Some(answer.as_str().to_owned()));
+                if let Some(order) = &mut edit.record.order {
+                    order.key_authorization = Some(answer.as_str().to_owned());
+                }
                 Ok(())
             })
             .await?;
@@ -44,7 +44,8 @@ impl Session<'_> {
 
     async fn validate_dns_persist01(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
         let Some(ca) = self.https.notes().issuer_domain.clone() else {
-            let text = "a wildcard needs a proof in DNS, and this CA does not offer DNS-PERSIST-01; set `acme_dns_hook` in jacod.yaml on every node, or use `jaco certificate add`";
+            let text = "a wildcard needs a proof in DNS, and this CA does not offer DNS-PERSIST-01; \
+                        set `acme_dns_hook` in jacod.yaml on every node, or use `jaco certificate add`";
             return Err(Failure::new(FailureClass::DnsSetup, text));
         };
         match ask_to_validate(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
@@ -61,8 +62,8 @@ impl Session<'_> {
 }
 
 async fn validate_dns01(order: &mut Order, base: &str, hook: &DnsHook) -> Result<(), Failure> {
-    let (name, value) =
-        (format!("_acme-challenge.{base}."), key_authorization(order, ChallengeType::Dns01).await?.dns_value());
+    let name = format!("_acme-challenge.{base}.");
+    let value = key_authorization(order, ChallengeType::Dns01).await?.dns_value();
     let result = match hook.run("present", &name, &value).await {
         Ok(()) => ask_to_validate(order, ChallengeType::Dns01).await,
         Err(error) => Err(Failure::new(
@@ -95,10 +96,11 @@ async fn ask_to_validate(order: &mut Order, kind: ChallengeType) -> Result<(), F
     if challenge.status == ChallengeStatus::Pending {
         challenge.set_ready().await?;
     }
-    verdict(order).await
+    await_validation(order).await
 }
 
-async fn verdict(order: &mut Order) -> Result<(), Failure> {
+/// Waits until the CA has decided about the order. The error has its reason for a refusal.
+async fn await_validation(order: &mut Order) -> Result<(), Failure> {
     let polled = order.poll_ready(&POLLING).await;
     if order.state().status != OrderStatus::Invalid {
         return Ok(polled.map(drop)?);

@@ -23,8 +23,10 @@ async fn resolve(surroundings: &dyn Surroundings, domain: &Domain) -> io::Result
 }
 
 pub(crate) async fn missing_name(surroundings: &dyn Surroundings, domain: &Domain) -> Option<Failure> {
-    let is_missing = domain.wildcard_base().is_none()
-        && resolve(surroundings, domain).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    if domain.wildcard_base().is_some() {
+        return None;
+    }
+    let is_missing = resolve(surroundings, domain).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     let text =
         "the name does not exist in DNS; add an A record with the address of a node, and the order follows by itself";
     is_missing.then(|| Failure::new(FailureClass::NameNotFound, text))

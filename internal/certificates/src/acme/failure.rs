@@ -23,12 +23,12 @@ pub(crate) struct Failure {
     pub(crate) class: FailureClass,
     pub(crate) message: String,
     pub(crate) retry_after: Option<Duration>,
-    pub(super) remedy: Remedy,
+    pub(crate) remedy: Remedy,
 }
 
 /// The remedy for a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(crate) enum Remedy {
     TryAgain,
     NewAccount,
     Backoff,
@@ -39,7 +39,7 @@ fn printable(text: &str) -> String {
 }
 
 impl Failure {
-    pub(super) fn new(class: FailureClass, message: &str) -> Self {
+    pub(crate) fn new(class: FailureClass, message: &str) -> Self {
         Failure { class, message: printable(message), retry_after: None, remedy: Remedy::Backoff }
     }
 

@@ -42,7 +42,8 @@ impl DnsHook {
 fn spawn_without_capabilities(mut command: Command) -> io::Result<Child> {
     let runtime = tokio::runtime::Handle::current();
     let thread = std::thread::Builder::new().spawn(move || {
-        let (_context, none) = (runtime.enter(), CapabilitySet::empty());
+        let _context = runtime.enter();
+        let none = CapabilitySet::empty();
         set_no_new_privs(true)?;
         set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
         command.spawn()

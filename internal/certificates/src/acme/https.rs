@@ -66,7 +66,7 @@ impl Https {
             parts.headers.insert(RETRY_AFTER, wait.as_secs().max(1).into());
         }
         let mut notes = self.notes();
-        notes.retry_after = wait.filter(|_| !parts.status.is_success());
+        notes.retry_after = if parts.status.is_success() { None } else { wait };
         if let Some(name) = json["challenges"]
             .as_array()
             .into_iter()
@@ -88,7 +88,8 @@ impl Https {
 
 impl HttpClient for Https {
     fn request(&self, request: Request<BodyWrapper<Bytes>>) -> BoxFuture<'static, Result<BytesResponse, Error>> {
-        let (https, host) = (self.clone(), request.uri().host().unwrap_or_default().to_owned());
+        let https = self.clone();
+        let host = request.uri().host().unwrap_or_default().to_owned();
         Box::pin(async move {
             let answer =
                 timeout(REQUEST_TIMEOUT, https.send(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));

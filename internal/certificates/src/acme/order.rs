@@ -9,7 +9,7 @@ use jaco_types::{AcmeAccount, AcmeOrder, AcmeSettings, FailureClass, ManagedCert
 
 use super::failure::{Failure, OrderError, Remedy};
 use super::https::Https;
-use super::{Session, renewal_id};
+use super::{OpenAccount, renewal_id};
 use crate::error::KeyError;
 use crate::job::{Edit, Job};
 use crate::plan::{self, ORDER_WINDOW_MS};
@@ -22,7 +22,7 @@ const LONGEST_TRY: Duration = Duration::from_mins(15);
 const TRIES: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_millis(500);
 
-impl Session<'_> {
+impl OpenAccount<'_> {
     /// Makes one attempt to get the job's certificate from this directory.
     pub(crate) async fn obtain(
         job: &Job,
@@ -34,10 +34,10 @@ impl Session<'_> {
         loop {
             tries += 1;
             let tried = Box::pin(async {
-                let session = Session::open(job, settings, directory, &https).await?;
-                let result = session.complete_order(tries == TRIES).await;
+                let account = OpenAccount::open(job, settings, directory, &https).await?;
+                let result = account.complete_order(tries == TRIES).await;
                 if matches!(result, Err(OrderError::Failed(Failure { remedy: Remedy::NewAccount, .. }))) {
-                    session.forget_account().await?;
+                    account.forget_account().await?;
                 }
                 result
             });
@@ -45,7 +45,8 @@ impl Session<'_> {
                 tokio::time::timeout(LONGEST_TRY, tried).await.map_err(|_| instant_acme::Error::Timeout(None))?;
             let Err(OrderError::Failed(mut failure)) = result else { return result };
             failure.retry_after = failure.retry_after.or(https.notes().retry_after);
-            if tries >= TRIES || failure.remedy == Remedy::Backoff || failure.retry_after.is_some() {
+            let must_wait = failure.remedy == Remedy::Backoff || failure.retry_after.is_some();
+            if must_wait || tries >= TRIES {
                 return Err(failure.into());
             }
             tokio::time::sleep(TRY_PAUSE * tries).await;
@@ -83,19 +84,25 @@ impl Session<'_> {
         };
         let key = self.job.unseal(&view, &record, &stored.key)?;
         match self.account.order(stored.url.clone()).await.map_err(Failure::from) {
-            Ok(mut order) => Ok((order.state().status != OrderStatus::Invalid).then_some((order, key))),
+            Ok(mut order) => match order.state().status {
+                OrderStatus::Invalid => Ok(None),
+                _ => Ok(Some((order, key))),
+            },
             Err(failure) if failure.is_refusal() => Ok(None),
             Err(failure) => Err(failure.into()),
         }
     }
 
     async fn new_order(&self, is_last_try: bool) -> Result<(Order, SecretText), OrderError> {
-        let (job, name) = (self.job, self.account_name.as_str());
-        let (view, now_ms) = (job.issuer.store.view(), job.issuer.clock.now_ms());
+        let job = self.job;
+        let name = self.account_name.as_str();
+        let view = job.issuer.store.view();
+        let now_ms = job.issuer.clock.now_ms();
         let record = job.record(&view);
         let paused_until =
             view.get::<AcmeAccount>(name).and_then(|account| plan::orders_paused_until(&account.orders_ms, now_ms));
-        if let (Some(end_ms), None) = (paused_until, &record.issued) {
+        let is_new_domain = record.issued.is_none();
+        if is_new_domain && let Some(end_ms) = paused_until {
             let failure = Failure::new(
                 FailureClass::RateLimited,
                 "the account has made many orders within three hours; this one waits its turn",
@@ -127,9 +134,11 @@ impl Session<'_> {
         };
         // An order that names the certificate it replaces is exempt from the CA's limits. If the CA refuses it, it is sent without `replaces`.
         // So is the last try: a CA that does not know the certificate may answer with 500, which looks like an outage.
-        let replaced =
-            record.issued.as_ref().filter(|_| !is_last_try && record.source.as_ref() == Some(&self.job.goal.source));
-        if let Some(id) = replaced.and_then(renewal_id) {
+        let is_from_this_ca = record.source.as_ref() == Some(&self.job.goal.source);
+        if is_from_this_ca
+            && !is_last_try
+            && let Some(id) = record.issued.as_ref().and_then(renewal_id)
+        {
             match self.account.new_order(&plain().replaces(id)).await.map_err(Failure::from) {
                 Err(failure) if failure.is_refusal() => {}
                 result => return result,
@@ -144,12 +153,13 @@ impl Session<'_> {
         })
     }
 
-    /// A CA that was set up anew has lost its accounts.
+    /// Deletes an account that the CA has deactivated, or has lost when it was set up anew. The next try creates another.
     async fn forget_account(&self) -> Result<(), OrderError> {
         let deleted = self.job.edit(|edit| {
             // Another job may have replaced the account already.
-            if edit.view.get::<AcmeAccount>(&self.account_name).is_some_and(|account| account.url == self.account.id())
-            {
+            let stored = edit.view.get::<AcmeAccount>(&self.account_name);
+            let is_the_refused_one = stored.is_some_and(|stored| stored.url == self.account.id());
+            if is_the_refused_one {
                 edit.transaction.delete::<AcmeAccount>(&self.account_name);
             }
             edit.record.order = None;

@@ -1,0 +1,91 @@
+//! Decides what a failed attempt changes in the record of its domain: the pause, the stored order, and staging. Pure.
+
+use jaco_types::{CertificateFailure, FailureClass, ManagedCertificate};
+
+use crate::acme::failure::Failure;
+use crate::job::Goal;
+use crate::plan::{self, HOUR_MS, MINUTE_MS};
+
+/// Failures in a row after which an order is given up for a new one.
+const RESUMED_AT_MOST: u32 = 3;
+/// Staging has generous limits.
+const STAGING_BACKOFF_MS: u64 = 5 * MINUTE_MS;
+/// Failures in a row of the same class that are audited. More would push other events out of the audit log.
+const AUDITED_FAILURES: u32 = 3;
+
+/// An attempt that has brought no certificate. Its methods take the record as it was before the attempt failed.
+pub(crate) struct FailedAttempt<'a> {
+    pub(crate) failure: &'a Failure,
+    pub(crate) goal: &'a Goal,
+    pub(crate) on_staging: bool,
+    pub(crate) at_ms: u64,
+}
+
+impl FailedAttempt<'_> {
+    pub(crate) fn is_audited(&self, record: &ManagedCertificate) -> bool {
+        let is_of_new_class = record.failure.as_ref().is_none_or(|last| last.class != self.failure.class);
+        is_of_new_class || self.count(record) <= AUDITED_FAILURES
+    }
+
+    pub(crate) fn write_to(&self, record: &mut ManagedCertificate) {
+        let class = self.failure.class;
+        let count = self.count(record);
+        // An order is still good when the CA was only away, unless the order itself is stuck.
+        let may_resume_order = class == FailureClass::CaUnreachable && count < RESUMED_AT_MOST;
+        if !may_resume_order {
+            record.order = None;
+        }
+        if self.on_staging && self.has_asked_ca() && !plan::holds_production_back(class, count) {
+            end_staging(record);
+            return;
+        }
+        record.failure = Some(CertificateFailure {
+            class,
+            message: self.failure.message.clone(),
+            count,
+            at_ms: self.at_ms,
+            backoff_until_ms: self.at_ms + self.backoff_ms(record, count),
+            retry_not_before_ms: self.retry_not_before_ms(),
+            source: self.goal.source.clone(),
+            settings_version: self.goal.settings_version,
+        });
+    }
+
+    fn has_asked_ca(&self) -> bool {
+        self.failure.class != FailureClass::NameNotFound
+    }
+
+    /// The failures in a row at this CA, with this one.
+    fn count(&self, record: &ManagedCertificate) -> u32 {
+        let last = record.failure.as_ref().filter(|last| last.source == self.goal.source);
+        let before = last.map_or(0, |last| last.count);
+        if self.has_asked_ca() { before + 1 } else { before }
+    }
+
+    fn backoff_ms(&self, record: &ManagedCertificate, count: u32) -> u64 {
+        if !self.has_asked_ca() {
+            0
+        } else if let Some(pause_ms) = plan::pause_of_busy_ca(self.failure.class, self.failure.retry_after, count) {
+            pause_ms
+        } else if self.on_staging {
+            STAGING_BACKOFF_MS
+        } else {
+            plan::backoff_ms(count, record.issued.as_ref(), self.at_ms)
+        }
+    }
+
+    /// The end of the wait that the CA has asked for; 0 if it has asked for none.
+    fn retry_not_before_ms(&self) -> u64 {
+        let Some(wait) = self.failure.retry_after else { return 0 };
+        // A wait that is no rate limit must not outlast a short-lived certificate.
+        let longest_ms = if self.failure.class == FailureClass::RateLimited { u64::MAX } else { HOUR_MS };
+        self.at_ms + longest_ms.min(wait.as_millis() as u64)
+    }
+}
+
+/// Makes the domain due for an order in production.
+pub(crate) fn end_staging(record: &mut ManagedCertificate) {
+    record.staging_done = true;
+    record.order = None;
+    record.failure = None;
+}
