@@ -6,6 +6,9 @@ use crate::acme::failure::Failure;
 use crate::job::Goal;
 use crate::plan::{self, HOUR_MS, MINUTE_MS};
 
+#[cfg(test)]
+mod tests;
+
 /// Failures in a row after which an order is given up for a new one.
 const RESUMED_AT_MOST: u32 = 3;
 /// Staging has generous limits.

@@ -122,3 +122,43 @@ impl From<KeyError> for OrderError {
         OrderError::Interrupted(error.into())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(kind: &str, detail: &str) -> Failure {
+        let kind = Some(format!("urn:ietf:params:acme:error:{kind}"));
+        Error::Api(Problem { r#type: kind, detail: Some(detail.to_owned()), status: None, subproblems: Vec::new() })
+            .into()
+    }
+
+    #[test]
+    fn each_problem_of_the_ca_has_its_class_and_remedy() {
+        for (kind, class, remedy, is_refusal) in [
+            ("connection", FailureClass::Validation, Remedy::Backoff, true),
+            ("unauthorized", FailureClass::Validation, Remedy::Backoff, true),
+            ("caa", FailureClass::Caa, Remedy::Backoff, true),
+            ("rateLimited", FailureClass::RateLimited, Remedy::Backoff, false),
+            ("badNonce", FailureClass::CaUnreachable, Remedy::TryAgain, false),
+            ("serverInternal", FailureClass::CaUnreachable, Remedy::TryAgain, false),
+            ("accountDoesNotExist", FailureClass::Protocol, Remedy::NewAccount, false),
+            ("alreadyReplaced", FailureClass::Protocol, Remedy::Backoff, true),
+        ] {
+            let failure = of(kind, "");
+            assert_eq!((failure.class, failure.remedy, failure.is_refusal()), (class, remedy, is_refusal), "{kind}");
+        }
+    }
+
+    #[test]
+    fn a_paused_name_gets_other_advice_than_a_limit_that_passes() {
+        assert!(of("rateLimited", "visit the link to unpause").message.ends_with("`jaco certificate retry`"));
+        assert!(of("rateLimited", "too many orders").message.ends_with("when the limit allows it"));
+    }
+
+    #[test]
+    fn a_text_of_the_ca_is_cut_and_cannot_control_a_terminal() {
+        assert_eq!(of("dns", "a\n\u{1b}[2Jb").message, "the CA says: a  [2Jb");
+        assert_eq!(of("dns", &"ä".repeat(5000)).message.chars().count(), MAX_CHARACTERS);
+    }
+}

@@ -140,3 +140,19 @@ pub(super) async fn exchange(
     // The connection ends when `sender` is dropped, and its errors show in the answer.
     tokio::join!(answer, connection).0
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date_and_a_week_at_most() {
+        assert_eq!(parse_wait("120"), Some(Duration::from_secs(120)));
+        for far in ["604801", "18446744073709551615", "Fri, 31 Dec 9999 23:59:59 GMT"] {
+            assert_eq!(parse_wait(far), Some(LONGEST_WAIT), "{far}");
+        }
+        for useless in ["", "-1", "soon", "Thu, 01 Jan 1970 00:00:01 GMT"] {
+            assert_eq!(parse_wait(useless), None, "{useless}");
+        }
+    }
+}

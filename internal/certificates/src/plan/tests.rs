@@ -1,4 +1,7 @@
-use jaco_types::SealedValue;
+use std::sync::Arc;
+
+use jaco_state::{MemoryStore, Store, SystemClock, Transaction};
+use jaco_types::{CertificateFailure, NodeId, NodeState, SealedValue};
 
 use super::*;
 
@@ -79,4 +82,119 @@ fn an_account_stays_below_the_limit_of_orders() {
 #[test]
 fn a_clock_from_before_the_root_is_not_credible() {
     assert_eq!([NOW - 1, NOW].map(|now| is_clock_credible(&View::default(), &issued(DAY_MS), now)), [false, true]);
+}
+
+fn view_with(fill: impl FnOnce(&mut Transaction) -> &mut Transaction) -> View {
+    let store = MemoryStore::new(Arc::new(SystemClock::new()));
+    store.commit(fill(&mut Transaction::new("test")).clone()).unwrap();
+    store.view()
+}
+
+fn settings(ca: &str) -> AcmeSettings {
+    AcmeSettings { enabled: true, ca: ca.to_owned(), ..AcmeSettings::default() }
+}
+
+/// The source of a domain, or the word for what blocks it.
+fn supplied(view: &View, name: &str, tls: RouteTls, now_ms: u64) -> &'static str {
+    match supply(view, &Domain::new(name).unwrap(), tls, now_ms) {
+        Supply::Custom(_) => "custom",
+        Supply::Managed(CertificateSource::Acme { .. }) => "acme",
+        Supply::Managed(CertificateSource::Internal { .. }) => "internal",
+        Supply::Blocked { result, .. } => result,
+    }
+}
+
+#[test]
+fn a_domain_is_ordered_only_from_a_ca_that_can_know_it() {
+    let of_all = |settings: AcmeSettings| {
+        let view = view_with(|transaction| transaction.put(settings));
+        ["a.org", "a.lan", "nas", "192.0.2.1"].map(|name| supplied(&view, name, RouteTls::Auto, NOW))
+    };
+    assert_eq!(of_all(settings(LETS_ENCRYPT)), ["acme", "not_public", "not_public", "not_a_name"]);
+    assert_eq!(of_all(settings("https://ca.lan/")), ["acme", "acme", "acme", "not_a_name"]);
+    assert_eq!(of_all(AcmeSettings { enabled: false, ..settings(LETS_ENCRYPT) })[..3], ["acme_disabled"; 3]);
+    assert_eq!(supplied(&View::default(), "a.org", RouteTls::Auto, NOW), "upgrade_pending");
+}
+
+#[test]
+fn the_internal_authority_signs_within_its_zones_also_without_acme() {
+    let authority = InternalAuthority { domains: vec![Domain::new("a.lan").unwrap()], root: issued(DAY_MS) };
+    let settings = AcmeSettings { enabled: false, ..settings(LETS_ENCRYPT) };
+    let view = view_with(|transaction| transaction.put(settings).put(authority));
+    assert_eq!(
+        ["a.lan", "*.x.a.lan", "ba.lan", "lan"].map(|name| supplied(&view, name, RouteTls::Internal, NOW)),
+        ["internal", "internal", "no_authority", "no_authority"]
+    );
+}
+
+#[test]
+fn a_custom_certificate_is_taken_over_near_its_end_if_a_ca_can_do_that() {
+    let around = |name: &str, life, left| {
+        let domain = Domain::new(name).unwrap();
+        let custom = CustomCertificate { name: domain.clone(), domains: vec![domain], issued: issued(life) };
+        let view = view_with(|transaction| transaction.put(settings(LETS_ENCRYPT)).put(custom));
+        [left + 1, left].map(|left| supplied(&view, name, RouteTls::Auto, NOW + life - left))
+    };
+    assert_eq!(around("a.org", 90 * DAY_MS, 3 * DAY_MS), ["custom", "acme"]);
+    assert_eq!(around("a.org", 6 * DAY_MS, DAY_MS), ["custom", "acme"]);
+    assert_eq!(around("a.lan", 90 * DAY_MS, 0), ["custom", "custom"]);
+}
+
+#[test]
+fn a_clock_is_credible_until_most_nodes_disagree_with_it() {
+    let with_disagreeing = |count| {
+        let status = |id| NodeStatus {
+            id: NodeId(id),
+            state: NodeState::Ready,
+            details: if id <= count { [(CLOCK_SKEW_DETAIL.to_owned(), String::new())].into() } else { [].into() },
+            short_silences: Default::default(),
+        };
+        let view = view_with(|transaction| (1..=4).fold(transaction, |transaction, id| transaction.put(status(id))));
+        is_clock_credible(&view, &issued(DAY_MS), NOW)
+    };
+    assert_eq!([0, 2, 3].map(with_disagreeing), [true, true, false]);
+}
+
+#[test]
+fn what_a_clock_from_the_future_has_written_holds_nothing_back() {
+    let ahead = NOW + 400 * DAY_MS;
+    let failure = CertificateFailure {
+        class: FailureClass::RateLimited,
+        message: String::new(),
+        count: 1,
+        at_ms: ahead,
+        backoff_until_ms: ahead + 9,
+        retry_not_before_ms: ahead + 5,
+        source: source(),
+        settings_version: 1,
+    };
+    assert_eq!(next_attempt_ms(&ManagedCertificate { failure: Some(failure), ..record(None) }, &source(), 1, NOW), 0);
+    assert_eq!(orders_paused_until(&[ahead; NEW_ORDERS], NOW), None);
+    let internal = CertificateSource::Internal { root: "01".to_owned() };
+    let signed_ahead = ManagedCertificate {
+        source: Some(internal.clone()),
+        ..record(Some(IssuedCertificate { stored_at_ms: ahead, ..issued(30 * DAY_MS) }))
+    };
+    assert_eq!(next_attempt_ms(&signed_ahead, &internal, 1, NOW), 0);
+}
+
+#[test]
+fn the_time_that_the_ca_suggests_counts_once_the_certificate_has_its_minimum_age() {
+    let due = |suggested_ms| {
+        let record =
+            ManagedCertificate { suggested_renewal_ms: Some(suggested_ms), ..record(Some(issued(90 * DAY_MS))) };
+        next_attempt_ms(&record, &source(), 1, NOW) - NOW
+    };
+    assert_eq!([0, NOW + DAY_MS, NOW + 70 * DAY_MS].map(due), [6 * HOUR_MS, DAY_MS, 70 * DAY_MS]);
+}
+
+#[test]
+fn staging_is_for_new_single_names_at_its_production_ca() {
+    let applies = |settings: &AcmeSettings, record: &ManagedCertificate| Staging::default().applies(settings, record);
+    let usual = settings(LETS_ENCRYPT);
+    assert!(applies(&usual, &record(None)));
+    assert!(!applies(&usual, &ManagedCertificate { staging_done: true, ..record(None) }));
+    assert!(!applies(&usual, &ManagedCertificate::new(Domain::new("*.a.org").unwrap())));
+    assert!(!applies(&settings("https://ca.lan/"), &record(None)));
+    assert!(!applies(&AcmeSettings { skip_staging: true, ..usual }, &record(None)));
 }
