@@ -16,9 +16,10 @@ use ipnet::Ipv4Net;
 use jaco_state::{Transaction, View};
 use jaco_types::ranges::{is_part_of, overlap};
 use jaco_types::{
-    Actor, AddressBlock, Claim, ClaimKind, ClusterMeta, ErrorCode, MeshPeer, NetworkSpec, Node, NodeId, Scope, Stored,
-    Subnet, UserError,
+    Actor, AddressBlock, Claim, ClaimKind, ClusterMeta, MeshPeer, NetworkSpec, Node, NodeId, Scope, Stored, Subnet,
 };
+
+use crate::error::AddressError;
 
 pub(crate) fn is_member(view: &View, node: NodeId) -> bool {
     view.get::<Node>(&node.to_string()).is_some()
@@ -49,19 +50,17 @@ impl<'a> Addresses<'a> {
         public_key: String,
         port: u16,
         host_routes: Vec<Ipv4Net>,
-    ) -> Result<Option<Transaction>, UserError> {
+    ) -> Result<Option<Transaction>, AddressError> {
         let known = self.view.on_node::<MeshPeer>(self.node).next();
         let is_free = |address: &Ipv4Addr| {
             let owner = self.view.get::<MeshPeer>(&address.to_string());
             owner.is_none_or(|owner| !is_member(self.view, owner.node)) && !self.is_routed((*address).into())
         };
         let range = self.cluster.mesh_cidr;
-        let address = known.map(|known| known.address).or_else(|| range.hosts().find(is_free)).ok_or_else(|| {
-            UserError::new(
-                ErrorCode::SubnetPoolExhausted,
-                format!("no address is left in mesh_cidr {range}; remove a node"),
-            )
-        })?;
+        let address = known
+            .map(|known| known.address)
+            .or_else(|| range.hosts().find(is_free))
+            .ok_or(AddressError::MeshExhausted(range))?;
         let peer = MeshPeer { address, node: self.node, public_key, port, host_routes };
         if known == Some(&peer) {
             return Ok(None);
@@ -78,7 +77,7 @@ impl<'a> Addresses<'a> {
         scope: &Scope,
         spec: &NetworkSpec,
         avoid: &[Ipv4Net],
-    ) -> Result<Option<Transaction>, UserError> {
+    ) -> Result<Option<Transaction>, AddressError> {
         let known = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node));
         let kept = known.map(|known| known.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
         let usable = kept.filter(|cidr| self.may_use(*cidr) && !avoid.iter().any(|range| overlap(*range, *cidr)));
@@ -184,18 +183,9 @@ impl<'a> Addresses<'a> {
         transaction.put(record);
     }
 
-    fn exhausted(&self, scope: &Scope) -> UserError {
-        let routes: Vec<String> = self.host_routes.iter().take(5).map(ToString::to_string).collect();
-        let routes_attempted = if routes.is_empty() {
-            String::new()
-        } else {
-            format!(", and hosts route a part of it elsewhere ({})", routes.join(", "))
-        };
-        let text = format!(
-            "no free subnet is left in the pool {} for network {scope}{routes_attempted}; delete deployments, or begin a cluster with a larger ipam_pool",
-            self.cluster.ipam_pool
-        );
-        UserError::new(ErrorCode::SubnetPoolExhausted, text)
+    fn exhausted(&self, scope: &Scope) -> AddressError {
+        let host_routes = self.host_routes.iter().copied().collect();
+        AddressError::PoolExhausted { pool: self.cluster.ipam_pool, scope: scope.clone(), host_routes }
     }
 }
 

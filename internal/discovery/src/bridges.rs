@@ -18,10 +18,11 @@ use ipnet::Ipv4Net;
 use jaco_runtime::engine::Network;
 use jaco_runtime::{Engine, NetworkError, container};
 use jaco_state::{Retry, UpdateError, View, commit, update};
-use jaco_types::{ClusterMeta, ErrorCode, NetworkSpec, NodeId, ReplicaDesired, Scope, Subnet, UserError, label};
+use jaco_types::{ClusterMeta, NetworkSpec, NodeId, ReplicaDesired, Scope, Subnet, label};
 use tokio::sync::OwnedMutexGuard;
 
 use crate::addresses::Addresses;
+use crate::error::BridgeError;
 use crate::local::{LocalContainer, ipv4, spec_of};
 use crate::mesh::config::MTU;
 use crate::shared::Shared;
@@ -75,7 +76,7 @@ async fn in_kernel<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, NetworkError> {
     let result = tokio::task::spawn_blocking(call).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-    result.map_err(|error| NetworkError::Failed(UserError::internal("the host's bridges cannot be tidied up", error)))
+    result.map_err(|error| BridgeError::LeftBridges(error).into())
 }
 
 impl Bridges {
@@ -164,10 +165,7 @@ impl Bridges {
         let subnet = loop {
             let found = self.engine().network(&name).await?;
             if found.as_ref().is_some_and(|found| !request::belongs_to(found, cluster, scope)) {
-                let text = format!(
-                    "an engine network {name:?} exists that is not this cluster's network {scope}; remove or rename it"
-                );
-                return Err(NetworkError::Failed(UserError::new(ErrorCode::DockerError, text)));
+                return Err(BridgeError::ForeignNetwork { name, scope: scope.clone() }.into());
             }
             let subnet = self.record(cluster, scope, spec, &refused).await?;
             let is_right = |found: &Network| {
@@ -234,12 +232,12 @@ impl Bridges {
             let retry = Retry { attempts: ATTEMPTS, ..Retry::default() };
             update(store, retry, |view| self.addresses(view, cluster).take(scope, spec, &avoid)).await.map_err(
                 |error| match error {
-                    UpdateError::Plan(error) => NetworkError::Failed(error),
+                    UpdateError::Plan(error) => BridgeError::Address(error).into(),
                     UpdateError::Propose(error) => NetworkError::NotReady(error.user_error()),
                 },
             )?;
         }
-        assign::subnet_in(&store.view(), &key).cloned()
+        Ok(assign::subnet_in(&store.view(), &key)?.clone())
     }
 
     /// Takes all containers out of a network, adds them to `to_reconnect`, and removes the network. Containers are taken out of a missing

@@ -9,11 +9,12 @@ use jaco_runtime::engine::Container;
 use jaco_runtime::{Addressing, NetworkError, NetworkStatus, Networks};
 use jaco_state::{BoxFuture, WatchFrom};
 use jaco_task::Supervisor;
-use jaco_types::{DeploymentSpec, Egress, ErrorCode, NodeId, ReplicaDesired, UserError};
+use jaco_types::{DeploymentSpec, Egress, NodeId, ReplicaDesired, UserError};
 use tokio::sync::watch;
 
 use crate::bridges::{Bridges, needed_by};
 use crate::callers::{self, Callers};
+use crate::error::{BridgeError, MeshError};
 use crate::helper::{Outcome, Request, Task};
 use crate::host::Host;
 use crate::local::LocalContainer;
@@ -70,7 +71,7 @@ impl Discovery {
     /// Removes the networks of sandboxes that have no container, but those of these egresses.
     pub async fn remove_sandbox_networks(&self, kept: &BTreeSet<Egress>) -> Result<(), UserError> {
         let _alone = self.sandbox_bridges.lock().await;
-        sandboxes::remove_unused(&self.shared, &self.shared.options.store.view(), kept).await
+        Ok(sandboxes::remove_unused(&self.shared, &self.shared.options.store.view(), kept).await?)
     }
 
     /// Connects the parts; nothing runs before [`Discovery::spawn`].
@@ -107,8 +108,8 @@ impl Discovery {
         };
         let (cluster_id, container) = (cluster.cluster_id.clone(), container.to_owned());
         let request = Request::InContainer { cluster_id, container, task: Task::Await(callers) };
-        if let Err(reason) = self.shared.helper.call(request).await {
-            tracing::debug!(reason, "a container is stopped without a look at its connections");
+        if let Err(error) = self.shared.helper.call(request).await {
+            tracing::debug!(reason = error.to_string(), "a container is stopped without a look at its connections");
         }
     }
 
@@ -133,7 +134,7 @@ impl Discovery {
             Ok(MeshCheck { device: host.device(), answered })
         };
         let checked = tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.into()));
-        checked.map_err(|error| UserError::internal("the mesh cannot be checked", error))
+        Ok(checked.map_err(MeshError::Check)?)
     }
 
     /// Tries an address from the network of a container on this node: a TCP port, or an echo without one.
@@ -145,12 +146,8 @@ impl Discovery {
     ) -> Result<Outcome, UserError> {
         let cluster_id =
             self.shared.options.store.view().cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default();
-        let tried = self
-            .shared
-            .helper
-            .call(Request::InContainer { cluster_id, container, task: Task::Try { address, port } })
-            .await;
-        tried.map_err(|reason| UserError::new(ErrorCode::Internal, reason))
+        let request = Request::InContainer { cluster_id, container, task: Task::Try { address, port } };
+        Ok(self.shared.helper.call(request).await?)
     }
 }
 
@@ -166,10 +163,7 @@ impl Networks for Discovery {
             let (Some(cluster), Some(networks), Some(service)) =
                 (view.cluster(), needed_by(&view, replica), spec.services.get(&replica.service))
             else {
-                return Err(NetworkError::NotReady(UserError::new(
-                    ErrorCode::RevisionNotFound,
-                    "its revision is not stored any more",
-                )));
+                return Err(BridgeError::RevisionGone.into());
             };
             for (scope, settings) in &networks {
                 // Only a one-off container has no generation.
@@ -179,12 +173,12 @@ impl Networks for Discovery {
                 self.bridges.ensure(cluster, scope, settings, None).await?;
             }
             self.bridges.assignments.files.write(&store.view(), spec, service)?;
-            self.host.sync().await.map_err(NetworkError::NotReady)
+            self.host.sync().await.map_err(|error| NetworkError::NotReady(error.into()))
         })
     }
 
     fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, NetworkError> {
-        self.bridges.assignments.assign(replica, spec)
+        Ok(self.bridges.assignments.assign(replica, spec)?)
     }
 
     fn follow(&self, containers: &BTreeMap<String, Container>) {

@@ -13,8 +13,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io;
 
-use jaco_types::ErrorCode;
-
 use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket, if_present, text};
 use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
@@ -42,13 +40,6 @@ pub enum FirewallError {
 impl FirewallError {
     fn is_lack_of_module(&self) -> bool {
         matches!(self, FirewallError::Refused(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EOPNOTSUPP)))
-    }
-
-    pub(crate) fn code(&self) -> ErrorCode {
-        match self {
-            FirewallError::Refused(_) => ErrorCode::IsolationUnavailable,
-            FirewallError::SelfTest => ErrorCode::IsolationSelfTestFailed,
-        }
     }
 }
 

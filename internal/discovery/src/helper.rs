@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::callers::Callers;
+use crate::error::HelperError;
 use crate::firewall::accept_rules;
 use crate::firewall::container::ContainerRules;
 use crate::netlink::Socket;
@@ -81,7 +82,7 @@ pub(crate) struct Helper {
 
 impl Helper {
     /// The daemon tries first by itself: it may run as root, and without a helper.
-    pub(crate) async fn call(&self, request: Request) -> Result<Outcome, String> {
+    pub(crate) async fn call(&self, request: Request) -> Result<Outcome, HelperError> {
         let own_error = match carry_out(self.engine.as_ref(), request.clone()).await {
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
@@ -91,12 +92,9 @@ impl Helper {
             write_line(&mut stream, &request).await?;
             read_line(&mut stream).await
         };
-        let answer = timeout(TIME_LIMIT, asked).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        answer.map_err(|error| {
-            format!(
-                "{own_error}, and the network helper does not answer ({error}): systemctl start jaco-network.socket"
-            )
-        })?
+        let answer: io::Result<Result<Outcome, String>> =
+            timeout(TIME_LIMIT, asked).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        answer.map_err(|error| HelperError::NoAnswer { own: own_error, error })?.map_err(HelperError::Failed)
     }
 }
 

@@ -11,12 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnet::Ipv4Net;
 use jaco_runtime::{Engine, NetworkProblem};
-use jaco_types::{ClusterMeta, ErrorCode, UserError};
+use jaco_types::ClusterMeta;
 use tokio::sync::watch;
 
 use crate::dns::forward::Forwarder;
 use crate::dns::server::Resolver;
 use crate::dns::table::NameTable;
+use crate::error::IsolationError;
 use crate::firewall::{Firewall, FirewallError, Policy};
 use crate::helper::{ContainerRoutes, Helper, Request};
 use crate::interfaces::{MESH, host_routes};
@@ -70,22 +71,21 @@ impl Host {
     }
 
     /// Brings the host up to date with the store and the local facts as they are now. Fails when containers would not be isolated.
-    pub(crate) async fn sync(self: &Arc<Self>) -> Result<(), UserError> {
+    pub(crate) async fn sync(self: &Arc<Self>) -> Result<(), IsolationError> {
         let host = Arc::clone(self);
-        let pass = tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await;
-        pass.map_err(|error| UserError::internal("the network cannot be set up", error))?
+        tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await?
     }
 
-    fn pass(&self, drivers: &mut Drivers) -> Result<(), UserError> {
+    fn pass(&self, drivers: &mut Drivers) -> Result<(), IsolationError> {
         let options = &self.shared.options;
         let view = options.store.view();
         let Some(cluster) = view.cluster().filter(|_| !drivers.is_closed) else { return Ok(()) };
-        let reported = |result: Result<(), UserError>| {
-            self.shared.report(NetworkProblem::Isolation, result.as_ref().err().map(|error| error.message.as_str()));
+        let reported = |result: Result<(), IsolationError>| {
+            self.shared.report(NetworkProblem::Isolation, result.as_ref().err().map(ToString::to_string).as_deref());
             result
         };
         if let Err(error) = self.read_routes(drivers, cluster) {
-            return reported(Err(unavailable(format!("the routes of the host cannot be read: {error}"))));
+            return reported(Err(IsolationError::Routes(error)));
         }
         self.shared.set_local(|local| &mut local.unavailable_ports, options.unavailable_ports.borrow().clone());
         let local = self.shared.local.borrow().clone();
@@ -93,14 +93,9 @@ impl Host {
         self.names.send_replace(Arc::new(world.names));
         // The resolver's port also keeps a second daemon on this host from writing over the table and the routes of the first.
         if let Err(error) = self.start_resolver(drivers) {
-            let port = options.dns_port;
-            let advice =
-                format!("stop the program that has it (`ss -lntup sport = :{port}`), or set dns.port in jacod.yaml");
-            return reported(Err(unavailable(format!("the resolver cannot listen on port {port}: {error}; {advice}"))));
+            return reported(Err(IsolationError::Resolver { port: options.dns_port, error }));
         }
-        let isolated = reported(
-            self.apply_firewall(drivers, world.policy).map_err(|error| UserError::new(error.code(), error.to_string())),
-        );
+        let isolated = reported(self.apply_firewall(drivers, world.policy).map_err(IsolationError::Firewall));
         // Without the table, remote containers of any scope could reach this node's containers.
         self.apply_mesh(drivers, world.mesh.filter(|_| isolated.is_ok()), world.unreachable);
         self.container_routes.send_if_modified(|routes| replace(routes, world.container_routes));
@@ -171,10 +166,6 @@ impl Host {
         drivers.firewall = None;
         drivers.mesh.close();
     }
-}
-
-fn unavailable(reason: String) -> UserError {
-    UserError::new(ErrorCode::IsolationUnavailable, reason)
 }
 
 /// Removes the mesh, the routes and the rules from this host. Containers that are left are not isolated afterwards.

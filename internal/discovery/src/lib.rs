@@ -18,6 +18,7 @@ mod bridges;
 mod callers;
 mod discovery;
 mod dns;
+mod error;
 mod firewall;
 mod helper;
 mod host;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use jaco_runtime::NetworkProblem;
 use jaco_state::WatchFrom;
 use jaco_task::{Backoff, LoopBody, LoopSpec, Supervisor, Wake};
-use jaco_types::Part;
+use jaco_types::{Part, UserError};
 use tokio::sync::watch;
 
 use crate::bridges::Bridges;
@@ -111,7 +111,7 @@ impl Parts {
 
     /// A problem of the mesh counts as a failure too, so that the pass is repeated soon.
     async fn sync(self) -> Result<(), String> {
-        self.host.sync().await.map_err(|error| error.to_string())?;
+        self.host.sync().await.map_err(|error| UserError::from(error).to_string())?;
         let status = self.shared.status.borrow();
         status.as_ref().and_then(|status| status.problems.get(&NetworkProblem::Mesh).cloned()).map_or(Ok(()), Err)
     }

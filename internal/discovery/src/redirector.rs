@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::{Mutex, watch};
 
 use crate::dns::table::NameTable;
+use crate::error::HelperError;
 use crate::firewall::container::ContainerRules;
 use crate::helper::{Request, Task};
 use crate::local::Run;
@@ -42,7 +43,7 @@ impl Redirector {
     }
 
     /// Returns when the rules of all containers agree with the names as they are now, or with the first failure.
-    pub(crate) async fn apply(&self) -> Result<(), String> {
+    pub(crate) async fn apply(&self) -> Result<(), HelperError> {
         let mut state = self.state.lock().await;
         let names = Arc::clone(&self.names.borrow());
         let Some(containers) = &names.containers else { return Ok(()) };
@@ -77,7 +78,7 @@ impl Redirector {
         state.saved = Some(held);
     }
 
-    async fn set_all(&self, state: &mut State, mut wanted: BTreeMap<Run, ContainerRules>) -> Result<(), String> {
+    async fn set_all(&self, state: &mut State, mut wanted: BTreeMap<Run, ContainerRules>) -> Result<(), HelperError> {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
         let published = &self.shared.answers.redirects;
         published.send_modify(|all| all.retain(|id, _| wanted.keys().any(|run| run.container == *id)));

@@ -8,8 +8,9 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use jaco_runtime::engine::{Network, NewNetwork};
 use jaco_state::View;
-use jaco_types::{ClusterMeta, DeploymentRevision, Egress, ErrorCode, Node, UserError, label, ranges};
+use jaco_types::{ClusterMeta, DeploymentRevision, Egress, Node, label, ranges};
 
+use crate::error::SandboxError;
 use crate::firewall::SandboxPolicy;
 use crate::interfaces::{host_routes, sandbox_bridge};
 use crate::shared::Shared;
@@ -59,7 +60,7 @@ fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
 }
 
 /// Lists the networks of sandboxes, and lets the resolver know them.
-pub(crate) async fn list(shared: &Shared, cluster: &ClusterMeta) -> Result<Vec<Network>, UserError> {
+pub(crate) async fn list(shared: &Shared, cluster: &ClusterMeta) -> Result<Vec<Network>, SandboxError> {
     let networks = shared.options.engine.networks(label::SANDBOXES_OF, &cluster.cluster_id).await?;
     shared
         .set_local(|local| &mut local.sandbox_subnets, networks.iter().filter_map(|network| network.subnet).collect());
@@ -67,8 +68,8 @@ pub(crate) async fn list(shared: &Shared, cluster: &ClusterMeta) -> Result<Vec<N
 }
 
 /// Makes the network if it is missing. Must not run twice at a time.
-pub(crate) async fn ensure(shared: &Shared, view: &View, egress: &Egress) -> Result<SandboxNetwork, UserError> {
-    let cluster = view.cluster().ok_or_else(|| unavailable("this node belongs to no cluster"))?;
+pub(crate) async fn ensure(shared: &Shared, view: &View, egress: &Egress) -> Result<SandboxNetwork, SandboxError> {
+    let cluster = view.cluster().ok_or(SandboxError::NoCluster)?;
     let name = sandbox_bridge(egress.key());
     let found = list(shared, cluster).await?.into_iter().find(|network| network.name == name);
     let gateway = match found.and_then(|network| network.subnet) {
@@ -76,20 +77,18 @@ pub(crate) async fn ensure(shared: &Shared, view: &View, egress: &Egress) -> Res
         None => create(shared, view, cluster, &name).await?,
     };
     if !std::fs::read_to_string(BRIDGE_FILTER).is_ok_and(|value| value.trim() == "1") {
-        let advice = "run `modprobe br_netfilter` and `sysctl net.bridge.bridge-nf-call-iptables=1`";
-        return Err(unavailable(&format!("sandboxes would reach each other on this node; {advice}")));
+        return Err(SandboxError::NoBridgeFilter);
     }
     Ok(SandboxNetwork { name, gateway })
 }
 
-async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str) -> Result<Ipv4Addr, UserError> {
+async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str) -> Result<Ipv4Addr, SandboxError> {
     let engine = &shared.options.engine;
-    let mut taken = host_routes(cluster).map_err(|error| UserError::internal("the routes cannot be read", error))?;
+    let mut taken = host_routes(cluster).map_err(SandboxError::Routes)?;
     taken.extend(engine.all_networks().await?.iter().filter_map(|network| network.subnet));
     taken.extend(view.list::<jaco_types::Subnet>().map(|subnet| subnet.cidr));
     taken.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain([cluster.ipam_pool, cluster.mesh_cidr]));
-    let subnet =
-        free_subnet(&taken).ok_or_else(|| unavailable("no private range is free for a bridge of sandboxes"))?;
+    let subnet = free_subnet(&taken).ok_or(SandboxError::NoFreeRange)?;
     let option = |name: &str, value: &str| (format!("com.docker.network.bridge.{name}"), value.to_owned());
     // With the second the engine turns the filter for bridges on, and keeps the sandboxes apart even without our table.
     let options = BTreeMap::from([option("name", name), option("enable_icc", "false")]);
@@ -106,7 +105,7 @@ fn free_subnet(taken: &[Ipv4Net]) -> Option<Ipv4Net> {
 }
 
 /// Removes the networks that have no container, but those of these egresses.
-pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<Egress>) -> Result<(), UserError> {
+pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<Egress>) -> Result<(), SandboxError> {
     let Some(cluster) = view.cluster() else { return Ok(()) };
     let engine = &shared.options.engine;
     for network in list(shared, cluster).await? {
@@ -117,10 +116,6 @@ pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<
         }
     }
     Ok(())
-}
-
-fn unavailable(reason: &str) -> UserError {
-    UserError::new(ErrorCode::IsolationUnavailable, reason)
 }
 
 #[cfg(test)]

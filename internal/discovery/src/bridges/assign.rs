@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use jaco_runtime::{Addressing, NetworkError};
+use jaco_runtime::Addressing;
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, ErrorCode, NetworkSpec, ReplicaDesired, Scope, Subnet, UserError};
+use jaco_types::{DeploymentSpec, NetworkSpec, ReplicaDesired, Scope, Subnet};
 use tokio::time::Instant;
 
 use super::RESERVED_FOR;
 use super::history::History;
 use super::resolver_files::ResolverFiles;
 use crate::addresses::free_addresses;
+use crate::error::BridgeError;
 use crate::redirects::file;
 use crate::shared::Shared;
 
@@ -46,10 +47,8 @@ impl<'a> Holder<'a> {
     }
 }
 
-pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, NetworkError> {
-    view.get(key).ok_or_else(|| {
-        NetworkError::NotReady(UserError::new(ErrorCode::Conflict, format!("the subnet {key} was freed meanwhile")))
-    })
+pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, BridgeError> {
+    view.get(key).ok_or_else(|| BridgeError::SubnetFreed { key: key.to_owned() })
 }
 
 impl Assignments {
@@ -59,7 +58,7 @@ impl Assignments {
         Assignments { files: ResolverFiles::new(Arc::clone(&shared)), shared, reserved, history }
     }
 
-    pub(crate) fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, NetworkError> {
+    pub(crate) fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, BridgeError> {
         let view = self.shared.options.store.view();
         let mut addressing = Addressing::default();
         let Some(service) = spec.services.get(&replica.service) else { return Ok(addressing) };
@@ -84,7 +83,7 @@ impl Assignments {
         holder: Holder<'_>,
         subnet: &Subnet,
         settings: &NetworkSpec,
-    ) -> Result<Ipv4Addr, NetworkError> {
+    ) -> Result<Ipv4Addr, BridgeError> {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let mut used = self.prune_reservations(&mut reserved);
         let key = (subnet.scope.clone(), holder.id.to_owned());
@@ -111,13 +110,8 @@ impl Assignments {
             }
             taken
         };
-        let address = before.or_else(take).ok_or_else(|| {
-            let text = format!(
-                "network {} has no free address on this node, in {range}; add a node, or run fewer replicas",
-                subnet.scope
-            );
-            NetworkError::Failed(UserError::new(ErrorCode::SubnetPoolExhausted, text))
-        })?;
+        let address =
+            before.or_else(take).ok_or_else(|| BridgeError::SubnetFull { scope: subnet.scope.clone(), range })?;
         reserved.insert(key, (address, Instant::now()));
         Ok(address)
     }

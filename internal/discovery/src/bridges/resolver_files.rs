@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use jaco_runtime::{NetworkError, RESOLV_CONF_SUFFIX};
+use jaco_runtime::RESOLV_CONF_SUFFIX;
 use jaco_state::View;
-use jaco_types::{DeploymentName, DeploymentSpec, ErrorCode, ReplicaDesired, ServiceSpec, SpecHash, Subnet, UserError};
+use jaco_types::{DeploymentName, DeploymentSpec, ReplicaDesired, ServiceSpec, SpecHash, Subnet};
 use tokio::time::Instant;
 
 use super::RESERVED_FOR;
 use crate::dns::resolv_conf::{self, HostResolver};
+use crate::error::BridgeError;
 use crate::local::LocalContainer;
 use crate::shared::Shared;
 
@@ -34,7 +35,7 @@ impl ResolverFiles {
         view: &View,
         spec: &DeploymentSpec,
         service: &ServiceSpec,
-    ) -> Result<Option<PathBuf>, NetworkError> {
+    ) -> Result<Option<PathBuf>, BridgeError> {
         let Some(text) = self.text(view, spec, service) else { return Ok(None) };
         let path = self.file(&spec.name, &service.hash());
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
@@ -53,6 +54,7 @@ impl ResolverFiles {
         for (path, (spec, service)) in specs {
             let Some(text) = self.text(view, spec, service) else { continue };
             if let Err(error) = write_text(&path, &text) {
+                let error = jaco_runtime::NetworkError::from(error);
                 tracing::warn!(%error, "containers may ask an old gateway for names until their next start");
             }
         }
@@ -98,10 +100,6 @@ impl ResolverFiles {
     }
 }
 
-fn write_text(path: &Path, text: &str) -> Result<(), NetworkError> {
-    resolv_conf::write(path, text).map_err(|error| {
-        let code =
-            if error.kind() == std::io::ErrorKind::StorageFull { ErrorCode::DiskFull } else { ErrorCode::Internal };
-        NetworkError::NotReady(UserError::new(code, format!("{} cannot be written: {error}", path.display())))
-    })
+fn write_text(path: &Path, text: &str) -> Result<(), BridgeError> {
+    resolv_conf::write(path, text).map_err(|error| BridgeError::ResolverFile { path: path.to_owned(), error })
 }

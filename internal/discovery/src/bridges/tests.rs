@@ -107,7 +107,7 @@ async fn a_full_subnet_says_so_and_reservations_end() {
         )
     };
     assert_eq!((0..61).chain(0..61).map(|holder| reserve(holder).unwrap()).collect::<BTreeSet<_>>().len(), 61);
-    assert!(reserve(61).unwrap_err().to_string().starts_with("subnet_pool_exhausted"));
+    assert!(NetworkError::from(reserve(61).unwrap_err()).to_string().starts_with("subnet_pool_exhausted"));
     tokio::time::advance(Duration::from_secs(201)).await;
     reserve(61).unwrap();
 }

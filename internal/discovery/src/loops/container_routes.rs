@@ -8,6 +8,7 @@ use futures_util::{StreamExt, stream};
 use jaco_runtime::NetworkProblem;
 use jaco_task::{LoopBody, TaskContext};
 
+use crate::error::HelperError;
 use crate::helper::{ContainerRoutes, Request, Task};
 use crate::host::Host;
 use crate::local::Run;
@@ -30,7 +31,11 @@ impl Pass {
         Pass { shared, host, in_force: BTreeMap::new(), reconnections: 0, has_failed: false }
     }
 
-    async fn set_all(&mut self, cluster_id: &str, mut wanted: BTreeMap<Run, ContainerRoutes>) -> Result<(), String> {
+    async fn set_all(
+        &mut self,
+        cluster_id: &str,
+        mut wanted: BTreeMap<Run, ContainerRoutes>,
+    ) -> Result<(), HelperError> {
         // A container loses its routes with an interface.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
         self.in_force.retain(|run, routes| reconnections == self.reconnections && wanted.get(run) == Some(routes));
@@ -63,7 +68,10 @@ impl LoopBody for Pass {
         let runs = wanted.keys().cloned().collect();
         let work = tokio::time::timeout(PASS_LIMIT, self.set_all(&cluster.cluster_id, wanted));
         let Some(result) = context.shutdown.run_until_cancelled(work).await else { return Ok(()) };
-        let result = result.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+        let result = match result {
+            Ok(finished) => finished.map_err(|error| error.to_string()),
+            Err(elapsed) => Err(elapsed.to_string()),
+        };
         let result =
             result.map_err(|reason| format!("a container with several networks may not reach other nodes: {reason}"));
         self.shared.set_local(|local| &mut local.routes_attempted, runs);

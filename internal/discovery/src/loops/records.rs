@@ -7,6 +7,7 @@ use jaco_task::{LoopBody, TaskContext};
 use jaco_types::{Actor, ClusterMeta, Node, PoolUsage, UserError};
 
 use crate::addresses::Addresses;
+use crate::error::MeshError;
 use crate::host::Host;
 use crate::mesh::key::{self, PrivateKey};
 use crate::shared::{Shared, replace};
@@ -55,14 +56,12 @@ impl Pass {
         Ok(())
     }
 
-    fn mesh_record(&mut self, view: &View, cluster: &ClusterMeta) -> Result<Option<Transaction>, UserError> {
+    fn mesh_record(&mut self, view: &View, cluster: &ClusterMeta) -> Result<Option<Transaction>, MeshError> {
         let load = || PrivateKey::load_or_create(&self.shared.key_file()).map(|key| key::encode(&key.public()));
-        let public_key = self.public_key.take().map_or_else(load, Ok);
-        let public_key =
-            public_key.map_err(|error| UserError::internal(format!("the mesh key cannot be kept: {error}"), error))?;
+        let public_key = self.public_key.take().map_or_else(load, Ok).map_err(MeshError::Key)?;
         self.public_key = Some(public_key.clone());
         let (options, routes) = (&self.shared.options, self.shared.local.borrow().host_routes.clone());
-        Addresses::new(view, cluster, options.node, &routes).join_mesh(public_key, options.mesh_port, routes)
+        Ok(Addresses::new(view, cluster, options.node, &routes).join_mesh(public_key, options.mesh_port, routes)?)
     }
 }
 

@@ -24,7 +24,10 @@ impl LoopBody for Pass {
     async fn run(&mut self, context: &TaskContext) -> Result<(), String> {
         let work = tokio::time::timeout(PASS_LIMIT, self.redirector.apply());
         let Some(result) = context.shutdown.run_until_cancelled(work).await else { return Ok(()) };
-        let result = result.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+        let result = match result {
+            Ok(finished) => finished.map_err(|error| error.to_string()),
+            Err(elapsed) => Err(elapsed.to_string()),
+        };
         let result = result.map_err(|reason| format!("a container may keep dialling a replaced one: {reason}"));
         let is_repeated = std::mem::replace(&mut self.has_failed, result.is_err());
         let problem = result.as_ref().err().filter(|_| is_repeated);

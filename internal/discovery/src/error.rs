@@ -1,0 +1,183 @@
+//! Says why a part of this node's network cannot be set up, and gives each failure its code and details.
+
+use std::io;
+use std::path::PathBuf;
+
+use ipnet::Ipv4Net;
+use jaco_runtime::NetworkError;
+use jaco_runtime::engine::EngineError;
+use jaco_types::{ErrorCode, Scope, UserError};
+use tokio::task::JoinError;
+
+use crate::firewall::FirewallError;
+
+/// Maximum number of host routes that an error names.
+const NAMED_ROUTES: usize = 5;
+
+/// Why this node gets no addresses.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AddressError {
+    #[error("no address is left in mesh_cidr {0}; remove a node")]
+    MeshExhausted(Ipv4Net),
+    #[error(
+        "no free subnet is left in the pool {pool} for network {scope}{}; \
+         delete deployments, or begin a cluster with a larger ipam_pool",
+        routed_elsewhere(.host_routes)
+    )]
+    PoolExhausted { pool: Ipv4Net, scope: Scope, host_routes: Vec<Ipv4Net> },
+}
+
+fn routed_elsewhere(host_routes: &[Ipv4Net]) -> String {
+    if host_routes.is_empty() {
+        return String::new();
+    }
+    let named: Vec<String> = host_routes.iter().take(NAMED_ROUTES).map(ToString::to_string).collect();
+    format!(", and hosts route a part of it elsewhere ({})", named.join(", "))
+}
+
+/// Why the containers of this node would not be isolated. No container starts then.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IsolationError {
+    #[error("the routes of the host cannot be read: {0}")]
+    Routes(io::Error),
+    #[error(
+        "the resolver cannot listen on port {port}: {error}; \
+         stop the program that has it (`ss -lntup sport = :{port}`), or set dns.port in jacod.yaml"
+    )]
+    Resolver { port: u16, error: io::Error },
+    #[error(transparent)]
+    Firewall(#[from] FirewallError),
+    #[error("the network cannot be set up")]
+    BrokeOff(#[from] JoinError),
+}
+
+/// Why this node cannot join the mesh, or measure it.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MeshError {
+    #[error("the mesh key cannot be kept: {0}")]
+    Key(io::Error),
+    #[error(transparent)]
+    Address(#[from] AddressError),
+    #[error("the mesh cannot be checked")]
+    Check(#[source] io::Error),
+}
+
+/// Why a container does not get its bridges, its addresses or its `resolv.conf`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BridgeError {
+    #[error("its revision is not stored any more")]
+    RevisionGone,
+    #[error("an engine network {name:?} exists that is not this cluster's network {scope}; remove or rename it")]
+    ForeignNetwork { name: String, scope: Scope },
+    #[error(transparent)]
+    Address(AddressError),
+    #[error("the subnet {key} was freed meanwhile")]
+    SubnetFreed { key: String },
+    #[error("network {scope} has no free address on this node, in {range}; add a node, or run fewer replicas")]
+    SubnetFull { scope: Scope, range: Ipv4Net },
+    #[error("{} cannot be written: {error}", .path.display())]
+    ResolverFile { path: PathBuf, error: io::Error },
+    #[error("the host's bridges cannot be tidied up")]
+    LeftBridges(#[source] io::Error),
+}
+
+/// Why sandboxes get no network.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SandboxError {
+    #[error("this node belongs to no cluster")]
+    NoCluster,
+    #[error(
+        "sandboxes would reach each other on this node; \
+         run `modprobe br_netfilter` and `sysctl net.bridge.bridge-nf-call-iptables=1`"
+    )]
+    NoBridgeFilter,
+    #[error("no private range is free for a bridge of sandboxes")]
+    NoFreeRange,
+    #[error("the routes cannot be read")]
+    Routes(#[source] io::Error),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+/// Why neither the daemon nor the network helper has carried out a request.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HelperError {
+    #[error("{own}, and the network helper does not answer ({error}): systemctl start jaco-network.socket")]
+    NoAnswer { own: io::Error, error: io::Error },
+    /// The reason as the helper has sent it.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<AddressError> for UserError {
+    fn from(error: AddressError) -> Self {
+        UserError::new(ErrorCode::SubnetPoolExhausted, error.to_string())
+    }
+}
+
+impl From<IsolationError> for UserError {
+    fn from(error: IsolationError) -> Self {
+        let text = error.to_string();
+        match error {
+            IsolationError::Routes(_)
+            | IsolationError::Resolver { .. }
+            | IsolationError::Firewall(FirewallError::Refused(_)) => {
+                UserError::new(ErrorCode::IsolationUnavailable, text)
+            }
+            IsolationError::Firewall(FirewallError::SelfTest) => {
+                UserError::new(ErrorCode::IsolationSelfTestFailed, text)
+            }
+            IsolationError::BrokeOff(reason) => UserError::internal(text, reason),
+        }
+    }
+}
+
+impl From<MeshError> for UserError {
+    fn from(error: MeshError) -> Self {
+        let text = error.to_string();
+        match error {
+            MeshError::Key(reason) | MeshError::Check(reason) => UserError::internal(text, reason),
+            MeshError::Address(error) => error.into(),
+        }
+    }
+}
+
+/// Also decides whether the replica waits, or has failed.
+impl From<BridgeError> for NetworkError {
+    fn from(error: BridgeError) -> Self {
+        use NetworkError::{Failed, NotReady};
+
+        let text = error.to_string();
+        match error {
+            BridgeError::RevisionGone => NotReady(UserError::new(ErrorCode::RevisionNotFound, text)),
+            BridgeError::SubnetFreed { .. } => NotReady(UserError::new(ErrorCode::Conflict, text)),
+            BridgeError::ResolverFile { error, .. } if error.kind() == io::ErrorKind::StorageFull => {
+                NotReady(UserError::new(ErrorCode::DiskFull, text))
+            }
+            BridgeError::ResolverFile { .. } => NotReady(UserError::new(ErrorCode::Internal, text)),
+            BridgeError::ForeignNetwork { .. } => Failed(UserError::new(ErrorCode::DockerError, text)),
+            BridgeError::Address(error) => Failed(error.into()),
+            BridgeError::SubnetFull { .. } => Failed(UserError::new(ErrorCode::SubnetPoolExhausted, text)),
+            BridgeError::LeftBridges(reason) => Failed(UserError::internal(text, reason)),
+        }
+    }
+}
+
+impl From<SandboxError> for UserError {
+    fn from(error: SandboxError) -> Self {
+        let text = error.to_string();
+        match error {
+            SandboxError::NoCluster | SandboxError::NoBridgeFilter | SandboxError::NoFreeRange => {
+                UserError::new(ErrorCode::IsolationUnavailable, text)
+            }
+            SandboxError::Routes(reason) => UserError::internal(text, reason),
+            SandboxError::Engine(error) => error.into(),
+        }
+    }
+}
+
+impl From<HelperError> for UserError {
+    fn from(error: HelperError) -> Self {
+        UserError::new(ErrorCode::Internal, error.to_string())
+    }
+}
