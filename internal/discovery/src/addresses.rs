@@ -87,7 +87,8 @@ impl<'a> Addresses<'a> {
         };
         let fixed_gateway = spec.fixed.map(|fixed| fixed.gateway);
         let subnet = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
-        let block = Some(AddressBlock::around(cidr)).filter(|_| self.cluster.has_mesh() && spec.fixed.is_none());
+        let needs_block = self.cluster.has_mesh() && spec.fixed.is_none();
+        let block = needs_block.then(|| AddressBlock::around(cidr));
         if known == Some(&subnet) && block.is_none_or(|block| self.owner_of(block) == Some(self.node)) {
             return Ok(None);
         }
@@ -95,10 +96,10 @@ impl<'a> Addresses<'a> {
         if let Some(known) = known.filter(|known| block != Some(AddressBlock::around(known.cidr))) {
             self.leave_block(&mut transaction, known);
         }
+        let needs_claim = !self.cluster.has_mesh() && kept != Some(cidr);
         if let Some(cidr) = block {
             self.replace(&mut transaction, AddressBlock { cidr, node: self.node });
-        } else if let Some(owner) = scope.deployment.clone().filter(|_| !self.cluster.has_mesh() && kept != Some(cidr))
-        {
+        } else if needs_claim && let Some(owner) = scope.deployment.clone() {
             // Nodes of an older version know no blocks, and make a range unique by a claim.
             self.replace(
                 &mut transaction,
@@ -129,7 +130,9 @@ impl<'a> Addresses<'a> {
         if self.owner_of(block.cidr) != Some(self.node) {
             return;
         }
-        if self.view.on_node::<Subnet>(self.node).any(|other| other != subnet && block.cidr.contains(&other.cidr)) {
+        let has_other_subnet =
+            self.view.on_node::<Subnet>(self.node).any(|other| other != subnet && block.cidr.contains(&other.cidr));
+        if has_other_subnet {
             self.replace(transaction, block);
         } else {
             self.check(transaction, &block);
@@ -153,8 +156,8 @@ impl<'a> Addresses<'a> {
         let block = AddressBlock::around(cidr);
         // Before the mesh, the subnets of different nodes lay side by side.
         let is_unshared = || !self.subnets().any(|subnet| subnet.node != self.node && block.contains(&subnet.cidr));
-        !self.is_routed(cidr)
-            && (!self.cluster.has_mesh() || self.owner_of(block).map_or_else(is_unshared, |owner| owner == self.node))
+        let may_have_block = || self.owner_of(block).map_or_else(is_unshared, |owner| owner == self.node);
+        !self.is_routed(cidr) && (!self.cluster.has_mesh() || may_have_block())
     }
 
     fn is_routed(&self, range: Ipv4Net) -> bool {
@@ -193,7 +196,8 @@ impl<'a> Addresses<'a> {
 /// address that was freed before the daemon started.
 pub(crate) fn free_addresses(subnet: &Subnet, range: Ipv4Net, used: &BTreeSet<Ipv4Addr>, random: u32) -> Vec<Ipv4Addr> {
     const ENOUGH: usize = 256;
-    let (first, mask) = (u32::from(range.network()), u32::from(range.hostmask()));
+    let first = u32::from(range.network());
+    let mask = u32::from(range.hostmask());
     let reserved = [subnet.cidr.network(), subnet.gateway(), subnet.cidr.broadcast()];
     let candidates = (0..=mask).map(|step| Ipv4Addr::from(first | (random.wrapping_add(step) & mask)));
     candidates.filter(|address| !reserved.contains(address) && !used.contains(address)).take(ENOUGH).collect()

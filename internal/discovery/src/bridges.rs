@@ -120,7 +120,8 @@ impl Bridges {
         let mut found: BTreeMap<String, Network> =
             listed.into_iter().map(|network| (network.name.clone(), network)).collect();
         let nftables = !found.is_empty() && self.engine().uses_nftables().await?;
-        let (addresses, detached) = (self.addresses(view, cluster), self.detached(view));
+        let addresses = self.addresses(view, cluster);
+        let detached = self.detached(view);
         let mut result = Ok(());
         for (scope, spec) in &needed {
             let is_right = match (found.remove(&scope.engine_name()), view.get::<Subnet>(&Subnet::key_of(scope, node)))
@@ -223,8 +224,10 @@ impl Bridges {
         spec: &NetworkSpec,
         refused: &[Ipv4Net],
     ) -> Result<Subnet, NetworkError> {
-        let (store, key) = (&self.shared.options.store, Subnet::key_of(scope, self.shared.options.node));
-        if !matches!(self.addresses(&store.view(), cluster).take(scope, spec, refused), Ok(None)) {
+        let store = &self.shared.options.store;
+        let key = Subnet::key_of(scope, self.shared.options.node);
+        let is_recorded = matches!(self.addresses(&store.view(), cluster).take(scope, spec, refused), Ok(None));
+        if !is_recorded {
             let others =
                 self.engine().all_networks().await?.into_iter().filter(|network| network.name != scope.engine_name());
             let avoid: Vec<Ipv4Net> =
@@ -295,7 +298,8 @@ impl Bridges {
     /// The containers whose address in a network is not in its subnet, so that the engine refuses to start them. The network was made
     /// again while they were being created.
     fn misplaced(&self, subnet: &Subnet) -> Vec<LocalContainer> {
-        let (name, local) = (subnet.scope.engine_name(), self.shared.local.borrow());
+        let name = subnet.scope.engine_name();
+        let local = self.shared.local.borrow();
         let is_misplaced =
             |container: &&LocalContainer| is_outside(container.addresses.get(&name).copied().flatten(), subnet);
         local.containers().filter(is_misplaced).cloned().collect()
@@ -343,7 +347,7 @@ impl Bridges {
     /// The engine names of the networks that containers are in.
     pub(crate) fn in_use(&self) -> BTreeSet<String> {
         const UNTIL_CREATED: Duration = Duration::from_secs(60);
-        let mut one_offs = self.one_offs.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut one_offs = self.one_offs.lock().unwrap_or_else(PoisonError::into_inner);
         one_offs.retain(|_, since| since.elapsed() < UNTIL_CREATED);
         self.shared
             .local
@@ -359,24 +363,30 @@ impl Bridges {
     pub(crate) fn keep_for_one_off(&self, scope: &Scope) {
         self.one_offs
             .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .unwrap_or_else(PoisonError::into_inner)
             .insert(scope.engine_name(), tokio::time::Instant::now());
     }
 
     /// Removes a network that no replica needs and no container is in, and then its record.
     async fn remove(&self, cluster: &ClusterMeta, name: &str, scope: Option<&Scope>) -> Result<(), NetworkError> {
-        let (store, node) = (&self.shared.options.store, self.shared.options.node);
+        let store = &self.shared.options.store;
+        let node = self.shared.options.node;
         let _one_at_a_time = self.lock(name).await;
         // Two scopes can have one engine name, one after the other: `a_b/c` and `a/b_c`.
         let is_meant = |needed: &Scope| scope.map_or(needed.engine_name() == name, |scope| scope == needed);
-        if self.in_use().contains(name) || needed(&store.view(), node).is_none_or(|needed| needed.keys().any(is_meant))
-        {
+        if self.in_use().contains(name) {
             return Ok(());
         }
-        let found = self.engine().network(name).await?;
-        let found = found.filter(|found| scope.is_none_or(|scope| request::belongs_to(found, cluster, scope)));
-        if let Some(found) = found.filter(|found| found.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id)) {
-            self.engine().remove_network(&found.id).await?;
+        let may_be_needed = needed(&store.view(), node).is_none_or(|needed| needed.keys().any(is_meant));
+        if may_be_needed {
+            return Ok(());
+        }
+        if let Some(found) = self.engine().network(name).await? {
+            let is_of_cluster = found.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id);
+            let is_of_scope = scope.is_none_or(|scope| request::belongs_to(&found, cluster, scope));
+            if is_of_cluster && is_of_scope {
+                self.engine().remove_network(&found.id).await?;
+            }
         }
         while let Some(transaction) = scope.and_then(|scope| self.addresses(&store.view(), cluster).free(scope)) {
             commit(store, transaction).await.map_err(|error| NetworkError::NotReady(error.user_error()))?;

@@ -44,13 +44,16 @@ impl Callers {
     pub(crate) fn of(view: &View, container: &LocalContainer) -> Option<Self> {
         let (spec, service) = container.spec(view)?;
         let mut siblings = view.replicas_of(&spec.name).filter(|replica| replica.service.as_str() == container.service);
-        siblings.find(|replica| serving(view, replica).is_some_and(|other| other != container.id))?;
+        let has_stand_in = siblings.any(|replica| serving(view, replica).is_some_and(|other| other != container.id));
+        if !has_stand_in {
+            return None;
+        }
         let networks = spec.networks_of(service);
         let is_joined = |subnet: &&Subnet| networks.iter().any(|network| network.scope == subnet.scope);
         let (subnets, mut except): (Vec<_>, Vec<_>) =
             view.list::<Subnet>().filter(is_joined).map(|subnet| (subnet.cidr, subnet.gateway())).unzip();
         except.extend(container.addresses.values().flatten());
-        (!subnets.is_empty()).then_some(Callers { subnets, except })
+        if subnets.is_empty() { None } else { Some(Callers { subnets, except }) }
     }
 
     /// Blocks until none has a connection into the network namespace of the calling thread, for [`LIMIT`] at most.
@@ -72,33 +75,34 @@ impl Callers {
         let sockets: Vec<TcpSocket<'_>> = sockets.lines().filter_map(TcpSocket::read).collect();
         let listening: Vec<&str> =
             sockets.iter().filter(|socket| socket.state == LISTENING).map(|socket| socket.port).collect();
-        let is_caller =
-            |peer: Ipv4Addr| !self.except.contains(&peer) && self.subnets.iter().any(|subnet| subnet.contains(&peer));
+        let is_caller = |remote: Ipv4Addr| {
+            !self.except.contains(&remote) && self.subnets.iter().any(|subnet| subnet.contains(&remote))
+        };
         let mut open = sockets.iter().filter(|socket| [ESTABLISHED, SYN_RECEIVED].contains(&socket.state));
-        open.any(|socket| listening.contains(&socket.port) && socket.peer.is_some_and(is_caller))
+        open.any(|socket| listening.contains(&socket.port) && socket.remote.is_some_and(is_caller))
     }
 }
 
 /// A line of `/proc/net/tcp` or `tcp6`.
 struct TcpSocket<'a> {
     port: &'a str,
-    /// `None` for a peer with IPv6.
-    peer: Option<Ipv4Addr>,
+    /// `None` for a remote address of IPv6.
+    remote: Option<Ipv4Addr>,
     state: &'a str,
 }
 
 impl<'a> TcpSocket<'a> {
     fn read(line: &'a str) -> Option<Self> {
         let mut columns = line.split_whitespace().skip(1);
-        let ((_, port), (peer, _)) = (columns.next()?.split_once(':')?, columns.next()?.split_once(':')?);
+        let ((_, port), (remote, _)) = (columns.next()?.split_once(':')?, columns.next()?.split_once(':')?);
         // The kernel prints each four bytes of an address as a number of the machine.
-        let word = |at: usize| u32::from_str_radix(peer.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
-        let bytes: Vec<u8> = (0..peer.len()).step_by(8).filter_map(word).flatten().collect();
-        let peer = match <[u8; 16]>::try_from(bytes.as_slice()) {
+        let word = |at: usize| u32::from_str_radix(remote.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+        let bytes: Vec<u8> = (0..remote.len()).step_by(8).filter_map(word).flatten().collect();
+        let remote = match <[u8; 16]>::try_from(bytes.as_slice()) {
             Ok(bytes) => Ipv6Addr::from(bytes).to_ipv4_mapped(),
             Err(_) => <[u8; 4]>::try_from(bytes).ok().map(Ipv4Addr::from),
         };
-        Some(TcpSocket { port, peer, state: columns.next()? })
+        Some(TcpSocket { port, remote, state: columns.next()? })
     }
 }
 

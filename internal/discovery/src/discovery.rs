@@ -77,7 +77,8 @@ impl Discovery {
     /// Connects the parts; nothing runs before [`Discovery::spawn`].
     pub fn new(options: Options) -> Self {
         let shared = Arc::new(Shared::new(options));
-        let (host, bridges) = (Arc::new(Host::new(Arc::clone(&shared))), Arc::new(Bridges::new(Arc::clone(&shared))));
+        let host = Arc::new(Host::new(Arc::clone(&shared)));
+        let bridges = Arc::new(Bridges::new(Arc::clone(&shared)));
         let redirector = Arc::new(Redirector::new(Arc::clone(&shared), host.names.subscribe()));
         Discovery { shared, host, bridges, redirector, checking: Arc::default(), sandbox_bridges: Default::default() }
     }
@@ -103,10 +104,10 @@ impl Discovery {
     pub async fn await_callers(&self, container: &str) {
         let view = self.shared.options.store.view();
         let found = self.shared.local.borrow().containers().find(|found| found.id == container).cloned();
-        let Some((cluster, callers)) = view.cluster().zip(found.and_then(|found| Callers::of(&view, &found))) else {
-            return;
-        };
-        let (cluster_id, container) = (cluster.cluster_id.clone(), container.to_owned());
+        let Some(cluster) = view.cluster() else { return };
+        let Some(callers) = found.and_then(|found| Callers::of(&view, &found)) else { return };
+        let cluster_id = cluster.cluster_id.clone();
+        let container = container.to_owned();
         let request = Request::InContainer { cluster_id, container, task: Task::Await(callers) };
         if let Err(error) = self.shared.helper.call(request).await {
             tracing::debug!(reason = error.to_string(), "a container is stopped without a look at its connections");
@@ -120,9 +121,11 @@ impl Discovery {
 
     /// Measures the way to every other node; if `quick`, without its speed.
     pub async fn check_mesh(&self, quick: bool) -> Result<MeshCheck, UserError> {
-        let (host, turn) = (Arc::clone(&self.host), Arc::clone(&self.checking).lock_owned().await);
+        let host = Arc::clone(&self.host);
+        let turn = Arc::clone(&self.checking).lock_owned().await;
         let check = move || -> std::io::Result<MeshCheck> {
-            let (_turn, peers) = (turn, host.peers.borrow().clone());
+            let _turn = turn;
+            let peers = host.peers.borrow().clone();
             let paths = probe::measure(&peers)?;
             let mut answered = BTreeMap::new();
             for (peer, path) in peers.iter().filter_map(|peer| Some((peer, *paths.get(&peer.address)?))) {
@@ -184,7 +187,7 @@ impl Networks for Discovery {
     fn follow(&self, containers: &BTreeMap<String, Container>) {
         self.shared
             .set_local(|local| &mut local.containers, Some(containers.values().map(LocalContainer::from).collect()));
-        self.bridges.assignments.release_seen();
+        self.bridges.assignments.end_fulfilled_reservations();
     }
 
     fn status(&self) -> watch::Receiver<Option<NetworkStatus>> {

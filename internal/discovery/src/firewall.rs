@@ -17,7 +17,7 @@ use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket,
 use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
-use table::{Set, Table};
+use table::{ElementChanges, Set, Table};
 
 /// How often the table is read before it counts as different. A listing can miss entries while any program changes its own table.
 const READINGS: usize = 3;
@@ -78,7 +78,8 @@ impl Firewall {
     fn write(&mut self, policy: Policy) -> Result<(), FirewallError> {
         let before = self.applied.take();
         let changes = before.as_ref().and_then(|before| policy.changed_elements(before));
-        if changes.is_none_or(|(removed, added)| self.change_elements(&removed, &added).is_err()) {
+        let is_in_force = changes.is_some_and(|changes| self.change_elements(&changes).is_ok());
+        if !is_in_force {
             self.replace(&policy.table())?;
             if let Err(error) = conntrack::forget_udp_flows(&self.socket, before.as_ref(), &policy) {
                 tracing::warn!(%error, "UDP flows to removed replicas stay until they are idle");
@@ -107,9 +108,9 @@ impl Firewall {
         self.socket.call(&[message(libc::NFT_MSG_GETTABLE, 0, vec![text(encode::TABLE_NAME, "firewalld")])]).is_ok()
     }
 
-    fn change_elements(&self, removed: &[Set], added: &[Set]) -> io::Result<()> {
-        let removals = removed.iter().flat_map(|set| encode::elements(libc::NFT_MSG_DELSETELEM, set));
-        let additions = added.iter().flat_map(|set| encode::elements(libc::NFT_MSG_NEWSETELEM, set));
+    fn change_elements(&self, changes: &ElementChanges) -> io::Result<()> {
+        let removals = changes.removed.iter().flat_map(|set| encode::elements(libc::NFT_MSG_DELSETELEM, set));
+        let additions = changes.added.iter().flat_map(|set| encode::elements(libc::NFT_MSG_NEWSETELEM, set));
         self.commit(removals.chain(additions).collect())
     }
 
@@ -117,7 +118,8 @@ impl Firewall {
         if self.holds(table) {
             return Ok(());
         }
-        if table.sets.iter().any(Set::is_meter) && self.commit(refill(table)).is_ok() && self.holds(table) {
+        let has_meters = table.sets.iter().any(Set::is_meter);
+        if has_meters && self.commit(refill(table)).is_ok() && self.holds(table) {
             return Ok(());
         }
         // The first message makes sure that the second has a table to delete.
@@ -200,6 +202,7 @@ pub(crate) fn is_about_our_table(body: Received<'_>) -> bool {
 /// Whether a message of nftables announces that a table, a chain or a rule was deleted that may have had one of the [`accept_rules`].
 pub(crate) fn may_remove_accept_rule(kind: u16, body: Received<'_>) -> bool {
     let chain = body.after(encode::HEADER).get(encode::RULE_CHAIN).text();
-    kind == encode::kind(libc::NFT_MSG_DELTABLE)
-        || (kind == encode::kind(libc::NFT_MSG_DELRULE) && accept_rules::RULES.iter().any(|rule| rule.chain == chain))
+    let is_table_deleted = kind == encode::kind(libc::NFT_MSG_DELTABLE);
+    let is_rule_deleted = kind == encode::kind(libc::NFT_MSG_DELRULE);
+    is_table_deleted || (is_rule_deleted && accept_rules::RULES.iter().any(|rule| rule.chain == chain))
 }

@@ -159,9 +159,11 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
 /// The network namespace of a running container of this cluster. The engine names it, so a request cannot name any other.
 async fn namespace_of(engine: &dyn Engine, cluster_id: &str, container: &str) -> io::Result<Option<File>> {
     let found = engine.inspect(container).await.map_err(io::Error::other)?;
-    let found =
-        found.filter(|found| found.is_up() && found.labels.get(label::CLUSTER_ID).is_some_and(|id| id == cluster_id));
     let Some(found) = found else { return Ok(None) };
+    let is_of_cluster = found.labels.get(label::CLUSTER_ID).is_some_and(|id| id == cluster_id);
+    if !is_of_cluster || !found.is_up() {
+        return Ok(None);
+    }
     let namespace = File::open(&found.network_namespace)?;
     if namespace.metadata()?.ino() == std::fs::metadata("/proc/self/ns/net")?.ino() {
         return Err(io::Error::other("the container has the network of the host"));

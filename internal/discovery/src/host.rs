@@ -45,10 +45,17 @@ pub(crate) struct Host {
 struct Drivers {
     firewall: Option<Firewall>,
     mesh: Mesh,
-    /// The mesh and the unreachable ranges in force.
-    applied: Option<(Option<MeshConfig>, Vec<Ipv4Net>)>,
+    /// The mesh in force; `None` when the next pass must compare it with the kernel.
+    applied: Option<WantedMesh>,
     resolver: Option<Resolver>,
     is_closed: bool,
+}
+
+#[derive(PartialEq)]
+struct WantedMesh {
+    /// `None`: no device.
+    config: Option<MeshConfig>,
+    unreachable: Vec<Ipv4Net>,
 }
 
 impl Host {
@@ -79,7 +86,10 @@ impl Host {
     fn pass(&self, drivers: &mut Drivers) -> Result<(), IsolationError> {
         let options = &self.shared.options;
         let view = options.store.view();
-        let Some(cluster) = view.cluster().filter(|_| !drivers.is_closed) else { return Ok(()) };
+        if drivers.is_closed {
+            return Ok(());
+        }
+        let Some(cluster) = view.cluster() else { return Ok(()) };
         let reported = |result: Result<(), IsolationError>| {
             self.shared.report(NetworkProblem::Isolation, result.as_ref().err().map(ToString::to_string).as_deref());
             result
@@ -97,7 +107,8 @@ impl Host {
         }
         let isolated = reported(self.apply_firewall(drivers, world.policy).map_err(IsolationError::Firewall));
         // Without the table, remote containers of any scope could reach this node's containers.
-        self.apply_mesh(drivers, world.mesh.filter(|_| isolated.is_ok()), world.unreachable);
+        let config = if isolated.is_ok() { world.mesh } else { None };
+        self.apply_mesh(drivers, WantedMesh { config, unreachable: world.unreachable });
         self.container_routes.send_if_modified(|routes| replace(routes, world.container_routes));
         isolated
     }
@@ -114,7 +125,8 @@ impl Host {
         if !drivers.resolver.as_ref().is_some_and(Resolver::is_running) {
             let options = &self.shared.options;
             let forwarder = Forwarder::new(options.dns_forwarders.clone(), options.dns_forwarder_timeout);
-            let (sockets, given) = ((options.dns_sockets)()?, self.shared.answers.clone());
+            let sockets = (options.dns_sockets)()?;
+            let given = self.shared.answers.clone();
             drivers.resolver = Some(Resolver::start(sockets, self.names.subscribe(), forwarder, given)?);
         }
         Ok(())
@@ -133,19 +145,22 @@ impl Host {
         Ok(())
     }
 
-    fn apply_mesh(&self, drivers: &mut Drivers, config: Option<MeshConfig>, unreachable: Vec<Ipv4Net>) {
-        let wanted = (config, unreachable);
+    fn apply_mesh(&self, drivers: &mut Drivers, wanted: WantedMesh) {
         if drivers.applied.as_ref() == Some(&wanted) {
             return;
         }
-        let problem = drivers.mesh.apply(wanted.0.as_ref(), &wanted.1).err().map(|error| match error.kind() {
-            io::ErrorKind::AddrInUse => {
-                format!("another program has UDP port {}; set wg_port in jacod.yaml", self.shared.options.mesh_port)
-            }
-            _ => format!("the device {MESH} cannot be set up: {error}"),
-        });
+        let problem =
+            drivers.mesh.apply(wanted.config.as_ref(), &wanted.unreachable).err().map(|error| match error.kind() {
+                io::ErrorKind::AddrInUse => {
+                    format!("another program has UDP port {}; set wg_port in jacod.yaml", self.shared.options.mesh_port)
+                }
+                _ => format!("the device {MESH} cannot be set up: {error}"),
+            });
         self.shared.report(NetworkProblem::Mesh, problem.as_deref());
-        let peers = wanted.0.iter().filter(|_| problem.is_none()).flat_map(|config| config.peers.clone()).collect();
+        let peers = match &wanted.config {
+            Some(config) if problem.is_none() => config.peers.clone(),
+            Some(_) | None => Vec::new(),
+        };
         self.peers.send_if_modified(|known| replace(known, peers));
         drivers.applied = problem.is_none().then_some(wanted);
     }

@@ -55,7 +55,7 @@ pub(crate) struct LocalContainer {
 
 impl From<&Container> for LocalContainer {
     fn from(container: &Container) -> Self {
-        let started = container.started_at_ms.filter(|_| container.is_up());
+        let started = if container.is_up() { container.started_at_ms } else { None };
         LocalContainer {
             id: container.id.clone(),
             replica: container.label(label::REPLICA_ID).to_owned(),

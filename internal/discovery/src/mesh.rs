@@ -6,7 +6,7 @@
 pub(crate) mod config;
 mod kernel;
 pub(crate) mod key;
-mod sessions;
+mod tunnels;
 mod udp;
 mod userspace;
 
@@ -43,21 +43,38 @@ enum Device {
     Userspace(UserspaceDevice),
 }
 
+struct OpenDevice {
+    device: Device,
+    /// The index of its interface. An interface that was deleted and made again has another.
+    index: u32,
+}
+
+impl OpenDevice {
+    fn is_usable(&self, found: Option<&Link>, config: &MeshConfig) -> bool {
+        let has_its_interface = found.is_some_and(|link| link.index == self.index);
+        // The first peer with an IPv6 address needs a socket of that family.
+        let has_right_family = match &self.device {
+            Device::Kernel(_) => true,
+            Device::Userspace(device) => device.listen.ip() == config.listen,
+        };
+        has_its_interface && has_right_family
+    }
+}
+
 pub(crate) struct Mesh {
     key_file: PathBuf,
     port: u16,
     offload: bool,
-    /// The device, and the index of its interface.
-    device: Option<(Device, u32)>,
+    open: Option<OpenDevice>,
 }
 
 impl Mesh {
     pub(crate) fn new(key_file: PathBuf, port: u16, offload: bool) -> Self {
-        Mesh { key_file, port, offload, device: None }
+        Mesh { key_file, port, offload, open: None }
     }
 
     pub(crate) fn kind(&self) -> Option<DeviceKind> {
-        self.device.as_ref().map(|(device, _)| match device {
+        self.open.as_ref().map(|open| match open.device {
             Device::Kernel(_) => DeviceKind::Kernel,
             Device::Userspace(_) => DeviceKind::Userspace,
         })
@@ -70,9 +87,9 @@ impl Mesh {
         let refuse = |to: &Ipv4Net| Route { to: *to, metric: UNREACHABLE_METRIC, next: NextHop::Unreachable };
         let mut routes: BTreeSet<Route> = unreachable.iter().map(refuse).collect();
         let device = match config {
-            Some(config) => self.set_up(&socket, config).map(|link| routes.extend(routes_to_peers(config, &link))),
+            Some(config) => self.set_up(&socket, config).map(|link| routes.extend(routes_to_peers(config, link.index))),
             None => {
-                self.device = None;
+                self.open = None;
                 socket.delete_link(MESH)
             }
         };
@@ -81,17 +98,15 @@ impl Mesh {
 
     /// Ends the traffic of a userspace device.
     pub(crate) fn close(&mut self) {
-        self.device = None;
+        self.open = None;
     }
 
     fn set_up(&mut self, socket: &Socket, config: &MeshConfig) -> io::Result<Link> {
         let found = socket.link(MESH)?;
-        let known = self.device.take().filter(|(_, index)| found.as_ref().is_some_and(|link| link.index == *index));
-        // The first peer with an IPv6 address needs a socket of that family.
-        let known = known
-            .filter(|(device, _)| !matches!(device, Device::Userspace(device) if device.listen.ip() != config.listen));
-        let mut device = match known {
-            Some((device, _)) => device,
+        // An unusable device is closed here, so that its port is free for the next one.
+        let usable = self.open.take().filter(|open| open.is_usable(found.as_ref(), config));
+        let mut device = match usable {
+            Some(open) => open.device,
             None => self.open(socket, found.as_ref(), config)?,
         };
         let link = socket.link(MESH)?.ok_or(io::ErrorKind::NotFound)?;
@@ -101,7 +116,7 @@ impl Mesh {
             Device::Userspace(device) => device.set_peers(&config.peers)?,
         }
         socket.set_up(&link, MTU)?;
-        self.device = Some((device, link.index));
+        self.open = Some(OpenDevice { device, index: link.index });
         Ok(link)
     }
 
@@ -122,9 +137,9 @@ impl Mesh {
     }
 }
 
-fn routes_to_peers(config: &MeshConfig, link: &Link) -> impl Iterator<Item = Route> {
-    config.peers.iter().flat_map(|peer| {
-        let next = NextHop::Link { index: link.index, source: Some(config.address), mtu: Some(peer.mtu.into()) };
+fn routes_to_peers(config: &MeshConfig, index: u32) -> impl Iterator<Item = Route> {
+    config.peers.iter().flat_map(move |peer| {
+        let next = NextHop::Link { index, source: Some(config.address), mtu: Some(peer.mtu.into()) };
         peer.ranges.iter().map(move |to| Route { to: *to, metric: MESH_METRIC, next })
     })
 }

@@ -205,7 +205,8 @@ impl Socket {
         }
         rustix::net::send(&self.0, &buffer, SendFlags::empty())?;
         buffer.resize(DATAGRAM_BYTES, 0);
-        let (mut bodies, mut failure) = (Vec::new(), None);
+        let mut bodies = Vec::new();
+        let mut failure = None;
         // The queue is emptied after an error too, so that the next call does not read old answers.
         loop {
             let length = match rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::empty()) {

@@ -16,7 +16,7 @@ use crate::mesh::config::{MTU, OVERHEAD, Peer};
 const SMALLER_SIZES: [u16; 9] = [1412, 1400, 1380, 1370, 1340, 1320, 1280, 1200, SMALLEST_MTU];
 const SMALLEST_MTU: u16 = 576;
 /// Attempts for each size, and the wait after each. One lost packet must not lower the MTU.
-const ROUNDS: usize = 4;
+const ATTEMPTS: usize = 4;
 const PATIENCE: Duration = Duration::from_millis(300);
 /// Duration of a speed test, and the echoes that it keeps under way.
 const SPEED_TEST: Duration = Duration::from_millis(300);
@@ -92,10 +92,10 @@ pub(crate) fn ping(address: Ipv4Addr) -> io::Result<Option<Duration>> {
 fn find_paths(mut open: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr, Path>> {
     let pinger = Pinger::open()?;
     let mut paths: BTreeMap<Ipv4Addr, Path> = BTreeMap::new();
-    for round in 0..ROUNDS {
+    for attempt in 0..ATTEMPTS {
         for (address, largest) in &open {
             // Rising sizes: the userspace device then sends each datagram by itself.
-            let smaller = SMALLER_SIZES.iter().rev().filter(|size| round > 0 && *size < largest);
+            let smaller = SMALLER_SIZES.iter().rev().filter(|size| attempt > 0 && *size < largest);
             smaller.chain([largest]).for_each(|size| pinger.send(*address, *size));
         }
         let until = Instant::now() + PATIENCE;

@@ -50,15 +50,18 @@ impl Redirector {
         let held = &self.shared.answers.held;
         held.send_if_modified(|held| {
             // They may have got their addresses from a version that kept no record.
-            for (_, client) in names.running.iter().filter(|_| state.saved.is_none()) {
-                held.suppose_all(client);
+            if state.saved.is_none() {
+                for (_, client) in &names.running {
+                    held.suppose_all(client);
+                }
             }
             held.retain(|container| containers.contains(container))
         });
         let held = held.borrow().clone();
         let rules = names.running.iter().filter_map(|(run, client)| {
             let (own, gateway) = client.way_to_resolver?;
-            let (redirects, inside) = (held.redirects(client), names.inside.clone());
+            let redirects = held.redirects(client);
+            let inside = names.inside.clone();
             let has_one_address = client.addresses == [own];
             Some((run.clone(), ContainerRules { own, gateway, has_one_address, redirects, inside }))
         });
@@ -87,9 +90,11 @@ impl Redirector {
         let is_connected_anew = std::mem::replace(&mut state.reconnections, reconnections) != reconnections;
         state.in_force.retain(|run, rules| !is_connected_anew && wanted.get(run) == Some(rules));
         wanted.retain(|run, _| !state.in_force.contains_key(run));
-        let (helper, cluster_id) = (&self.shared.helper, &cluster.cluster_id);
+        let helper = &self.shared.helper;
+        let cluster_id = &cluster.cluster_id;
         let set = |(run, rules): (Run, ContainerRules)| async move {
-            let (cluster_id, container) = (cluster_id.clone(), run.container.clone());
+            let cluster_id = cluster_id.clone();
+            let container = run.container.clone();
             let request = Request::InContainer { cluster_id, container, task: Task::SetRules(rules.clone()) };
             helper.call(request).await.map(|_| (run, rules))
         };

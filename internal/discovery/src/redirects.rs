@@ -26,7 +26,7 @@ struct Held {
     name: String,
     service: String,
     index: String,
-    /// No other replica may stand in: the container has asked for this one, or is its peer. A dead peer must look dead.
+    /// No other replica may stand in: the container has asked for this one, or is its sibling. A dead sibling must look dead.
     is_of_one: bool,
 }
 
@@ -81,7 +81,8 @@ impl HeldAddresses {
             }
             let all = self.0.entry(client.container.clone()).or_default();
             if all.len() < MAX_HELD || all.contains_key(&target.address) {
-                let (service, index) = (target.service.name.clone(), target.replica.index.clone());
+                let service = target.service.name.clone();
+                let index = target.replica.index.clone();
                 all.insert(target.address, Held { name: name.to_owned(), service, index, is_of_one });
                 is_new = true;
             }

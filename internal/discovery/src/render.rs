@@ -124,9 +124,12 @@ impl<'a> Input<'a> {
         let own = self.view.on_node::<MeshPeer>(self.node).next()?;
         let others = self.view.list::<MeshPeer>().filter(|peer| peer.node != self.node);
         let peers: Vec<Peer> = others.filter_map(|peer| self.peer(peer)).collect();
+        if peers.is_empty() {
+            return None;
+        }
         let has_ipv6 = peers.iter().any(|peer| peer.endpoint.is_ipv6());
         let listen = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
-        (!peers.is_empty()).then_some(MeshConfig { address: own.address, listen, peers })
+        Some(MeshConfig { address: own.address, listen, peers })
     }
 
     fn peer(&self, record: &MeshPeer) -> Option<Peer> {
@@ -185,7 +188,10 @@ impl<'a> Input<'a> {
 
     /// `None` for a container with one network, whose default route leads everywhere.
     fn container_routes(&self, container: &LocalContainer) -> Option<ContainerRoutes> {
-        let (spec, service) = (container.addresses.len() > 1).then(|| container.spec(self.view))??;
+        if container.addresses.len() <= 1 {
+            return None;
+        }
+        let (spec, service) = container.spec(self.view)?;
         let routes = spec.networks_of(service).into_iter().filter_map(|network| {
             let subnets = self.scopes.get(&network.scope)?;
             let address = (*container.addresses.get(&network.scope.engine_name())?)?;

@@ -76,7 +76,8 @@ pub(crate) async fn ensure(shared: &Shared, view: &View, egress: &Egress) -> Res
         Some(subnet) => ranges::first_host(subnet),
         None => create(shared, view, cluster, &name).await?,
     };
-    if !std::fs::read_to_string(BRIDGE_FILTER).is_ok_and(|value| value.trim() == "1") {
+    let are_bridges_filtered = std::fs::read_to_string(BRIDGE_FILTER).is_ok_and(|value| value.trim() == "1");
+    if !are_bridges_filtered {
         return Err(SandboxError::NoBridgeFilter);
     }
     Ok(SandboxNetwork { name, gateway })
@@ -90,7 +91,7 @@ async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str)
     taken.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain([cluster.ipam_pool, cluster.mesh_cidr]));
     let subnet = free_subnet(&taken).ok_or(SandboxError::NoFreeRange)?;
     let option = |name: &str, value: &str| (format!("com.docker.network.bridge.{name}"), value.to_owned());
-    // With the second the engine turns the filter for bridges on, and keeps the sandboxes apart even without our table.
+    // With `enable_icc` off, the engine switches the filter for bridges on, and keeps the sandboxes apart even without our table.
     let options = BTreeMap::from([option("name", name), option("enable_icc", "false")]);
     let labels = BTreeMap::from([(label::SANDBOXES_OF.to_owned(), cluster.cluster_id.clone())]);
     let gateway = ranges::first_host(subnet);
@@ -110,7 +111,11 @@ pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<
     let engine = &shared.options.engine;
     for network in list(shared, cluster).await? {
         let is_kept = kept.iter().any(|egress| sandbox_bridge(egress.key()) == network.name);
-        if !is_kept && engine.network(&network.name).await?.is_some_and(|found| found.containers.is_empty()) {
+        if is_kept {
+            continue;
+        }
+        let is_empty = engine.network(&network.name).await?.is_some_and(|found| found.containers.is_empty());
+        if is_empty {
             engine.remove_network(&network.id).await?;
             list(shared, cluster).await?;
         }

@@ -23,7 +23,12 @@ use crate::shared::Shared;
 const HISTORY_FILE: &str = "network/address-history.json";
 
 /// By scope, and by the replica or container that gets the address.
-type Reservations = BTreeMap<(Scope, String), (Ipv4Addr, Instant)>;
+type Reservations = BTreeMap<(Scope, String), Reservation>;
+
+struct Reservation {
+    address: Ipv4Addr,
+    since: Instant,
+}
 
 pub(crate) struct Assignments {
     shared: Arc<Shared>,
@@ -53,9 +58,8 @@ pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, Bri
 
 impl Assignments {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        let (reserved, history) =
-            (Mutex::default(), Mutex::new(file::read(&shared.options.data_dir.join(HISTORY_FILE)).unwrap_or_default()));
-        Assignments { files: ResolverFiles::new(Arc::clone(&shared)), shared, reserved, history }
+        let history = Mutex::new(file::read(&shared.options.data_dir.join(HISTORY_FILE)).unwrap_or_default());
+        Assignments { files: ResolverFiles::new(Arc::clone(&shared)), shared, reserved: Mutex::default(), history }
     }
 
     pub(crate) fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, BridgeError> {
@@ -87,8 +91,9 @@ impl Assignments {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let mut used = self.prune_reservations(&mut reserved);
         let key = (subnet.scope.clone(), holder.id.to_owned());
-        let before = reserved.get(&key).map(|(address, _)| *address).filter(|address| subnet.cidr.contains(address));
-        used.extend(reserved.values().map(|(address, _)| *address));
+        let before =
+            reserved.get(&key).map(|reservation| reservation.address).filter(|address| subnet.cidr.contains(address));
+        used.extend(reserved.values().map(|reservation| reservation.address));
         let services = subnet
             .scope
             .deployment
@@ -112,12 +117,12 @@ impl Assignments {
         };
         let address =
             before.or_else(take).ok_or_else(|| BridgeError::SubnetFull { scope: subnet.scope.clone(), range })?;
-        reserved.insert(key, (address, Instant::now()));
+        reserved.insert(key, Reservation { address, since: Instant::now() });
         Ok(address)
     }
 
     /// Ends the reservations of addresses that a container has now.
-    pub(crate) fn release_seen(&self) {
+    pub(crate) fn end_fulfilled_reservations(&self) {
         self.prune_reservations(&mut self.reserved.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
@@ -130,7 +135,7 @@ impl Assignments {
             .containers()
             .flat_map(|container| container.addresses.values().flatten().copied())
             .collect();
-        reserved.retain(|_, (address, since)| !seen.contains(address) && since.elapsed() < RESERVED_FOR);
+        reserved.retain(|_, Reservation { address, since }| !seen.contains(address) && since.elapsed() < RESERVED_FOR);
         seen
     }
 }

@@ -12,7 +12,8 @@ use crate::netlink::routes::NextHop;
 
 /// The names of our bridges that have a route.
 pub(super) fn routed() -> io::Result<BTreeSet<String>> {
-    let (socket, mut names) = (Socket::routing()?, BTreeSet::new());
+    let socket = Socket::routing()?;
+    let mut names = BTreeSet::new();
     for route in socket.routes()?.foreign {
         if let NextHop::Link { index, .. } = route.next {
             names.insert(socket.link_name(index));

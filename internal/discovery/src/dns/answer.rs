@@ -15,7 +15,7 @@ const TTL: u32 = 5;
 const NEGATIVE_TTL: u32 = 1;
 /// The largest reply over UDP, and the largest query.
 pub(super) const DATAGRAM_BYTES: u16 = 1232;
-/// Maximum number of records in an answer. Rotation gives every replica its turn.
+/// Maximum number of records in an answer. By rotation every replica appears in some answers.
 const MAX_RECORDS: usize = 1024;
 
 /// A query with exactly one question.
@@ -115,19 +115,19 @@ pub(crate) struct Answer<'a> {
     pub(crate) is_miss: bool,
 }
 
-/// The answer from the table; `None` when an upstream must answer. `turn` rotates the records.
+/// The answer from the table; `None` when an upstream must answer. The records are rotated by `rotation` places.
 pub(crate) fn from_table<'a>(
     table: &NameTable,
     client: &'a Client,
     request: &Request,
-    turn: usize,
+    rotation: usize,
 ) -> Option<Answer<'a>> {
     let Query { name: asked, query_type, .. } = &request.question;
     let text = request.name();
     let below_domain =
-        text.strip_suffix(DOMAIN).and_then(|rest| rest.strip_suffix('.').or(rest.is_empty().then_some(rest)));
+        text.strip_suffix(DOMAIN).and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_suffix('.') });
     let name = below_domain.unwrap_or(&text);
-    let resolve = |name| client.resolve(name).map(|targets| rotated(targets, turn));
+    let resolve = |name| client.resolve(name).map(|targets| rotated(targets, rotation));
     // The name of another deployment's service goes upstream. Otherwise a service `github` in a deployment `com` would block that domain.
     let is_own_service = |name: &str| {
         table.all_services.contains(name)
@@ -150,7 +150,9 @@ pub(crate) fn from_table<'a>(
         )
     } else if let Some((port, protocol, service)) = service_question(name) {
         let targets = resolve(service);
-        (targets.is_some() || is_ours(service)).then_some(())?;
+        if targets.is_none() && !is_ours(service) {
+            return None;
+        }
         (RecordType::SRV, targets.map(|targets| service_records(&targets, port, protocol)))
     } else if is_ours(name) {
         (*query_type, name.is_empty().then(Vec::new))
@@ -160,8 +162,10 @@ pub(crate) fn from_table<'a>(
     let code = if records.is_some() { ResponseCode::NoError } else { ResponseCode::NXDomain };
     let mut answer = Message::error_msg(0, OpCode::Query, code);
     answer.metadata.authoritative = true;
-    let records = records.filter(|_| *query_type == kind).into_iter().flatten().take(MAX_RECORDS);
-    answer.answers = records.map(|data| Record::from_rdata(asked.clone(), TTL, data)).collect();
+    if *query_type == kind {
+        let records = records.into_iter().flatten().take(MAX_RECORDS);
+        answer.answers = records.map(|data| Record::from_rdata(asked.clone(), TTL, data)).collect();
+    }
     if answer.answers.is_empty() {
         answer.authorities.push(start_of_authority());
     }
@@ -171,9 +175,9 @@ pub(crate) fn from_table<'a>(
 }
 
 /// Rotates the targets of each distance among themselves.
-fn rotated(mut targets: Vec<Target<'_>>, turn: usize) -> Vec<Target<'_>> {
+fn rotated(mut targets: Vec<Target<'_>>, rotation: usize) -> Vec<Target<'_>> {
     for equal in targets.chunk_by_mut(|a, b| a.distance == b.distance) {
-        equal.rotate_left(turn % equal.len());
+        equal.rotate_left(rotation % equal.len());
     }
     targets
 }

@@ -113,7 +113,7 @@ async fn ask(upstream: SocketAddr, query: &Message) -> io::Result<Message> {
 fn answer_to(query: &Message, packet: &[u8]) -> Option<Message> {
     let answer = Message::from_vec(packet).ok()?;
     let is_answer = answer.metadata.message_type == MessageType::Response && answer.metadata.id == query.metadata.id;
-    (is_answer && answer.queries == query.queries).then_some(answer)
+    if is_answer && answer.queries == query.queries { Some(answer) } else { None }
 }
 
 /// Reads a message from a TCP stream, where each follows its length.

@@ -22,7 +22,8 @@ pub fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
         hostname: None,
         starting: None,
     };
-    let (ports, replicas) = ([(Protocol::Tcp, 80)].into(), (0..100).map(replica).collect());
+    let ports = [(Protocol::Tcp, 80)].into();
+    let replicas = (0..100).map(replica).collect();
     let mut zone = Zone::new(subnet, false);
     zone.add(Service { name: "web".to_owned(), deployment: "shop".to_owned(), ports, replicas }, []);
     let client = Client { zones: vec![Arc::new(zone)], ..Client::default() };

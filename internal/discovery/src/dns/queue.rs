@@ -41,7 +41,9 @@ impl<'a> Queue<'a> {
     /// Waits, and returns the datagrams that have arrived; there may be none.
     pub(super) async fn read(&mut self) -> Vec<(SocketAddrV4, Vec<u8>)> {
         self.wait().await;
-        let (mut datagrams, mut bytes, mut buffer) = (Vec::new(), 0, [0; DATAGRAM_BYTES as usize]);
+        let mut datagrams = Vec::new();
+        let mut bytes = 0;
+        let mut buffer = [0; DATAGRAM_BYTES as usize];
         while bytes < QUEUE_BYTES {
             let Ok((length, SocketAddr::V4(from))) = self.socket.try_recv_from(&mut buffer) else { return datagrams };
             datagrams.push((from, buffer[..length].to_vec()));
@@ -67,7 +69,8 @@ impl<'a> Queue<'a> {
     fn set_filter(&self) {
         let step = |code: u32, value| SockFilter::new(code as u16, 0, 0, value);
         let drop_if = |test: u32, value| [SockFilter::new((BPF_JMP | test) as u16, 0, 1, value), step(BPF_RET, 0)];
-        let (udp_header, source_address) = (8, (SKF_NET_OFF + 12).cast_unsigned());
+        let udp_header = 8;
+        let source_address = (SKF_NET_OFF + 12).cast_unsigned();
         let mut program = vec![step(BPF_LD | BPF_LEN, 0)];
         program.extend(drop_if(BPF_JGT, u32::from(DATAGRAM_BYTES) + udp_header));
         program.extend([step(BPF_LD | BPF_ABS, source_address), step(BPF_ALU | BPF_AND, SUBNET_MASK)]);

@@ -30,7 +30,8 @@ impl HostResolver {
     /// `behind_stub` is the file in which systemd-resolved names its own upstreams. It is the last resort: only the stub knows the
     /// names of a VPN.
     pub(super) fn of(text: &str, behind_stub: &str) -> Self {
-        let (own, behind_stub) = (HostResolver::parse(text), HostResolver::parse(behind_stub));
+        let own = HostResolver::parse(text);
+        let behind_stub = HostResolver::parse(behind_stub);
         if own.servers.is_empty() && !behind_stub.servers.is_empty() { behind_stub } else { own }
     }
 

@@ -77,7 +77,8 @@ impl Resolver {
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let serve = async move {
-            let (udp, tcp) = (UdpSocket::from_std(sockets.udp)?, TcpListener::from_std(sockets.tcp)?);
+            let udp = UdpSocket::from_std(sockets.udp)?;
+            let tcp = TcpListener::from_std(sockets.tcp)?;
             let (misses, queries, connections) = Default::default();
             let server = Arc::new(Server { udp, table, forwarder, given, misses, queries, connections });
             let mut waiting = JoinSet::new();
@@ -126,7 +127,7 @@ impl Server {
         loop {
             for (from, packet) in queue.read().await {
                 self.send(self.handle_datagram(&packet, from.into(), waiting), from.into());
-                // Forwarded queries and TCP clients get their turn even if the queue is never empty.
+                // Forwarded queries and TCP clients are served even if the queue is never empty.
                 tokio::task::coop::consume_budget().await;
             }
         }
@@ -139,7 +140,8 @@ impl Server {
         from: SocketAddr,
         waiting: &mut JoinSet<()>,
     ) -> Option<Vec<u8>> {
-        let (table, source) = (self.table.borrow(), ipv4(from.ip())?);
+        let table = self.table.borrow();
+        let source = ipv4(from.ip())?;
         let (client, subnet) = table.client(source)?;
         let request = match Request::read(packet, Protocol::Udp) {
             Ok(request) => request,
@@ -215,7 +217,7 @@ impl Server {
         (client, source): (&Client, Ipv4Addr),
         request: &Request,
     ) -> Option<(Message, Option<Early>)> {
-        let answer = answer::from_table(table, client, request, random_turn())?;
+        let answer = answer::from_table(table, client, request, random_rotation())?;
         if answer.is_miss {
             for name in [request.name(), answer.name.clone()] {
                 self.misses().note(source, name, Instant::now());
@@ -253,7 +255,7 @@ impl Server {
     }
 }
 
-/// A counter would not do: a client that asks for A and AAAA in turn would see only every second rotation.
-fn random_turn() -> usize {
+/// A counter would not do: a client that asks for A and AAAA alternately would see only every second rotation.
+fn random_rotation() -> usize {
     rand::random::<u16>().into()
 }

@@ -112,6 +112,14 @@ impl Target<'_> {
     }
 }
 
+/// The replicas of one service that a name stands for, whether or not they have an address.
+struct Named<'a> {
+    service: &'a Service,
+    replicas: &'a [Replica],
+    /// Whether the name is that of one replica.
+    is_of_one: bool,
+}
+
 impl NameTable {
     pub(crate) fn add_client(&mut self, client: Client, run: Option<Run>) {
         let client = Arc::new(client);
@@ -150,15 +158,15 @@ impl Zone {
         self.services.push(service);
     }
 
-    /// The services with this name, each with the replicas that the name stands for, and whether it is the name of one replica.
-    fn named(&self, name: &str) -> impl Iterator<Item = (&Service, &[Replica], bool)> + use<'_> {
+    /// What a name stands for, in each service that has it.
+    fn named(&self, name: &str) -> impl Iterator<Item = Named<'_>> + use<'_> {
         self.names.get(name).into_iter().flatten().filter_map(|(service, replica)| {
             let service = self.services.get(*service)?;
-            Some((
-                service,
-                replica.map_or(Some(&service.replicas[..]), |one| service.replicas.get(one..=one))?,
-                replica.is_some(),
-            ))
+            let replicas = match *replica {
+                Some(one) => service.replicas.get(one..=one)?,
+                None => &service.replicas[..],
+            };
+            Some(Named { service, replicas, is_of_one: replica.is_some() })
         })
     }
 }
@@ -210,12 +218,13 @@ impl Client {
         let mut found = None;
         for zone in &self.zones {
             let own = self.addresses.iter().find(|address| zone.subnet.contains(*address));
-            for (service, replicas, is_of_one) in zone.named(name).filter(|(service, ..)| counts(service)) {
+            for Named { service, replicas, is_of_one } in zone.named(name).filter(|named| counts(named.service)) {
                 // Services whose health checks call each other would never become healthy without the starting replicas.
                 let none_serves = replicas.iter().all(|replica| replica.serving.is_none());
-                let place = |replica: &Replica| match own.filter(|_| replica.id == self.replica) {
-                    Some(own) => Some((Distance::Own, *own)),
-                    None => replica.serving.or(replica.starting.filter(|_| none_serves)),
+                let place = |replica: &Replica| match own {
+                    Some(own) if replica.id == self.replica => Some((Distance::Own, *own)),
+                    Some(_) | None if none_serves => replica.starting,
+                    Some(_) | None => replica.serving,
                 };
                 let targets = replicas.iter().filter_map(|replica| target(service, replica, place(replica)));
                 found.get_or_insert_with(Vec::new).extend(targets.map(|target| Target { is_of_one, ..target }));

@@ -22,10 +22,10 @@ fn shown(answer: &Message) -> String {
 }
 
 /// Asks as `shop-web-0`.
-fn ask(cluster: &TestCluster, name: &str, kind: RecordType, turn: usize) -> String {
+fn ask(cluster: &TestCluster, name: &str, kind: RecordType, rotation: usize) -> String {
     let table = cluster.world(&Default::default()).names;
     let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();
-    let answer = from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, turn);
+    let answer = from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, rotation);
     answer.map_or("forwarded".to_owned(), |answer| {
         shown(&Message::from_vec(&request.reply(answer.message).unwrap()).unwrap())
     })

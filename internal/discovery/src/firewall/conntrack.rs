@@ -72,12 +72,18 @@ pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::R
 /// Forgets the UDP flows to replicas that no longer serve their published port. TCP connections are left alone, so that they can end in
 /// order. `before` is `None` when the earlier policy is not known.
 pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
-    if before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp)) {
+    let had_no_udp_port = before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp));
+    if had_no_udp_port {
         return Ok(());
     }
-    forget(socket, |Flow { protocol, asked, reached, .. }| {
-        let is_ours = asked.ip() != reached.ip() && policy.inside.iter().any(|range| range.contains(reached.ip()));
-        let mut ports = policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, asked.port()));
-        *protocol == Protocol::Udp && is_ours && !ports.any(|port| port.targets.contains(reached))
-    })
+    forget(socket, |flow| is_stale_udp_flow(flow, policy))
+}
+
+fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
+    let Flow { protocol, asked, reached, .. } = flow;
+    let is_translated = asked.ip() != reached.ip();
+    let leads_to_container = policy.inside.iter().any(|range| range.contains(reached.ip()));
+    let mut ports = policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, asked.port()));
+    let is_still_served = ports.any(|port| port.targets.contains(reached));
+    *protocol == Protocol::Udp && is_translated && leads_to_container && !is_still_served
 }

@@ -51,7 +51,8 @@ impl ContainerRules {
                 [InRange(Destination, OF_ENGINE.into()), InRange(Source, self.own.into()), ToPort(protocol, 53)];
             rule(&query, DnatToAddress(self.gateway), "the engine's resolver knows one node only")
         });
-        let (mut output, mut postrouting) = (Vec::from(to_resolver), Vec::new());
+        let mut output = Vec::from(to_resolver);
+        let mut postrouting = Vec::new();
         for (held, redirect) in &self.redirects {
             let to_held = [InRange(Destination, (*held).into())];
             match *redirect {
@@ -69,7 +70,8 @@ impl ContainerRules {
         let mut chains =
             vec![Chain::before_engine("output", "nat", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_NAT_DST, output)];
         if !postrouting.is_empty() {
-            let (hook, priority) = (libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC);
+            let hook = libc::NF_INET_POST_ROUTING;
+            let priority = libc::NF_IP_PRI_NAT_SRC;
             chains.push(Chain::before_engine("srcnat", "nat", hook, priority, postrouting));
         }
         Table { sets: Vec::new(), chains }
@@ -77,14 +79,19 @@ impl ContainerRules {
 
     /// Whether a flow goes elsewhere than a new one would. An open TCP connection stays, so that it can end in order.
     fn is_stale(&self, flow: &Flow) -> bool {
-        let (asked, reached) = (*flow.asked.ip(), *flow.reached.ip());
+        let asked = *flow.asked.ip();
+        let reached = *flow.reached.ip();
         let is_inside = |address: Ipv4Addr| self.inside.iter().any(|range| range.contains(&address));
         if flow.protocol == Protocol::Tcp && flow.is_answered {
             return false;
         }
         match self.redirects.get(&asked) {
             Some(redirect) => *redirect != Redirect::To(reached),
-            None => asked != reached && is_inside(reached) && asked != OF_ENGINE,
+            None => {
+                let was_redirected = asked != reached && is_inside(reached);
+                let is_query = asked == OF_ENGINE;
+                was_redirected && !is_query
+            }
         }
     }
 }

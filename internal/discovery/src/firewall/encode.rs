@@ -93,7 +93,8 @@ pub(super) fn set_name(set: &Set) -> Vec<Attribute> {
 
 /// The definition of a set. Only `nft` reads the type and the byte order, to print the elements.
 pub(super) fn set(set: &Set, id: i32) -> Vec<Attribute> {
-    let (address, interface) = (7, 41);
+    let address = 7;
+    let interface = 41;
     let (key_type, length, flags) = match set.kind {
         SetKind::Ranges => (address, 4, libc::NFT_SET_INTERVAL),
         SetKind::Meters => (address, 4, libc::NFT_SET_EVAL),

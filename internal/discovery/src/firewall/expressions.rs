@@ -142,14 +142,18 @@ impl Match {
                 equals(port.to_be_bytes()),
             ]),
             Match::ToThisHost => {
-                let (address_type, of_destination) = (3, 2);
+                let address_type = 3;
+                let of_destination = 2;
                 vec![
                     numbers("fib", [FIRST, address_type, of_destination]),
                     equals(u32::from(libc::RTN_LOCAL).to_ne_bytes()),
                 ]
             }
             Match::NoRouteBack => {
-                let (interface, of_source, by_way_in, whether_present) = (1, 1, 8, 32);
+                let interface = 1;
+                let of_source = 1;
+                let by_way_in = 8;
+                let whether_present = 32;
                 vec![numbers("fib", [FIRST, interface, of_source | by_way_in | whether_present]), equals([0; 4])]
             }
             Match::Established => connection_has(libc::NFT_CT_STATE, ESTABLISHED_OR_RELATED),
@@ -163,7 +167,8 @@ impl Match {
                 of_ipv4(&[Address::Source.load(FIRST), for_each_key(set, "connlimit", limit)])
             }
             Match::SourceIsFasterThan { set, per_second, burst } => {
-                let (rate, unit) = (bytes(1, per_second.to_be_bytes()), bytes(2, 1_u64.to_be_bytes()));
+                let rate = bytes(1, per_second.to_be_bytes());
+                let unit = bytes(2, 1_u64.to_be_bytes());
                 let limit = [rate, unit, big_endian(3, burst), big_endian(5, OVER)];
                 of_ipv4(&[Address::Source.load(FIRST), for_each_key(set, "limit", limit)])
             }
@@ -173,7 +178,8 @@ impl Match {
 
 impl Action {
     fn expressions(self) -> Vec<Attribute> {
-        let (address_register, port_register) = (big_endian(3, FIRST), big_endian(5, SECOND));
+        let address_register = big_endian(3, FIRST);
+        let port_register = big_endian(5, SECOND);
         let nat = |kind, registers: &[Attribute]| {
             expression("nat", [&[big_endian(1, kind), big_endian(2, libc::NFPROTO_IPV4)], registers].concat())
         };
@@ -270,8 +276,11 @@ fn constant(register: i32, value: impl AsRef<[u8]>) -> Attribute {
 }
 
 fn mask(register: i32, bits: [u8; 4]) -> Attribute {
-    let (from, to, length, and, xor) =
-        (big_endian(1, register), big_endian(2, register), big_endian(3, 4), data(4, bits), data(5, [0; 4]));
+    let from = big_endian(1, register);
+    let to = big_endian(2, register);
+    let length = big_endian(3, 4);
+    let and = data(4, bits);
+    let xor = data(5, [0; 4]);
     expression("bitwise", [from, to, length, and, xor])
 }
 

@@ -76,6 +76,12 @@ pub(super) struct Set {
     pub(super) elements: BTreeMap<Element, String>,
 }
 
+/// What turns one table into another that has the same rules. Each set has only the elements that change.
+pub(super) struct ElementChanges {
+    pub(super) removed: Vec<Set>,
+    pub(super) added: Vec<Set>,
+}
+
 impl Set {
     pub(super) fn is_meter(&self) -> bool {
         self.kind == SetKind::Meters
@@ -151,7 +157,7 @@ impl Policy {
     }
 
     /// The elements to remove and to add, if the tables of the two policies differ in nothing else.
-    pub(super) fn changed_elements(&self, before: &Policy) -> Option<(Vec<Set>, Vec<Set>)> {
+    pub(super) fn changed_elements(&self, before: &Policy) -> Option<ElementChanges> {
         let Policy { inside, mesh, dns_port, ports, sandboxes, bridges: _ } = before;
         let own = (&self.inside, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes);
         if (inside, mesh, dns_port, ports, sandboxes) != own {
@@ -160,11 +166,13 @@ impl Policy {
         let only_in = |a: &Policy, b: &Policy| {
             bridge_sets(a.bridges.iter().filter(|(name, bridge)| b.bridges.get(*name) != Some(bridge)))
         };
-        let (mut removed, mut added) = (only_in(before, self), only_in(self, before));
+        let mut removed = only_in(before, self);
+        let mut added = only_in(self, before);
+        // An element that a changed bridge keeps is neither removed nor added.
         for (removed, added) in removed.iter_mut().zip(&mut added) {
             removed.elements.retain(|element, _| added.elements.remove(element).is_none());
         }
-        Some((removed, added))
+        Some(ElementChanges { removed, added })
     }
 
     fn input(&self) -> Vec<Rule> {

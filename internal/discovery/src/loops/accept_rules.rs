@@ -22,13 +22,13 @@ impl LoopBody for Pass {
 
     async fn run(&mut self, _context: &TaskContext) -> Result<(), String> {
         // The rules rely on our table.
-        if self
+        let is_isolated = self
             .shared
             .status
             .borrow()
             .as_ref()
-            .is_none_or(|status| status.problems.contains_key(&NetworkProblem::Isolation))
-        {
+            .is_some_and(|status| !status.problems.contains_key(&NetworkProblem::Isolation));
+        if !is_isolated {
             return Ok(());
         }
         let mut failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();

@@ -42,7 +42,8 @@ impl Pass {
     }
 
     async fn repair(&mut self) -> Result<(), NetworkError> {
-        let (store, node) = (&self.shared.options.store, self.shared.options.node);
+        let store = &self.shared.options.store;
+        let node = self.shared.options.node;
         if self.shared.local.borrow().containers.is_none() {
             return Ok(());
         }

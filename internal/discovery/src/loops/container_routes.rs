@@ -76,9 +76,9 @@ impl LoopBody for Pass {
             result.map_err(|reason| format!("a container with several networks may not reach other nodes: {reason}"));
         self.shared.set_local(|local| &mut local.routes_attempted, runs);
         // One failure is not reported: the container may have ended just then.
-        let is_repeated = std::mem::replace(&mut self.has_failed, result.is_err());
-        self.shared
-            .report(NetworkProblem::ContainerRoutes, result.as_ref().err().filter(|_| is_repeated).map(String::as_str));
+        let has_failed_before = std::mem::replace(&mut self.has_failed, result.is_err());
+        let problem = if has_failed_before { result.as_ref().err() } else { None };
+        self.shared.report(NetworkProblem::ContainerRoutes, problem.map(String::as_str));
         result
     }
 }

@@ -29,9 +29,10 @@ impl Pass {
         let view = self.shared.options.store.view();
         let own = view.get::<Node>(&self.shared.options.node.to_string());
         // The host's routes are known after the first pass of the main loop.
-        let Some((cluster, own)) = view.cluster().zip(own).filter(|_| self.shared.status.borrow().is_some()) else {
+        if self.shared.status.borrow().is_none() {
             return Ok(());
-        };
+        }
+        let Some((cluster, own)) = view.cluster().zip(own) else { return Ok(()) };
         if replace(&mut self.pool_warning, PoolUsage::of(cluster.ipam_pool, view.list(), view.list()).warning())
             && let Some(warning) = &self.pool_warning
         {
@@ -60,7 +61,8 @@ impl Pass {
         let load = || PrivateKey::load_or_create(&self.shared.key_file()).map(|key| key::encode(&key.public()));
         let public_key = self.public_key.take().map_or_else(load, Ok).map_err(MeshError::Key)?;
         self.public_key = Some(public_key.clone());
-        let (options, routes) = (&self.shared.options, self.shared.local.borrow().host_routes.clone());
+        let options = &self.shared.options;
+        let routes = self.shared.local.borrow().host_routes.clone();
         Ok(Addresses::new(view, cluster, options.node, &routes).join_mesh(public_key, options.mesh_port, routes)?)
     }
 }

@@ -29,8 +29,9 @@ impl LoopBody for Pass {
             Err(elapsed) => Err(elapsed.to_string()),
         };
         let result = result.map_err(|reason| format!("a container may keep dialling a replaced one: {reason}"));
-        let is_repeated = std::mem::replace(&mut self.has_failed, result.is_err());
-        let problem = result.as_ref().err().filter(|_| is_repeated);
+        // One failure is not reported: the container may have ended just then.
+        let has_failed_before = std::mem::replace(&mut self.has_failed, result.is_err());
+        let problem = if has_failed_before { result.as_ref().err() } else { None };
         self.shared.report(NetworkProblem::Redirects, problem.map(String::as_str));
         result
     }

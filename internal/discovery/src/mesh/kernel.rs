@@ -1,4 +1,4 @@
-//! Configures the kernel's WireGuard device. Only differences are written, so that sessions survive a restart of the daemon.
+//! Configures the kernel's WireGuard device. Only differences are written, so that tunnels survive a restart of the daemon.
 //!
 //! The numbers are those of `linux/wireguard.h`.
 

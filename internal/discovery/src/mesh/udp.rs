@@ -7,7 +7,7 @@ use std::time::Duration;
 use quinn_udp::{RecvMeta, Transmit, UdpSocketState};
 use rustix::net::sockopt;
 
-use super::sessions::Wire;
+use super::tunnels::Wire;
 
 /// The most that the kernel takes or gives as one batch of datagrams.
 pub(super) const BATCH_BYTES: usize = 65_535;
@@ -79,7 +79,8 @@ impl Wire for Udp {
 /// Sends a batch over loopback, and checks that it arrives as the same datagrams. Some kernels offer the offload and corrupt the data.
 pub(super) fn check_offload() -> io::Result<()> {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let (mut sender, receiver) = (Udp::bind(loopback, true)?, UdpSocket::bind(loopback)?);
+    let mut sender = Udp::bind(loopback, true)?;
+    let receiver = UdpSocket::bind(loopback)?;
     receiver.set_read_timeout(Some(Duration::from_millis(200)))?;
     let data: Vec<u8> = (0..=250).cycle().take(10_000).collect();
     for datagram in data.chunks(1200) {

@@ -14,14 +14,14 @@ use tun_rs::{DeviceBuilder, GROTable, IDEAL_BATCH_SIZE, SyncDevice, VIRTIO_NET_H
 
 use super::config::{MTU, Peer};
 use super::key::PrivateKey;
-use super::sessions::Sessions;
+use super::tunnels::Tunnels;
 use super::udp::{self, BATCH_BYTES, Udp};
 use crate::interfaces::MESH;
 
 /// Time between two looks at the timers of the protocol.
 const TICK: Duration = Duration::from_millis(500);
-/// Reads in one direction before the other one has its turn.
-const READS_PER_TURN: usize = 16;
+/// Reads in one direction before the other one is served.
+const READS_IN_A_ROW: usize = 16;
 /// Decrypted packets that are merged and written together.
 const WRITES_AT_ONCE: usize = 64;
 
@@ -57,7 +57,7 @@ impl UserspaceDevice {
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let (woken, (orders, received)) = (wake.try_clone()?, mpsc::channel());
         let thread = std::thread::Builder::new().name("mesh".to_owned()).spawn(move || {
-            if let Err(error) = Worker::new(tun, udp, Sessions::new(key)).run(&received, &woken) {
+            if let Err(error) = Worker::new(tun, udp, Tunnels::new(key)).run(&received, &woken) {
                 tracing::warn!(%error, "the mesh device has failed, and is set up again");
             }
         })?;
@@ -88,7 +88,7 @@ impl Drop for UserspaceDevice {
 struct Worker {
     tun: TunWriter,
     udp: Udp,
-    sessions: Sessions,
+    tunnels: Tunnels,
     /// One read from either side.
     buffer: Vec<u8>,
     /// The packets into which a large segment is cut.
@@ -96,7 +96,7 @@ struct Worker {
 }
 
 impl Worker {
-    fn new(device: SyncDevice, udp: Udp, sessions: Sessions) -> Self {
+    fn new(device: SyncDevice, udp: Udp, tunnels: Tunnels) -> Self {
         Worker {
             tun: TunWriter {
                 device,
@@ -106,7 +106,7 @@ impl Worker {
                 at_once: WRITES_AT_ONCE,
             },
             udp,
-            sessions,
+            tunnels,
             buffer: vec![0; VIRTIO_NET_HDR_LEN + BATCH_BYTES],
             segments: vec![vec![0; MTU.into()]; IDEAL_BATCH_SIZE],
         }
@@ -120,14 +120,14 @@ impl Worker {
                 rustix::io::read(wake, &mut [0; 8])?;
                 loop {
                     match orders.try_recv() {
-                        Ok(Order::SetPeers(peers)) => self.sessions.set_peers(peers),
+                        Ok(Order::SetPeers(peers)) => self.tunnels.set_peers(peers),
                         Ok(Order::Stop) | Err(TryRecvError::Disconnected) => return Ok(()),
                         Err(TryRecvError::Empty) => break,
                     }
                 }
             }
             if woken || Instant::now() >= next_tick {
-                self.sessions.tick(&mut self.udp);
+                self.tunnels.tick(&mut self.udp);
                 next_tick = Instant::now() + TICK;
             }
             if from_peers {
@@ -155,7 +155,7 @@ impl Worker {
 
     fn send(&mut self) -> io::Result<()> {
         let mut sizes = [0; IDEAL_BATCH_SIZE];
-        for _ in 0..READS_PER_TURN {
+        for _ in 0..READS_IN_A_ROW {
             let count = match self.tun.device.recv_multiple(&mut self.buffer, &mut self.segments, &mut sizes, 0) {
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -165,16 +165,16 @@ impl Worker {
                 Err(_) => 0,
             };
             for (segment, size) in self.segments.iter().zip(sizes).take(count) {
-                self.sessions.encrypt(segment.get(..size).unwrap_or_default(), &mut self.udp);
+                self.tunnels.encrypt(segment.get(..size).unwrap_or_default(), &mut self.udp);
             }
         }
         Ok(())
     }
 
     fn receive(&mut self) {
-        for _ in 0..READS_PER_TURN {
+        for _ in 0..READS_IN_A_ROW {
             let Some((from, datagrams)) = self.udp.receive(&mut self.buffer) else { break };
-            for packet in datagrams.filter_map(|datagram| self.sessions.decrypt(from, datagram, &mut self.udp)) {
+            for packet in datagrams.filter_map(|datagram| self.tunnels.decrypt(from, datagram, &mut self.udp)) {
                 self.tun.push(&packet);
             }
         }

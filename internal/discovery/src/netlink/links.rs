@@ -30,7 +30,8 @@ impl Socket {
         let request = link_message(libc::RTM_GETLINK, 0, 0, 0, vec![text(libc::IFLA_IFNAME, name)]);
         let answers = if_present(self.call(&request))?.unwrap_or_default();
         Ok(answers.first().and_then(|body| {
-            let (header, attributes) = (Received(body), Received(body).after(LINK_HEADER));
+            let header = Received(body);
+            let attributes = Received(body).after(LINK_HEADER);
             Some(Link {
                 index: header.after(4).number()?,
                 kind: attributes.get(libc::IFLA_LINKINFO).get(libc::IFLA_INFO_KIND).text().to_owned(),

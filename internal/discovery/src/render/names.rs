@@ -43,17 +43,11 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net]) -> NameTable {
         table.by_subnet.insert(zone.subnet.network(), (zone.subnet, Arc::new(client)));
     }
     // The engine may be away when the daemon starts. The store still knows the running containers.
-    for replica in view.on_node::<ReplicaDesired>(input.node).filter(|_| input.local.containers.is_none()) {
-        let Some(((spec, service), observed)) =
-            spec_of(view, replica).zip(view.get::<ReplicaObserved>(replica.id.as_str()))
-        else {
-            continue;
-        };
-        let addresses = observed.endpoints.iter().filter_map(|endpoint| ipv4(endpoint.address)).collect();
-        let container = observed.container_id.clone().unwrap_or_default();
-        let (name, replica) = (replica.service.as_str().to_ascii_lowercase(), replica.id.to_string());
-        let of_spec = client(input, &zones, inside, spec, service);
-        table.add_client(Client { container, service: name, replica, addresses, ..of_spec }, None);
+    if input.local.containers.is_none() {
+        let replicas = view.on_node::<ReplicaDesired>(input.node);
+        for client in replicas.filter_map(|replica| stored_client(input, &zones, inside, replica)) {
+            table.add_client(client, None);
+        }
     }
     for container in input.local.containers() {
         table.add_client(container_client(input, &zones, inside, container), container.run.clone());
@@ -147,6 +141,19 @@ fn ports(spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> BT
         None => Some((Protocol::Tcp, text.trim_end_matches("/tcp").parse().ok()?)),
     });
     routed.chain(published).chain(exposed).take(MAX_PORTS).collect()
+}
+
+/// The container of a replica as the store knows it; `None` without its spec or its observation.
+fn stored_client(input: &Input<'_>, zones: &Zones<'_>, inside: &[Ipv4Net], replica: &ReplicaDesired) -> Option<Client> {
+    let (spec, service) = spec_of(input.view, replica)?;
+    let observed = input.view.get::<ReplicaObserved>(replica.id.as_str())?;
+    Some(Client {
+        container: observed.container_id.clone().unwrap_or_default(),
+        service: replica.service.as_str().to_ascii_lowercase(),
+        replica: replica.id.to_string(),
+        addresses: observed.endpoints.iter().filter_map(|endpoint| ipv4(endpoint.address)).collect(),
+        ..client(input, zones, inside, spec, service)
+    })
 }
 
 fn container_client(input: &Input<'_>, zones: &Zones<'_>, inside: &[Ipv4Net], container: &LocalContainer) -> Client {

@@ -28,31 +28,31 @@ fn peer(number: u8) -> Peer {
     }
 }
 
-fn node(own: u8, peers: &[u8]) -> Sessions {
-    let mut sessions = Sessions::new(PrivateKey([own; 32].into()));
-    sessions.set_peers(peers.iter().copied().map(peer).collect());
-    sessions
+fn node(own: u8, peers: &[u8]) -> Tunnels {
+    let mut tunnels = Tunnels::new(PrivateKey([own; 32].into()));
+    tunnels.set_peers(peers.iter().copied().map(peer).collect());
+    tunnels
 }
 
 fn packet(from: u8, to: u8) -> Vec<u8> {
     vec![0x45, 0, 0, 21, 0, 0, 0, 0, 64, 17, 0, 0, 10, 244, from, 2, 10, 244, to, 2, 42]
 }
 
-fn encrypt(sender: &mut Sessions, packet: &[u8]) -> Sent {
+fn encrypt(sender: &mut Tunnels, packet: &[u8]) -> Sent {
     let mut sent = Sent::new();
     sender.encrypt(packet, &mut sent);
     sent
 }
 
 /// Returns the packets that pass, and the answers.
-fn deliver(receiver: &mut Sessions, from: u8, sent: &Sent) -> (Vec<Vec<u8>>, Sent) {
+fn deliver(receiver: &mut Tunnels, from: u8, sent: &Sent) -> (Vec<Vec<u8>>, Sent) {
     let mut answers = Sent::new();
     let passed = sent.iter().filter_map(|(_, datagram)| receiver.decrypt(endpoint(from), datagram, &mut answers));
     (passed.map(|packet| packet.to_vec()).collect(), answers)
 }
 
 /// Nodes 1 and 2 after their handshake, and its first message.
-fn connected() -> (Sessions, Sessions, Sent) {
+fn connected() -> (Tunnels, Tunnels, Sent) {
     let (mut one, mut two) = (node(1, &[2]), node(2, &[1, 3]));
     let greeting = encrypt(&mut one, &packet(1, 2));
     let (_, queued) = deliver(&mut one, 2, &deliver(&mut two, 1, &greeting).1);

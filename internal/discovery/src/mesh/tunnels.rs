@@ -36,80 +36,82 @@ pub(super) trait Wire {
     fn send(&mut self, to: SocketAddr, datagram: &[u8]);
 }
 
-struct Session {
+/// The encrypted connection with one peer.
+struct Tunnel {
     peer: Peer,
-    tunnel: Tunn,
+    protocol: Tunn,
     /// The address from which the peer's last authentic packet came.
     endpoint: SocketAddr,
 }
 
-pub(super) struct Sessions {
+pub(super) struct Tunnels {
     key: PrivateKey,
     public_key: x25519::PublicKey,
     limiter: Arc<RateLimiter>,
-    sessions: BTreeMap<PublicKey, Session>,
+    tunnels: BTreeMap<PublicKey, Tunnel>,
     /// The ranges of all peers, by their first address. They do not overlap.
     ranges: BTreeMap<Ipv4Addr, (Ipv4Net, PublicKey)>,
-    /// The numbers by which peers name a session in their packets.
+    /// The numbers by which peers name a tunnel in their packets.
     indexes: IndexTable,
     by_index: HashMap<u32, PublicKey>,
 }
 
-impl Sessions {
+impl Tunnels {
     pub(super) fn new(key: PrivateKey) -> Self {
         let public_key = key.public().into();
-        Sessions {
+        Tunnels {
             key,
             public_key,
             limiter: Arc::new(RateLimiter::new(&public_key, HANDSHAKES_PER_SECOND)),
-            sessions: BTreeMap::new(),
+            tunnels: BTreeMap::new(),
             ranges: BTreeMap::new(),
             indexes: IndexTable::from_os_rng(),
             by_index: HashMap::new(),
         }
     }
 
-    /// Known peers keep their sessions. The next [`Sessions::tick`] greets the new ones.
+    /// Known peers keep their tunnels. The next [`Tunnels::tick`] greets the new ones.
     pub(super) fn set_peers(&mut self, peers: Vec<Peer>) {
-        let mut known = std::mem::take(&mut self.sessions);
+        let mut known = std::mem::take(&mut self.tunnels);
         self.ranges.clear();
         for peer in peers {
             self.ranges.extend(peer.ranges.iter().map(|range| (range.network(), (*range, peer.key))));
-            let session = match known.remove(&peer.key) {
-                Some(session) if session.peer.endpoint == peer.endpoint => Session { peer, ..session },
-                Some(session) => Session { endpoint: peer.endpoint, peer, ..session },
-                None => Session { tunnel: self.new_tunnel(peer.key), endpoint: peer.endpoint, peer },
+            let tunnel = match known.remove(&peer.key) {
+                Some(tunnel) if tunnel.peer.endpoint == peer.endpoint => Tunnel { peer, ..tunnel },
+                Some(tunnel) => Tunnel { endpoint: peer.endpoint, peer, ..tunnel },
+                None => Tunnel { protocol: self.new_protocol(peer.key), endpoint: peer.endpoint, peer },
             };
-            self.sessions.insert(session.peer.key, session);
+            self.tunnels.insert(tunnel.peer.key, tunnel);
         }
     }
 
-    fn new_tunnel(&self, peer: PublicKey) -> Tunn {
-        let (indexes, limiter) = (self.indexes.clone(), Arc::clone(&self.limiter));
-        let mut tunnel = Tunn::new(self.key.0.clone(), peer.into(), None, Some(KEEPALIVE_SECONDS), indexes, limiter);
-        tunnel.dangerously_set_timer_params(TimerParams { rekey_timeout: HANDSHAKE_RETRY, ..TimerParams::default() });
-        tunnel
+    fn new_protocol(&self, peer: PublicKey) -> Tunn {
+        let indexes = self.indexes.clone();
+        let limiter = Arc::clone(&self.limiter);
+        let mut protocol = Tunn::new(self.key.0.clone(), peer.into(), None, Some(KEEPALIVE_SECONDS), indexes, limiter);
+        protocol.dangerously_set_timer_params(TimerParams { rekey_timeout: HANDSHAKE_RETRY, ..TimerParams::default() });
+        protocol
     }
 
     /// Sends the handshakes and keepalives that are due.
     pub(super) fn tick(&mut self, wire: &mut impl Wire) {
         self.by_index.retain(|index, _| self.indexes.in_use(*index));
-        for session in self.sessions.values_mut() {
+        for tunnel in self.tunnels.values_mut() {
             // The protocol gives up on a peer after 90 s. A node is tried for as long as it belongs to the cluster.
-            let due = session
-                .tunnel
+            let due = tunnel
+                .protocol
                 .update_timers()
-                .unwrap_or_else(|_| session.tunnel.format_handshake_initiation(true).map(Into::into));
-            session.send(due, &mut self.by_index, wire);
+                .unwrap_or_else(|_| tunnel.protocol.format_handshake_initiation(true).map(Into::into));
+            tunnel.send(due, &mut self.by_index, wire);
         }
     }
 
     /// Sends an IP packet to the peer that has its destination.
     pub(super) fn encrypt(&mut self, packet: &[u8], wire: &mut impl Wire) {
-        let Some(session) = self.owner(packet, DESTINATION).and_then(|key| self.sessions.get_mut(&key)) else { return };
-        let mut mtu = MtuWatcher::new(session.peer.mtu);
-        let message = session.tunnel.handle_outgoing_packet(Packet::from_bytes(packet.into()), Some(&mut mtu));
-        session.send(message, &mut self.by_index, wire);
+        let Some(tunnel) = self.owner(packet, DESTINATION).and_then(|key| self.tunnels.get_mut(&key)) else { return };
+        let mut mtu = MtuWatcher::new(tunnel.peer.mtu);
+        let message = tunnel.protocol.handle_outgoing_packet(Packet::from_bytes(packet.into()), Some(&mut mtu));
+        tunnel.send(message, &mut self.by_index, wire);
     }
 
     /// Handles a datagram from the network. Returns the IP packet in it, if it has one that may pass.
@@ -123,22 +125,23 @@ impl Sessions {
             Err(_) => return None,
         };
         let key = self.sender(&message)?;
-        let session = self.sessions.get_mut(&key)?;
-        match session.tunnel.handle_incoming_packet(message) {
+        let tunnel = self.tunnels.get_mut(&key)?;
+        match tunnel.protocol.handle_incoming_packet(message) {
             TunnResult::Done | TunnResult::Err(_) => None,
             TunnResult::WriteToNetwork(answer) => {
-                session.endpoint = from;
+                tunnel.endpoint = from;
                 let queued: Vec<WgKind> =
-                    session.tunnel.get_queued_packets(&mut MtuWatcher::new(session.peer.mtu)).collect();
-                session.send([answer].into_iter().chain(queued), &mut self.by_index, wire);
+                    tunnel.protocol.get_queued_packets(&mut MtuWatcher::new(tunnel.peer.mtu)).collect();
+                tunnel.send([answer].into_iter().chain(queued), &mut self.by_index, wire);
                 None
             }
             TunnResult::WriteToTunnel(mut packet) => {
-                session.endpoint = from;
+                tunnel.endpoint = from;
                 // The sender has padded the packet.
                 let length = u16::from_be_bytes(*packet.get(LENGTH..)?.first_chunk()?);
                 packet.truncate(length.into());
-                (self.owner(&packet, SOURCE)? == key).then_some(packet)
+                let is_from_own_range = self.owner(&packet, SOURCE) == Some(key);
+                if is_from_own_range { Some(packet) } else { None }
             }
         }
     }
@@ -165,7 +168,7 @@ impl Sessions {
     }
 }
 
-impl Session {
+impl Tunnel {
     fn send(
         &self,
         messages: impl IntoIterator<Item = WgKind>,
