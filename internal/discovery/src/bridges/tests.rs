@@ -1,10 +1,15 @@
+use std::collections::BTreeSet;
+
+use jaco_runtime::container;
 use jaco_runtime::engine::fake::FakeEngine;
 use jaco_state::SystemClock;
 use jaco_testkit::deployment_spec;
 use jaco_types::AddressBlock;
 
+use super::assign::Holder;
 use super::*;
 use crate::Options;
+use crate::local::{LocalContainer, ipv4};
 use crate::testing::{Namespace, TestCluster, scope, service};
 
 const NAME: &str = "jaco_shop__default";

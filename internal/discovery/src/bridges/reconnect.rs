@@ -1,0 +1,120 @@
+//! Takes containers out of a network that is made again, and connects them to the new one. They keep running meanwhile.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use jaco_runtime::engine::Network;
+use jaco_runtime::{NetworkError, container};
+use jaco_state::View;
+use jaco_types::{NetworkSpec, Scope, Subnet};
+
+use super::Bridges;
+use super::assign::Holder;
+use crate::local::{LocalContainer, ipv4};
+
+impl Bridges {
+    /// Takes all containers out of a network, adds them to `to_reconnect`, and removes the network. Containers are taken out of a missing
+    /// network too, because the engine would look for its old id when they start.
+    pub(super) async fn empty_and_remove(
+        &self,
+        name: &str,
+        found: Option<Network>,
+        to_reconnect: &mut BTreeMap<String, LocalContainer>,
+    ) -> Result<(), NetworkError> {
+        let inside: Vec<LocalContainer> = self
+            .shared
+            .local
+            .borrow()
+            .containers()
+            .filter(|container| container.addresses.contains_key(name))
+            .cloned()
+            .collect();
+        for container in inside {
+            // A container that stays in the network makes its removal fail below.
+            if let Err(error) = self.engine().disconnect(name, &container.id).await {
+                tracing::debug!(network = name, replica = container.replica, %error, "a container was not disconnected");
+            }
+            to_reconnect.insert(container.id.clone(), container);
+        }
+        let Some(found) = found else { return Ok(()) };
+        tracing::info!(
+            network = name,
+            containers = to_reconnect.len(),
+            "a network is made again; its containers keep running"
+        );
+        // A container that an operator has attached by hand would block the removal, and leave ours without their network.
+        for container in found.containers.iter().filter(|id| !to_reconnect.contains_key(*id)) {
+            let outcome = self.engine().disconnect(name, container).await;
+            tracing::warn!(network = name, container, ?outcome, "a foreign container is taken out of the network");
+        }
+        self.engine().remove_network(&found.id).await.inspect_err(|_| self.announce_reconnection())?;
+        Ok(())
+    }
+
+    /// The running containers that lack a network of their spec, as after a crash between disconnecting and connecting.
+    pub(crate) fn detached(&self, view: &View) -> BTreeMap<Scope, Vec<LocalContainer>> {
+        let mut detached: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for container in self.shared.local.borrow().containers().filter(|container| container.run.is_some()) {
+            let networks = container.spec(view).map(|(spec, service)| spec.networks_of(service)).unwrap_or_default();
+            for network in
+                networks.into_iter().filter(|network| !container.addresses.contains_key(&network.scope.engine_name()))
+            {
+                detached.entry(network.scope).or_default().push(container.clone());
+            }
+        }
+        detached
+    }
+
+    /// The containers whose address in a network is not in its subnet, so that the engine refuses to start them. The network was made
+    /// again while they were being created.
+    pub(super) fn misplaced(&self, subnet: &Subnet) -> Vec<LocalContainer> {
+        let name = subnet.scope.engine_name();
+        let local = self.shared.local.borrow();
+        let is_misplaced =
+            |container: &&LocalContainer| is_outside(container.addresses.get(&name).copied().flatten(), subnet);
+        local.containers().filter(is_misplaced).cloned().collect()
+    }
+
+    /// Connects an existing container, with its old address if the subnet still has it.
+    pub(super) async fn connect(
+        &self,
+        container: &LocalContainer,
+        subnet: &Subnet,
+        settings: &NetworkSpec,
+    ) -> Result<(), NetworkError> {
+        let name = subnet.scope.engine_name();
+        let Some(found) = self.engine().inspect(&container.id).await? else { return Ok(()) };
+        if let Some(address) = found.networks.get(&name) {
+            if !is_outside(address.and_then(ipv4), subnet) {
+                return Ok(());
+            }
+            self.engine().disconnect(&name, &container.id).await?;
+        }
+        let view = self.shared.options.store.view();
+        let networks = container.spec(&view).map(|(spec, service)| spec.networks_of(service)).unwrap_or_default();
+        let attachment = networks
+            .into_iter()
+            .find(|network| network.scope == subnet.scope)
+            .map(|network| network.attachment)
+            .unwrap_or_default();
+        let known: Option<Ipv4Addr> = attachment.ipv4_address.or(container.addresses.get(&name).copied().flatten());
+        let address = match known.filter(|address| subnet.cidr.contains(address) && *address != subnet.gateway()) {
+            Some(address) => address,
+            None => self.assignments.reserve(&view, Holder::unique(&container.id), subnet, settings)?,
+        };
+        let endpoint = container::endpoint(&container.service, &attachment.aliases, Some(address));
+        let connected = self.engine().connect(&name, &container.id, endpoint).await;
+        self.announce_reconnection();
+        self.assignments.files.rewrite(&view, &container.deployment);
+        Ok(connected?)
+    }
+
+    /// Has the runtime inspect its containers again.
+    pub(crate) fn announce_reconnection(&self) {
+        self.shared.status.send_modify(|status| status.iter_mut().for_each(|status| status.reconnections += 1));
+    }
+}
+
+fn is_outside(address: Option<Ipv4Addr>, subnet: &Subnet) -> bool {
+    address.is_some_and(|address| !subnet.cidr.contains(&address))
+}

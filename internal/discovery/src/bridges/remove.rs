@@ -1,0 +1,95 @@
+//! Removes the networks that no container needs, frees their subnets, and deletes the bridges that an engine has left behind.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use jaco_runtime::NetworkError;
+use jaco_state::commit;
+use jaco_types::{ClusterMeta, Scope, Subnet, label};
+
+use super::{Bridges, left, needed, request};
+use crate::error::BridgeError;
+
+impl Bridges {
+    /// The engine names of the networks that containers are in.
+    pub(crate) fn in_use(&self) -> BTreeSet<String> {
+        const UNTIL_CREATED: Duration = Duration::from_secs(60);
+        let mut one_offs = self.one_offs.lock().unwrap_or_else(PoisonError::into_inner);
+        one_offs.retain(|_, since| since.elapsed() < UNTIL_CREATED);
+        self.shared
+            .local
+            .borrow()
+            .containers()
+            .flat_map(|container| container.addresses.keys())
+            .chain(one_offs.keys())
+            .cloned()
+            .collect()
+    }
+
+    /// Keeps a network until the one-off container that needs it exists.
+    pub(crate) fn keep_for_one_off(&self, scope: &Scope) {
+        self.one_offs
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(scope.engine_name(), tokio::time::Instant::now());
+    }
+
+    /// Removes a network that no replica needs and no container is in, and then its record.
+    pub(super) async fn remove(
+        &self,
+        cluster: &ClusterMeta,
+        name: &str,
+        scope: Option<&Scope>,
+    ) -> Result<(), NetworkError> {
+        let store = &self.shared.options.store;
+        let node = self.shared.options.node;
+        let _one_at_a_time = self.lock(name).await;
+        // Two scopes can have one engine name, one after the other: `a_b/c` and `a/b_c`.
+        let is_meant = |needed: &Scope| scope.map_or(needed.engine_name() == name, |scope| scope == needed);
+        if self.in_use().contains(name) {
+            return Ok(());
+        }
+        let may_be_needed = needed(&store.view(), node).is_none_or(|needed| needed.keys().any(is_meant));
+        if may_be_needed {
+            return Ok(());
+        }
+        if let Some(found) = self.engine().network(name).await? {
+            let is_of_cluster = found.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id);
+            let is_of_scope = scope.is_none_or(|scope| request::belongs_to(&found, cluster, scope));
+            if is_of_cluster && is_of_scope {
+                self.engine().remove_network(&found.id).await?;
+            }
+        }
+        while let Some(transaction) = scope.and_then(|scope| self.addresses(&store.view(), cluster).free(scope)) {
+            commit(store, transaction).await.map_err(|error| NetworkError::NotReady(error.user_error()))?;
+        }
+        Ok(())
+    }
+
+    /// Removes the bridges that neither a record nor a network of the engine has.
+    pub(super) async fn remove_left_bridges(&self) -> Result<(), NetworkError> {
+        if !self.has_hosts_engine {
+            return Ok(());
+        }
+        let mut bridges = in_kernel(left::routed).await?;
+        // A subnet is recorded before its bridge is made. So a view taken now has that of a network which the engine does not list yet.
+        for subnet in self.shared.options.store.view().on_node::<Subnet>(self.shared.options.node) {
+            bridges.remove(&subnet.scope.bridge_name());
+        }
+        if bridges.is_empty() {
+            return Ok(());
+        }
+        let networks = self.engine().all_networks().await?;
+        bridges.retain(|bridge| !networks.iter().any(|network| request::has_bridge(network, bridge)));
+        in_kernel(move || left::delete(&bridges)).await
+    }
+}
+
+async fn in_kernel<T: Send + 'static>(
+    call: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, NetworkError> {
+    let result = tokio::task::spawn_blocking(call).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    result.map_err(|error| BridgeError::LeftBridges(error).into())
+}
