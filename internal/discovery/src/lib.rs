@@ -4,7 +4,7 @@
 //!
 //! `addresses` decides which ranges the node takes, and `render` derives from the store what the node must have. Both are pure. `host`
 //! puts the result in force through the drivers `firewall`, `mesh` and `dns`; `bridges` does the same with the engine, and `redirector`
-//! inside the containers. `loops` runs them.
+//! inside the containers. `loops` runs them. The top of `mesh.rs` explains the mesh as a whole.
 //!
 //! Invariants:
 //! - a subnet is recorded before its bridge is made, and freed after the bridge is removed;

@@ -1,7 +1,75 @@
-//! Keeps the WireGuard device `jaco0` and the routes into it as they are wanted.
+//! Keeps the mesh: the WireGuard tunnels between all nodes, which end in the device `jaco0`, and the routes into it.
 //!
-//! The device is the kernel's where the kernel has WireGuard, and a tun device served by this process elsewhere. Both stay when the daemon
-//! stops, so that the routes stay too.
+//! Packets between containers on different nodes travel through it, and so do those from an ingress to another node's replicas. Raft
+//! and the API do not, so a broken mesh never keeps the cluster from deciding or from reporting. Each node has a tunnel to each peer;
+//! no node relays for another.
+//!
+//! ```text
+//!   container -> bridge -> firewall -> jaco0 ====== UDP ======> jaco0 -> firewall -> bridge -> container
+//!                                      encrypts for the peer    drops a source that
+//!                                      with the destination     the sender does not own
+//! ```
+//!
+//! WireGuard proves from which *node* a packet comes. Which *scopes* may talk is the firewall's decision, on both nodes.
+//!
+//! # How a node gets into the mesh
+//!
+//! Nodes exchange nothing but records. Each writes its own, and derives its whole configuration from its own copy of the store.
+//!
+//! 1. *Outside.* The node makes a key and keeps it in a file. It takes the lowest free address of `mesh_cidr`, and writes both the
+//!    address and the public key into its `MeshPeer` record. That needs a leader.
+//! 2. *Alone.* While no other node has such a record, there is no device and no open port.
+//! 3. *Connected.* Every other member with a record is a peer. Its *ranges* are its mesh address, its blocks of the pool, and the fixed
+//!    subnets that it serves. Each range is a route into the device, and is accepted as a source from this peer only. A further
+//!    network in a block that the peer has already changes nothing here.
+//! 4. *Measured.* Echoes find the largest packet that reaches each peer, which becomes the MTU of its routes. A peer that the leader
+//!    hears, but that answers no echo for 6 s, is reported as a problem. It stays a peer, since the way may open at any moment.
+//! 5. *Removed.* The records of a removed node are deleted with it, and so every other node drops its key and its routes.
+//!
+//! The device is the kernel's where the kernel has WireGuard, and elsewhere a tun device that a thread of this process serves. Both
+//! speak the same protocol, so a cluster can mix them. Both follow a peer whose packets come from another address than the recorded
+//! one, as behind a NAT.
+//!
+//! # Invariants
+//!
+//! - A packet for another node leaves encrypted or not at all. Behind the routes into the device lie `unreachable` routes for all
+//!   ranges of the cluster, which are set also when the device fails. Without them the packet would follow the default route in clear.
+//! - The device is set up only while the firewall is in force, and is deleted when the table cannot be written. Otherwise containers of
+//!   any scope on another node could reach those of this node.
+//! - A range belongs to one peer: a block is taken by a transaction that fails if another node was faster. With two owners, a node
+//!   could send in the name of another's containers.
+//! - The host keeps its own networks. Where it routes a part of the pool elsewhere, or the range of a fixed subnet, the ranges within
+//!   that part are not routed into the device. Otherwise the node would lose a part of its LAN.
+//! - The private key stays in its file on the node. The store and its backups have only the public half.
+//! - Setting up waits for neither the leader nor the engine. So a node that starts without a majority still reaches its peers.
+//! - Known peers keep their tunnels when the configuration changes. Otherwise every join would interrupt all traffic for a handshake.
+//!   Only a tun device begins anew, when the first peer with an IPv6 address comes or the last one goes.
+//!
+//! # When something ends
+//!
+//! No progress is stored: a pass compares the device and the routes with what is wanted, and writes the difference. A pass that has
+//! failed is repeated within a second.
+//!
+//! | what happens | what follows |
+//! |---|---|
+//! | the daemon stops or crashes, with the kernel's device | traffic goes on; the next daemon adopts the device |
+//! | the same with a tun device | interface and routes stay, and drop the packets until the next daemon has made new handshakes |
+//! | a crash between making the key and recording it | the next daemon reads the key from its file, and records it |
+//! | the key's file is missing or damaged at a start | the node makes a new key and records it; its peers accept it from then on |
+//! | a reboot | device and routes are gone; the first pass makes them from the node's copy of the store |
+//! | another program deletes the device or a route | the kernel announces that, and the next pass repairs it; at the latest after 30 s |
+//!
+//! # Files
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `addresses`, `loops/records` | choose the node's address and blocks; write its `MeshPeer` record |
+//! | `render`, `mesh/config` | derive the peers and their ranges from the store; pure |
+//! | `host` | puts the firewall in force, and then the mesh |
+//! | this file, `mesh/key` | choose and set up the device, and set the routes; keep the key |
+//! | `mesh/kernel` | configures the kernel's device |
+//! | `mesh/userspace`, `mesh/tunnels`, `mesh/udp` | the thread of the tun device; its encryption, without I/O; its socket |
+//! | `probe`, `loops/paths` | measure the way to each peer, and report silent ones |
 
 pub(crate) mod config;
 mod kernel;
