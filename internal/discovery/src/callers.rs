@@ -111,7 +111,29 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::testing::Namespace;
+    use crate::testing::{Namespace, TestCluster, service};
+
+    #[test]
+    fn callers_are_awaited_only_if_a_sibling_serves_in_the_containers_place() {
+        let callers_with = |replicas| {
+            let cluster = TestCluster::new(2, "10.244.0.0/16");
+            cluster.run(jaco_testkit::deployment_spec("shop", [("web", service(replicas, "{}"))]));
+            let addresses = [("net".to_owned(), Some(cluster.address("shop-web-0")))].into();
+            let container = LocalContainer { addresses, ..cluster.container("shop-web-0") };
+            for observed in cluster.view().list::<ReplicaObserved>() {
+                let container_id = Some(cluster.container(observed.id.as_str()).id);
+                cluster.put(ReplicaObserved { container_id, ..observed.clone() });
+            }
+            assert!(is_named(&cluster.view(), &container.id) && !is_named(&cluster.view(), "other"));
+            Callers::of(&cluster.view(), &container)
+        };
+        assert_eq!(callers_with(1), None);
+        let Callers { subnets, except } = callers_with(2).unwrap();
+        assert_eq!(
+            format!("{subnets:?} {except:?}"),
+            "[10.244.0.0/26, 10.244.1.0/26] [10.244.0.1, 10.244.1.1, 10.244.0.2]"
+        );
+    }
 
     #[test]
     fn only_open_connections_from_other_containers_count() {

@@ -38,3 +38,21 @@ pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
     found.truncate(MeshPeer::MAX_HOST_ROUTES);
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Namespace, TestCluster};
+
+    #[test]
+    fn host_routes_are_private_or_in_the_way_and_those_in_the_way_come_first() {
+        let Some(host) = Namespace::new("host_routes_are_private_or_in_the_way") else { return };
+        host.shell("ip link add eth0 up type veth peer name jaco-0123456789; ip link set jaco-0123456789 up");
+        host.shell("ip route add 100.64.0.0/26 dev jaco-0123456789");
+        for range in ["default", "0.0.0.0/1", "203.0.113.0/24", "192.168.0.0/16", "100.64.7.0/24"] {
+            host.shell(&format!("ip route add {range} dev eth0"));
+        }
+        let cluster = TestCluster::new(1, "100.64.0.0/16").view().cluster().unwrap().clone();
+        assert_eq!(format!("{:?}", host.inside(|| host_routes(&cluster)).unwrap()), "[100.64.7.0/24, 192.168.0.0/16]");
+    }
+}

@@ -74,6 +74,8 @@
 pub(crate) mod config;
 mod kernel;
 pub(crate) mod key;
+#[cfg(test)]
+mod tests;
 mod tunnels;
 mod udp;
 mod userspace;

@@ -86,3 +86,25 @@ impl Shared {
 pub(crate) fn replace<T: PartialEq>(place: &mut T, value: T) -> bool {
     std::mem::replace(place, value) != *place
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TestCluster;
+
+    #[test]
+    fn the_status_is_unknown_until_isolation_is_reported_and_changes_only_with_news() {
+        let folder = tempfile::tempdir().unwrap();
+        let shared = Shared::new(TestCluster::new(1, "10.244.0.0/16").options(1, folder.path()));
+        let mut status = shared.status.subscribe();
+        let mut report = |problem, reason| {
+            shared.report(problem, reason);
+            (status.has_changed().unwrap(), status.borrow_and_update().as_ref().map(|status| status.problems.len()))
+        };
+        assert_eq!(report(NetworkProblem::Mesh, Some("early")), (false, None));
+        assert_eq!(report(NetworkProblem::Isolation, None), (true, Some(0)));
+        assert_eq!(report(NetworkProblem::Mesh, Some("down")), (true, Some(1)));
+        assert_eq!(report(NetworkProblem::Mesh, Some("down")), (false, Some(1)));
+        assert_eq!(report(NetworkProblem::Mesh, None), (true, Some(0)));
+    }
+}

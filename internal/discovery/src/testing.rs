@@ -13,7 +13,7 @@ use jaco_types::*;
 
 use crate::addresses::Addresses;
 use crate::bridges::needed_by;
-use crate::local::Local;
+use crate::local::{Local, LocalContainer};
 use crate::render::{World, render};
 use crate::{DnsSockets, Options};
 
@@ -23,6 +23,13 @@ pub(crate) struct TestCluster(pub(crate) Arc<MemoryStore>);
 pub(crate) fn scope(text: &str) -> Scope {
     let (deployment, network) = text.split_once('/').unwrap();
     Scope::of(&deployment_name(deployment), &NetworkName::new(network).unwrap())
+}
+
+/// A network for which the compose file fixes this subnet.
+pub(crate) fn fixed_network(subnet: &str) -> NetworkSpec {
+    let subnet = subnet.parse().unwrap();
+    let fixed = FixedSubnet { subnet, gateway: ranges::first_host(subnet), ip_range: subnet };
+    NetworkSpec { fixed: Some(fixed), ..NetworkSpec::default() }
 }
 
 /// A service whose container has the settings of this JSON.
@@ -77,6 +84,10 @@ impl TestCluster {
         self.0.commit(joined.unwrap().unwrap()).unwrap();
     }
 
+    pub(crate) fn set_state(&self, node: u64, state: NodeState) {
+        self.put(NodeStatus { state, ..ready_node(node, "n").status });
+    }
+
     /// Records the desired replicas of a deployment. Replica `i` of each service is on node `i + 1`.
     pub(crate) fn want(&self, spec: DeploymentSpec) -> Vec<ReplicaDesired> {
         let deployed = deployed(spec);
@@ -113,6 +124,20 @@ impl TestCluster {
 
     pub(crate) fn address(&self, replica: &str) -> Ipv4Addr {
         crate::local::ipv4(self.view().get::<ReplicaObserved>(replica).unwrap().endpoints[0].address).unwrap()
+    }
+
+    /// The container of a replica, without addresses.
+    pub(crate) fn container(&self, replica: &str) -> LocalContainer {
+        let view = self.view();
+        let desired = view.get::<ReplicaDesired>(replica).unwrap();
+        LocalContainer {
+            id: format!("{replica}-container"),
+            replica: replica.to_owned(),
+            deployment: desired.deployment.to_string(),
+            service: desired.service.to_string(),
+            spec_hash: desired.spec_hash.to_string(),
+            ..LocalContainer::default()
+        }
     }
 
     /// The world of node 1.

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::testing::{TestCluster, scope};
+use crate::testing::{TestCluster, fixed_network, scope};
 
 fn range(cluster: &TestCluster, node: u64, network: &str) -> String {
     let taken = cluster.take(node, &scope(&format!("shop/{network}")), &NetworkSpec::default());
@@ -55,6 +55,85 @@ fn two_nodes_never_get_one_mesh_address_and_a_removed_node_holds_none() {
     cluster.write(|transaction| transaction.delete::<Node>(NodeId(1).to_string()));
     cluster.0.commit(join(2)).unwrap();
     assert_eq!((cluster.view().count::<MeshPeer>(), range(&cluster, 2, "b")), (1, only_block));
+}
+
+fn blocks(cluster: &TestCluster) -> Vec<String> {
+    cluster.view().list::<AddressBlock>().map(|block| block.cidr.to_string()).collect()
+}
+
+#[test]
+fn a_node_keeps_its_mesh_address_and_writes_only_news() {
+    let cluster = TestCluster::new(2, "10.244.0.0/16");
+    cluster.join_mesh(1, [1; 32], &["10.245.0.2/31"]);
+    cluster.join_mesh(2, [2; 32], &[]);
+    cluster.join_mesh(2, [3; 32], &[]);
+    let record = cluster.view().on_node::<MeshPeer>(NodeId(2)).next().unwrap().clone();
+    assert_eq!(record.address, Ipv4Addr::new(10, 245, 0, 4), "the first node routes .2 and .3 elsewhere");
+    assert_eq!((cluster.view().count::<MeshPeer>(), &record.public_key), (2, &crate::mesh::key::encode(&[3; 32])));
+    assert!(
+        cluster.plan(2, |addresses| addresses.join_mesh(record.public_key, record.port, Vec::new())).unwrap().is_none()
+    );
+}
+
+#[test]
+fn a_full_mesh_range_and_a_full_pool_say_what_to_do() {
+    let cluster = TestCluster::new(3, "10.244.0.0/24");
+    let meta = cluster.view().cluster().unwrap().clone();
+    cluster.put(ClusterMeta { mesh_cidr: "10.245.0.0/30".parse().unwrap(), ..meta });
+    cluster.join_mesh(1, [1; 32], &[]);
+    cluster.join_mesh(2, [2; 32], &[]);
+    let refused = cluster.plan(3, |addresses| addresses.join_mesh(String::new(), 1, Vec::new())).unwrap_err();
+    assert_eq!(
+        jaco_types::UserError::from(refused).to_string(),
+        "subnet_pool_exhausted: no address is left in mesh_cidr 10.245.0.0/30; remove a node"
+    );
+    range(&cluster, 1, "a");
+    assert_eq!(
+        range(&cluster, 2, "a"),
+        "subnet_pool_exhausted: no free subnet is left in the pool 10.244.0.0/24 for network shop/a; \
+         delete deployments, or begin a cluster with a larger ipam_pool"
+    );
+}
+
+#[test]
+fn a_subnet_in_conflict_with_a_host_stays_when_the_pool_has_no_other() {
+    let cluster = TestCluster::new(2, "10.244.0.0/24");
+    assert_eq!(["a", "b", "c", "d"].map(|network| range(&cluster, 1, network))[0], "10.244.0.0/26");
+    cluster.join_mesh(2, [2; 32], &["10.244.0.0/28"]);
+    assert_eq!(range(&cluster, 1, "a"), "10.244.0.0/26");
+    cluster.0.commit(cluster.plan(1, |addresses| addresses.free(&scope("shop/c"))).unwrap()).unwrap();
+    assert_eq!(range(&cluster, 1, "a"), "10.244.0.128/26");
+}
+
+#[test]
+fn a_block_goes_with_its_last_subnet_and_a_fixed_subnet_needs_none() {
+    let cluster = TestCluster::new(1, "10.244.0.0/16");
+    assert_eq!(["a", "b"].map(|network| range(&cluster, 1, network)), ["10.244.0.0/26", "10.244.0.64/26"]);
+    let free = |name| cluster.plan(1, |addresses| addresses.free(&scope(name)));
+    cluster.0.commit(free("shop/a").unwrap()).unwrap();
+    assert!(free("shop/a").is_none());
+    assert_eq!(blocks(&cluster), ["10.244.0.0/24"]);
+    let fixed = cluster.take(1, &scope("shop/b"), &fixed_network("172.28.0.0/24")).unwrap();
+    assert_eq!((fixed.cidr.to_string().as_str(), blocks(&cluster).len()), ("172.28.0.0/24", 0));
+    assert_eq!(range(&cluster, 1, "b"), "10.244.0.0/26", "without `ipam` it returns to the pool");
+}
+
+#[test]
+fn a_network_that_becomes_internal_keeps_its_range() {
+    let cluster = TestCluster::new(1, "10.244.0.0/16");
+    range(&cluster, 1, "a");
+    let before = range(&cluster, 1, "b");
+    let after = cluster.take(1, &scope("shop/b"), &NetworkSpec { internal: true, ..NetworkSpec::default() }).unwrap();
+    assert_eq!((after.cidr.to_string(), after.internal), (before, true));
+}
+
+#[test]
+fn free_addresses_wrap_around_within_the_range_and_spare_the_reserved_ones() {
+    let subnet = Subnet::new(scope("shop/a"), NodeId(1), "172.28.0.0/16".parse().unwrap());
+    let used = [Ipv4Addr::new(172, 28, 0, 3)].into();
+    let free = free_addresses(&subnet, "172.28.0.0/29".parse().unwrap(), &used, 6);
+    assert_eq!(free, [6, 7, 2, 4, 5].map(|last| Ipv4Addr::new(172, 28, 0, last)));
+    assert_eq!(free_addresses(&subnet, subnet.cidr, &used, 6).len(), 256);
 }
 
 proptest! {

@@ -4,7 +4,7 @@ use jaco_runtime::container;
 use jaco_runtime::engine::fake::FakeEngine;
 use jaco_state::SystemClock;
 use jaco_testkit::deployment_spec;
-use jaco_types::AddressBlock;
+use jaco_types::{AddressBlock, ErrorCode};
 
 use super::assign::Holder;
 use super::*;
@@ -217,4 +217,56 @@ fn a_bridge_goes_when_neither_a_record_nor_the_engine_has_its_network() {
     assert_eq!(after_repair(), format!("{own} jaco-00000000e0 jaco-of-admin jaco-00000000d0\n"));
     fixture.delete_replica();
     assert_eq!(after_repair(), "jaco-00000000e0 jaco-of-admin jaco-00000000d0\n");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_network_of_a_one_off_container_waits_a_minute_for_it() {
+    let fixture = Fixture::new();
+    fixture.delete_replica();
+    fixture.bridges.keep_for_one_off(&scope("shop/default"));
+    fixture.ensure().await.unwrap();
+    tokio::time::advance(Duration::from_secs(59)).await;
+    assert_eq!((fixture.repair().await.is_some(), fixture.records()), (true, 2));
+    tokio::time::advance(Duration::from_secs(1)).await;
+    assert_eq!((fixture.repair().await, fixture.records()), (None, 0));
+}
+
+#[tokio::test]
+async fn no_network_is_removed_while_the_spec_of_a_replica_is_missing() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let replica = fixture.cluster.view().get::<ReplicaDesired>("shop-web-0").unwrap().clone();
+    fixture.cluster.put(ReplicaDesired { revision: 99, ..replica });
+    assert_eq!((fixture.repair().await.is_some(), fixture.records()), (true, 2));
+}
+
+#[tokio::test]
+async fn a_network_that_is_needed_again_outlasts_a_repair_with_an_older_view() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let replica = fixture.cluster.view().get::<ReplicaDesired>("shop-web-0").unwrap().clone();
+    fixture.delete_replica();
+    let older = fixture.cluster.view();
+    fixture.cluster.put(replica);
+    fixture.bridges.repair_all(&older, older.cluster().unwrap()).await.unwrap();
+    assert_eq!((fixture.engine.state().networks.contains_key(NAME), fixture.records()), (true, 2));
+}
+
+#[tokio::test]
+async fn a_replica_fails_when_the_pool_is_used_up_and_waits_when_its_subnet_or_its_file_is_missing() {
+    let fixture = Fixture::new();
+    fixture.add_foreign("lan", "10.244.0.0/16");
+    let error = fixture.ensure().await.unwrap_err();
+    assert!(matches!(&error, NetworkError::Failed(error) if error.code == ErrorCode::SubnetPoolExhausted), "{error:?}");
+
+    let replica = fixture.cluster.view().get::<ReplicaDesired>("shop-web-0").unwrap().clone();
+    let spec = deployment_spec("shop", [("web", service(1, "{}"))]);
+    let waits_with = || match fixture.bridges.assignments.assign(&replica, &spec).map_err(NetworkError::from) {
+        Err(NetworkError::NotReady(error)) => error.code,
+        other => panic!("{:?}", other.err()),
+    };
+    assert_eq!(waits_with(), ErrorCode::Conflict);
+    fixture.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+    std::fs::write(&fixture.bridges.shared.options.data_dir, "a file in the place of the folder").unwrap();
+    assert_eq!(waits_with(), ErrorCode::Internal);
 }

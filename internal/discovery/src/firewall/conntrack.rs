@@ -87,3 +87,28 @@ fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
     let is_still_served = ports.any(|port| port.targets.contains(reached));
     *protocol == Protocol::Udp && is_translated && leads_to_container && !is_still_served
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::firewall::KernelPort;
+
+    #[test]
+    fn only_a_udp_flow_to_a_replica_that_has_left_its_port_is_forgotten() {
+        let port = KernelPort { protocol: Protocol::Udp, port: 9000, targets: vec!["10.244.0.2:80".parse().unwrap()] };
+        let policy = Policy { inside: vec!["10.244.0.0/16".parse().unwrap()], ports: vec![port], ..Policy::default() };
+        for (protocol, asked, reached, is_stale) in [
+            (Protocol::Udp, "192.0.2.1:9000", "10.244.0.2:80", false),
+            (Protocol::Udp, "192.0.2.1:9000", "10.244.0.3:80", true),
+            (Protocol::Udp, "192.0.2.1:9001", "10.244.0.2:80", true),
+            (Protocol::Tcp, "192.0.2.1:9000", "10.244.0.3:80", false),
+            // A container that is not the cluster's, and a query to the resolver.
+            (Protocol::Udp, "192.0.2.1:9001", "172.17.0.2:80", false),
+            (Protocol::Udp, "10.244.0.1:53", "10.244.0.1:653", false),
+        ] {
+            let flow =
+                Flow { protocol, asked: asked.parse().unwrap(), reached: reached.parse().unwrap(), is_answered: true };
+            assert_eq!(is_stale_udp_flow(&flow, &policy), is_stale, "{protocol:?} {asked} {reached}");
+        }
+    }
+}

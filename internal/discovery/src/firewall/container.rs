@@ -95,3 +95,38 @@ impl ContainerRules {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddrV4;
+
+    use super::*;
+
+    #[test]
+    fn a_flow_is_stale_when_a_new_one_would_go_elsewhere_unless_it_is_an_open_connection() {
+        let inside = |last| Ipv4Addr::new(10, 244, 0, last);
+        let rules = ContainerRules {
+            own: inside(2),
+            gateway: inside(1),
+            has_one_address: true,
+            redirects: [(inside(3), Redirect::To(inside(4))), (inside(5), Redirect::Nowhere)].into(),
+            inside: vec!["10.244.0.0/16".parse().unwrap()],
+        };
+        for (asked, reached, is_stale) in [
+            (inside(3), inside(4), false),
+            (inside(3), inside(3), true),
+            (inside(5), inside(5), true),
+            (inside(6), inside(6), false),
+            // Its redirect has ended.
+            (inside(6), inside(4), true),
+            (OF_ENGINE, inside(1), false),
+            // A program in the container has translated it.
+            (inside(6), Ipv4Addr::LOCALHOST, false),
+        ] {
+            let [asked, reached] = [asked, reached].map(|address| SocketAddrV4::new(address, 53));
+            let found = [(Protocol::Udp, true), (Protocol::Tcp, false), (Protocol::Tcp, true)]
+                .map(|(protocol, is_answered)| rules.is_stale(&Flow { protocol, asked, reached, is_answered }));
+            assert_eq!(found, [is_stale, is_stale, false], "{asked} {reached}");
+        }
+    }
+}

@@ -142,3 +142,27 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     assert_eq!(connect("10.0.9.9").0, "10.0.0.2 10.0.0.1");
     assert!(!client.shell("nft list ruleset").contains("masquerade"));
 }
+
+#[test]
+fn a_change_of_bridges_names_only_the_elements_that_differ_and_any_other_change_none() {
+    let counts = |after: &Policy| {
+        let changes = after.changed_elements(&policy(2))?;
+        Some([changes.removed, changes.added].map(|sets| sets.iter().map(|set| set.elements.len()).sum::<usize>()))
+    };
+    assert_eq!(counts(&policy(2)), Some([0, 0]));
+    assert_eq!([counts(&policy(1)), counts(&policy(3))], [Some([5, 0]), Some([0, 5])]);
+    let mut changed = policy(2);
+    let bridge = changed.bridges.get_mut("jaco-0000000001").unwrap();
+    bridge.internal = true;
+    bridge.remote_subnets.pop_first();
+    assert_eq!(counts(&changed), Some([1, 1]));
+    for other in [
+        Policy { dns_port: 1, ..policy(2) },
+        Policy { ports: Vec::new(), ..policy(2) },
+        Policy { inside: Vec::new(), ..policy(2) },
+        Policy { mesh: Default::default(), ..policy(2) },
+        Policy { sandboxes: SandboxPolicy { limits_connections: true, ..Default::default() }, ..policy(2) },
+    ] {
+        assert_eq!(counts(&other), None, "{other:?}");
+    }
+}

@@ -92,3 +92,18 @@ fn two_nodes_connect_one_scope_and_no_other() {
     left.inside(|| one.pass(&mut one.drivers())).unwrap();
     assert_eq!(reaches(&Container(right, peers[0].address), &near), [false; 3], "from a removed node");
 }
+
+#[test]
+fn a_daemon_that_finds_the_port_of_the_resolver_taken_writes_neither_rules_nor_routes() {
+    let Some(namespace) = Namespace::new("a_daemon_that_finds_the_port_of_the_resolver_taken") else { return };
+    let cluster = TestCluster::new(1, "10.244.0.0/16");
+    let folder = tempfile::tempdir().unwrap();
+    let dns_sockets = Box::new(|| Err(io::ErrorKind::AddrInUse.into()));
+    let host = Host::new(Arc::new(Shared::new(crate::Options { dns_sockets, ..cluster.options(1, folder.path()) })));
+    let error = jaco_types::UserError::from(namespace.inside(|| host.pass(&mut host.drivers())).unwrap_err());
+    let text = "the resolver cannot listen on port 653: address in use; \
+                stop the program that has it (`ss -lntup sport = :653`), or set dns.port in jacod.yaml";
+    assert_eq!(error, jaco_types::UserError::new(jaco_types::ErrorCode::IsolationUnavailable, text));
+    assert_eq!(host.shared.status.borrow().as_ref().unwrap().problems[&NetworkProblem::Isolation], text);
+    assert_eq!(namespace.shell("nft list tables; ip route show proto 74 2>/dev/null || true"), "");
+}

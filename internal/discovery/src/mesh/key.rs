@@ -47,3 +47,27 @@ pub(crate) fn encode(key: &[u8; 32]) -> String {
 pub(crate) fn decode(text: &str) -> Option<[u8; 32]> {
     Zeroizing::new(BASE64_STANDARD.decode(text).ok()?).as_slice().try_into().ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_key_is_private_lasts_and_is_replaced_only_when_it_is_damaged() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("wg/private.key");
+        let public = || PrivateKey::load_or_create(&path).unwrap().public();
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        let first = public();
+        assert_eq!((public(), mode(&path), mode(path.parent().unwrap())), (first, 0o600, 0o700));
+
+        fs::write(&path, fs::read_to_string(&path).unwrap() + "\n").unwrap();
+        assert_eq!(public(), first, "`wg genkey` ends its line");
+        fs::write(&path, "c2hvcnQ=").unwrap();
+        assert_eq!(PrivateKey::load(&path).err().map(|error| error.kind()), Some(io::ErrorKind::InvalidData));
+        let second = public();
+        assert!(second != first && second == public());
+    }
+}

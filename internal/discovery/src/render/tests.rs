@@ -1,8 +1,8 @@
 use jaco_testkit::deployment_spec;
-use jaco_types::{Protocol, ServiceSpec};
+use jaco_types::{NodeState, Protocol, ServiceSpec};
 
 use super::*;
-use crate::testing::{TestCluster, service};
+use crate::testing::{TestCluster, fixed_network, scope, service};
 
 fn shop(web: ServiceSpec) -> TestCluster {
     let cluster = TestCluster::new(2, "10.244.0.0/22");
@@ -51,4 +51,151 @@ fn a_container_cannot_have_the_daemon_ask_where_it_may_not_go_itself() {
         format!("{:?}", names.client(cluster.address("shop-web-0")).unwrap().0.upstreams),
         "[10.244.1.3:53, 192.0.2.53:53]"
     );
+}
+
+fn in_mesh(nodes: u8) -> TestCluster {
+    let cluster = TestCluster::new(nodes.into(), "10.244.0.0/16");
+    (1..=nodes).for_each(|node| cluster.join_mesh(node.into(), [node; 32], &[]));
+    cluster
+}
+
+fn peers(cluster: &TestCluster, local: &Local) -> Vec<Peer> {
+    cluster.world(local).mesh.map(|mesh| mesh.peers).unwrap_or_default()
+}
+
+fn set_address(cluster: &TestCluster, node: u64, address: &str) {
+    let known = cluster.view().get::<Node>(&NodeId(node).to_string()).unwrap().clone();
+    cluster.put(Node { address: address.to_owned(), ..known });
+}
+
+#[test]
+fn a_node_has_a_mesh_once_it_and_another_are_recorded_and_refuses_the_ranges_before() {
+    for order in [[1, 2], [2, 1]] {
+        let cluster = TestCluster::new(2, "10.244.0.0/16");
+        for node in order {
+            let world = cluster.world(&Local::default());
+            assert_eq!(
+                (world.mesh, format!("{:?}", world.unreachable).as_str()),
+                (None, "[10.244.0.0/16, 10.245.0.0/16]")
+            );
+            cluster.join_mesh(node, [node as u8; 32], &[]);
+        }
+        assert_eq!(peers(&cluster, &Local::default()).len(), 1);
+    }
+}
+
+#[test]
+fn a_peer_has_its_blocks_its_address_and_its_measured_mtu() {
+    let cluster = in_mesh(2);
+    for network in ["a", "b", "c", "d", "e"] {
+        cluster.take(2, &scope(&format!("shop/{network}")), &Default::default()).unwrap();
+    }
+    let peer = Peer {
+        node: NodeId(2),
+        key: [2; 32],
+        endpoint: "192.0.2.2:51820".parse().unwrap(),
+        address: Ipv4Addr::new(10, 245, 0, 2),
+        ranges: ["10.244.0.0/24", "10.244.1.0/24", "10.245.0.2/32"].map(|range| range.parse().unwrap()).into(),
+        mtu: 1280,
+    };
+    let expected =
+        MeshConfig { address: Ipv4Addr::new(10, 245, 0, 1), listen: Ipv4Addr::UNSPECIFIED.into(), peers: vec![peer] };
+    assert_eq!(cluster.world(&Local { mtus: [(NodeId(2), 1280)].into(), ..Local::default() }).mesh, Some(expected));
+    set_address(&cluster, 2, "2001:db8::2");
+    let mesh = cluster.world(&Local::default()).mesh.unwrap();
+    assert_eq!((mesh.listen, mesh.peers[0].mtu), (Ipv6Addr::UNSPECIFIED.into(), MTU));
+}
+
+#[test]
+fn a_removed_node_or_a_useless_record_is_no_peer_and_a_node_that_is_down_stays_one() {
+    let cluster = in_mesh(5);
+    cluster.write(|transaction| transaction.delete::<Node>(NodeId(2).to_string()));
+    set_address(&cluster, 3, "no address");
+    let record = cluster.view().on_node::<MeshPeer>(NodeId(4)).next().unwrap().clone();
+    cluster.put(MeshPeer { public_key: "c2hvcnQ=".to_owned(), ..record });
+    cluster.set_state(5, NodeState::Down);
+    assert_eq!(Vec::from_iter(peers(&cluster, &Local::default()).iter().map(|peer| peer.node)), [NodeId(5)]);
+}
+
+#[test]
+fn a_fixed_subnet_is_routed_to_the_last_node_that_took_it_and_is_heard() {
+    let cluster = in_mesh(3);
+    let fixed: Ipv4Net = "172.28.0.0/24".parse().unwrap();
+    let owners = |local: &Local| -> Vec<u64> {
+        peers(&cluster, local).iter().filter(|peer| peer.ranges.contains(&fixed)).map(|peer| peer.node.0).collect()
+    };
+    for node in [3, 2] {
+        cluster.take(node, &scope("shop/a"), &fixed_network("172.28.0.0/24")).unwrap();
+        assert_eq!(owners(&Local::default()), [node]);
+    }
+    cluster.set_state(2, NodeState::Unreachable);
+    assert_eq!(owners(&Local::default()), [3]);
+    let world = cluster.world(&Local::default());
+    assert!(world.policy.inside.contains(&fixed) && world.unreachable.contains(&fixed));
+
+    let in_lan = Local { host_routes: vec!["172.28.0.0/16".parse().unwrap()], ..Local::default() };
+    let world = cluster.world(&in_lan);
+    assert!(owners(&in_lan).is_empty() && !world.policy.inside.contains(&fixed) && !world.unreachable.contains(&fixed));
+}
+
+#[test]
+fn a_bridge_is_opened_to_the_subnets_of_its_own_scope_on_members_only() {
+    let cluster = in_mesh(3);
+    for (node, name) in [(1, "shop/a"), (2, "blog/a"), (2, "shop/a"), (2, "shop/b"), (3, "shop/a")] {
+        cluster.take(node, &scope(name), &Default::default()).unwrap();
+    }
+    let opened = || {
+        let bridges = cluster.world(&Local::default()).policy.bridges;
+        assert_eq!(Vec::from_iter(bridges.keys()), [&scope("shop/a").bridge_name()]);
+        format!("{:?}", bridges.values().next().unwrap().remote_subnets)
+    };
+    assert_eq!(opened(), "{10.244.1.64, 10.244.2.0}");
+    cluster.write(|transaction| transaction.delete::<Node>(NodeId(3).to_string()));
+    assert_eq!(opened(), "{10.244.1.64}");
+}
+
+#[test]
+fn only_a_running_container_with_several_networks_gets_routes_and_waits_for_them() {
+    let cluster = shop(service(2, r#"{"networks": {"a": {}, "b": {}}}"#));
+    let run = Run { container: "c".to_owned(), started_at_ms: 1 };
+    let address = |network: &str, address: &str| (scope(network).engine_name(), address.parse().ok());
+    let container = LocalContainer {
+        addresses: [address("shop/a", "10.244.0.2"), address("shop/b", "10.244.0.66")].into(),
+        run: Some(run.clone()),
+        ..cluster.container("shop-web-0")
+    };
+    let local = |container| Local { containers: Some(vec![container]), ..Local::default() };
+    let routes = |container| format!("{:?}", cluster.world(&local(container)).container_routes.get(&run));
+    assert_eq!(routes(container.clone()), "Some([(10.244.0.1, [10.244.1.0/26]), (10.244.0.65, [10.244.1.64/26])])");
+    assert_eq!(routes(LocalContainer { run: None, ..container.clone() }), "None");
+    assert_eq!(
+        routes(LocalContainer { addresses: [address("shop/a", "10.244.0.2")].into(), ..container.clone() }),
+        "None"
+    );
+
+    let waits =
+        |local: &Local| cluster.world(local).names.client(Ipv4Addr::new(10, 244, 0, 2)).unwrap().0.waits_for_routes;
+    assert!(waits(&local(container.clone())));
+    assert!(!waits(&Local { routes_attempted: [run.clone()].into(), ..local(container) }));
+}
+
+#[test]
+fn the_store_names_the_clients_of_the_resolver_until_the_engine_has_listed_them() {
+    let cluster = shop(service(1, "{}"));
+    let asker = |containers| {
+        let names = cluster.world(&Local { containers, ..Local::default() }).names;
+        names.client(cluster.address("shop-web-0")).unwrap().0.replica.clone()
+    };
+    assert_eq!([asker(None), asker(Some(Vec::new()))], ["shop-web-0", ""]);
+}
+
+#[test]
+fn holes_are_cut_out_of_a_range_exactly() {
+    let cut = |holes: &[&str]| {
+        let holes: Vec<Ipv4Net> = holes.iter().map(|hole| hole.parse().unwrap()).collect();
+        format!("{:?}", without("10.0.0.0/22".parse().unwrap(), &holes))
+    };
+    assert_eq!(cut(&["10.0.4.0/24"]), "[10.0.0.0/22]");
+    assert_eq!(cut(&["10.0.1.0/25", "10.0.3.0/24"]), "[10.0.0.0/24, 10.0.1.128/25, 10.0.2.0/24]");
+    assert_eq!(cut(&["10.0.0.0/23", "10.0.2.0/23"]), "[]");
 }
