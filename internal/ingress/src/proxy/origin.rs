@@ -45,3 +45,40 @@ fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(bytes).ok()?;
     Some(text.parse().or_else(|_| text.parse().map(|with_port: SocketAddr| with_port.ip())).ok()?.to_canonical())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The origin that the proxy 10.0.0.1 reports with these fields. All of 10.0.0.0/8 is trusted.
+    fn reported(fields: &[(&'static str, &str)]) -> Origin {
+        let mut headers = HeaderMap::new();
+        for (name, value) in fields {
+            headers.append(*name, value.parse().unwrap());
+        }
+        let proxy = Origin { address: [10, 0, 0, 1].into(), scheme: Scheme::Http };
+        proxy.behind_proxy(&headers, |address| matches!(address, IpAddr::V4(v4) if v4.octets()[0] == 10))
+    }
+
+    #[test]
+    fn the_client_is_the_last_address_that_is_no_trusted_proxy() {
+        for (lists, client) in [
+            (&[][..], "10.0.0.1"),
+            (&["203.0.113.9, 192.0.2.1, 10.0.0.2"], "192.0.2.1"),
+            (&["203.0.113.9", "192.0.2.1:4711"], "192.0.2.1"),
+            (&["192.0.2.1, ::ffff:10.0.0.2"], "192.0.2.1"),
+            (&["[2001:db8::1]:4711"], "2001:db8::1"),
+            (&["192.0.2.1, unknown, 10.0.0.2"], "10.0.0.2"),
+        ] {
+            let fields: Vec<_> = lists.iter().map(|list| ("x-forwarded-for", *list)).collect();
+            assert_eq!(reported(&fields).address.to_string(), client, "{lists:?}");
+        }
+    }
+
+    #[test]
+    fn the_scheme_is_that_of_the_last_proxy() {
+        let schemes =
+            ["HTTPS", "https, http", "http, https", "ftp"].map(|list| reported(&[("x-forwarded-proto", list)]).scheme);
+        assert_eq!(schemes, [Scheme::Https, Scheme::Http, Scheme::Https, Scheme::Http]);
+    }
+}
