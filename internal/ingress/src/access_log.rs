@@ -79,7 +79,7 @@ impl AccessLog {
             method: cut(request.method().as_str()),
             host: cut(request.uri().host().unwrap_or_else(|| field(HOST))),
             path: cut(request.uri().path()),
-            query: request.uri().query().filter(|_| self.with_query).map(cut),
+            query: if self.with_query { request.uri().query().map(cut) } else { None },
             protocol: format!("{:?}", request.version()),
             user_agent: cut(field(USER_AGENT)),
             ..Line::default()

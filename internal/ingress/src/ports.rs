@@ -150,7 +150,8 @@ impl Listeners {
             None => PortSocket::bind_widest(key, self.address)?,
         };
         let closed = CancellationToken::new();
-        let (shared, shares) = (Arc::clone(&self.shared), Arc::clone(&self.shares));
+        let shared = Arc::clone(&self.shared);
+        let shares = Arc::clone(&self.shares);
         let port = Port { shared, shares, key, closed: closed.clone() };
         let listener = match socket {
             PortSocket::Tcp(listener) => {

@@ -52,7 +52,9 @@ type Outcome = Result<Response<ResponseBody>, Refusal>;
 /// Answers one request. Never fails: a request that cannot be forwarded gets an answer from the ingress itself.
 pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<ClientBody>>) -> Response<ResponseBody> {
     let client = Arc::clone(&exchange.client);
-    let (shared, peer, version) = (&client.worker.shared, &client.peer, request.version());
+    let shared = &client.worker.shared;
+    let peer = &client.peer;
+    let version = request.version();
     let mut origin = Origin { address: peer.addresses.client.ip().to_canonical(), scheme: peer.scheme };
     if peer.is_trusted {
         origin = origin.behind_proxy(request.headers(), |address| shared.trusts(address));
@@ -97,7 +99,8 @@ async fn route(
     let Some((route, path)) = found else {
         return Box::pin(to_dashboard::answer(exchange, origin, &destination, request)).await;
     };
-    let (began, method) = (tally.began, request.method().clone());
+    let began = tally.began;
+    let method = request.method().clone();
     let routed =
         Routed { client, origin, destination, route: tally.set_route(route), last_upstream: Default::default() };
     let outcome = match answer_without_replica(&routed, &path) {
@@ -144,7 +147,8 @@ async fn forward(
     exchange: Arc<Exchange>,
 ) -> Outcome {
     let Routed { client, origin, route, .. } = routed;
-    let (shared, options) = (&client.worker.shared, &route.options);
+    let shared = &client.worker.shared;
+    let options = &route.options;
     check_size(routed, &request, upload.as_deref(), &exchange)?;
     let client_side = prepare_head(routed, &mut request);
     if !options.basic_auth.is_empty() {
@@ -156,7 +160,7 @@ async fn forward(
         return answer_client(refusal, None, exchange);
     }
     let encoding = compress::choose(&options.compress, request.headers());
-    let preferred = options.sticky.then(|| sticky::read(route, request.headers())).flatten();
+    let preferred = if options.sticky { sticky::read(route, request.headers()) } else { None };
     route.request_headers.apply(request.headers_mut());
     let outbound = Outbound::new(routed, Recipient::Service { preferred }, path, upload);
     let answer = match options.timeout_ms.map(Duration::from_millis).or(shared.limits.response_timeout) {
@@ -165,7 +169,7 @@ async fn forward(
             .await
             .map_err(|_| Refusal::UpstreamTimeout)??,
     };
-    let upstream = answer.1.target.upstream().id;
+    let upstream = answer.borrowed.target.upstream().id;
     let mut response = answer_client(answer, client_side, exchange)?;
     if options.sticky && preferred != Some(upstream) {
         sticky::set(route, upstream, origin.scheme, response.headers_mut());
@@ -216,7 +220,7 @@ fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Opti
     if request.uri().authority().is_some() {
         request.headers_mut().insert(HOST, destination.host.clone());
     }
-    let reported = client.peer.is_trusted.then(|| origin.address.to_string().parse().ok()).flatten();
+    let reported = if client.peer.is_trusted { origin.address.to_string().parse().ok() } else { None };
     headers::set_forwarded(
         request.headers_mut(),
         reported.as_ref().unwrap_or(&client.address),
@@ -228,18 +232,19 @@ fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Opti
     Some(hyper::upgrade::on(request))
 }
 
-fn answer_client((mut answer, borrowed): Answer, client_side: Option<OnUpgrade>, exchange: Arc<Exchange>) -> Outcome {
+fn answer_client(answer: Answer, client_side: Option<OnUpgrade>, exchange: Arc<Exchange>) -> Outcome {
+    let Answer { mut response, borrowed } = answer;
     exchange.answer_begins();
-    if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         // The client cannot follow an upstream that switches protocols without being asked.
         let client_side = client_side.ok_or(Refusal::Upstream)?;
         if let Some(connection) = borrowed.connection {
             // The task ends by itself when it has handed the socket over to the tunnel.
             connection.task.detach();
         }
-        return Ok(tunnel::switch(&exchange.client, client_side, answer, borrowed.target));
+        return Ok(tunnel::switch(&exchange.client, client_side, response, borrowed.target));
     }
-    headers::clean_response(answer.headers_mut());
-    *answer.version_mut() = Version::HTTP_11;
-    Ok(answer.map(|body| ResponseBody::upstream(body, borrowed, exchange)))
+    headers::clean_response(response.headers_mut());
+    *response.version_mut() = Version::HTTP_11;
+    Ok(response.map(|body| ResponseBody::upstream(body, borrowed, exchange)))
 }

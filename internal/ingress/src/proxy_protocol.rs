@@ -42,7 +42,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Parsed {
 
 fn parse_v1(bytes: &[u8]) -> Option<Parsed> {
     let Some(end) = bytes.iter().take(V1_MAX_BYTES).position(|byte| *byte == b'\n') else {
-        return (bytes.len() < V1_MAX_BYTES).then_some(Parsed::Incomplete);
+        return if bytes.len() < V1_MAX_BYTES { Some(Parsed::Incomplete) } else { None };
     };
     let line = str::from_utf8(bytes.get(V1.len()..end)?).ok()?.strip_suffix('\r')?;
     let address = |ip: &str, port: &str| Some(SocketAddr::new(ip.parse().ok()?, port.parse().ok()?));

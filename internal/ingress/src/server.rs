@@ -99,7 +99,8 @@ impl Ingress {
     /// Opens the sockets, loads the cached table, and starts serving it. Blocks briefly; needs no runtime.
     pub fn start(options: Options) -> Result<Self, StartError> {
         let workers = options.workers.max(1);
-        let (mut sockets, mut by_worker) = (Vec::new(), Vec::from_iter((0..workers).map(|_| Vec::new())));
+        let mut sockets = Vec::new();
+        let mut by_worker = Vec::from_iter((0..workers).map(|_| Vec::new()));
         for (scheme, listeners) in [(Scheme::Http, options.http), (Scheme::Https, options.https)] {
             let failed = |error| StartError::Listen(scheme, error);
             let spread = listen::spread(listeners, workers).map_err(failed)?;

@@ -221,7 +221,7 @@ impl InFlightGuard {
     pub(crate) fn take(upstream: &Arc<Upstream>) -> Option<Self> {
         upstream.active.fetch_add(1, Ordering::SeqCst);
         let guard = InFlightGuard(Arc::clone(upstream));
-        (!upstream.is_withdrawn()).then_some(guard)
+        if upstream.is_withdrawn() { None } else { Some(guard) }
     }
 
     pub(crate) fn upstream(&self) -> &Arc<Upstream> {

@@ -97,7 +97,8 @@ async fn serve_http(
     } else {
         let io = TokioIo::new(ClientStream::new(stream, prefix, Arc::clone(&activity), None));
         let service = service_fn(move |request: Request<Incoming>| {
-            let (exchange, request) = (Exchange::begin(&connection), request.map(ClientBody::of_http1));
+            let exchange = Exchange::begin(&connection);
+            let request = request.map(ClientBody::of_http1);
             Box::pin(proxy::serve(exchange, request).map(Ok::<_, Infallible>))
         });
         let served = http1::Builder::new()

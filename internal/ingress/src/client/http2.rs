@@ -143,7 +143,8 @@ struct Pings {
 
 impl Pings {
     fn new(library: Option<PingPong>, limits: &Limits) -> Self {
-        let (interval, timeout) = (limits.stall_timeout, limits.ping_timeout);
+        let interval = limits.stall_timeout;
+        let timeout = limits.ping_timeout;
         let timer = Box::pin(tokio::time::sleep(interval));
         Pings { library, interval, timeout, heard_at: Instant::now(), is_asked: false, timer }
     }
@@ -156,7 +157,8 @@ impl Pings {
     fn poll_vanished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             ready!(self.timer.as_mut().poll(cx));
-            let (now, due) = (Instant::now(), self.heard_at + self.interval);
+            let now = Instant::now();
+            let due = self.heard_at + self.interval;
             if self.is_asked {
                 return Poll::Ready(());
             }

@@ -41,7 +41,8 @@ fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
 
 impl Http2Body {
     pub(super) fn new(stream: RecvStream, length: Option<u64>) -> (Self, Inlet) {
-        let (waiting, reader) = (Pieces::default(), Waker::noop().clone());
+        let waiting = Pieces::default();
+        let reader = Waker::noop().clone();
         let inbox = Inbox { stream, waiting, end: None, reader, connection: None };
         let inbox = Arc::new(Mutex::new(inbox));
         let inlet = Inlet(Arc::downgrade(&inbox));

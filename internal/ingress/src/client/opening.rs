@@ -53,7 +53,8 @@ pub(super) async fn open(worker: &Worker, stream: TcpStream, peer: &mut Peer) ->
     {
         let client = addresses.client.ip();
         peer.guard = worker.shared.clients.enter(client).ok_or_else(|| refused(worker, "too many connections"))?;
-        (peer.addresses, peer.is_trusted) = (addresses, worker.shared.trusts(client));
+        peer.addresses = addresses;
+        peer.is_trusted = worker.shared.trusts(client);
     }
     match peer.scheme {
         Scheme::Http => detect_version(Transport::Plain(stream)).await,

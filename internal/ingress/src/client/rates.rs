@@ -70,7 +70,8 @@ impl Rates {
 /// An entry's value after one more use, or the time until that use is allowed.
 fn pay(paid_until: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
     let cost = 1_000_000 / u64::from(limit.per_second.max(1));
-    let (next, latest) = (now.max(paid_until) + cost, now + cost * u64::from(limit.burst));
+    let next = now.max(paid_until) + cost;
+    let latest = now + cost * u64::from(limit.burst);
     if next <= latest { Ok(next) } else { Err(Duration::from_micros(next - latest)) }
 }
 

@@ -34,7 +34,8 @@ pub(super) fn enable(socket: &std::net::UdpSocket) -> io::Result<()> {
 /// Returns the length of the datagram, and its ends. Safe to cancel.
 pub(super) async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
     let attempt = || {
-        let (mut parts, mut control) = ([IoSliceMut::new(buffer)], nix::cmsg_space!(in_pktinfo, in6_pktinfo));
+        let mut parts = [IoSliceMut::new(buffer)];
+        let mut control = nix::cmsg_space!(in_pktinfo, in6_pktinfo);
         let message =
             recvmsg::<SockaddrStorage>(socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
         let client = message.address.as_ref().and_then(address_of).ok_or(io::ErrorKind::InvalidData)?;
@@ -60,7 +61,8 @@ fn asked_in(message: &ControlMessageOwned) -> Option<IpAddr> {
 }
 
 pub(super) async fn answer(socket: &UdpSocket, data: &[u8], ends: Ends) -> io::Result<usize> {
-    let (parts, client) = ([IoSlice::new(data)], SockaddrStorage::from(ends.client));
+    let parts = [IoSlice::new(data)];
+    let client = SockaddrStorage::from(ends.client);
     let send =
         |from: ControlMessage<'_>| Ok(sendmsg(socket.as_raw_fd(), &parts, &[from], MsgFlags::empty(), Some(&client))?);
     let attempt = || match ends.asked {

@@ -13,7 +13,10 @@ use crate::upstream::{InFlightGuard, connect};
 use crate::worker::Worker;
 
 /// The head of a replica's answer, and the connection on which its body follows.
-pub(super) type Answer = (Response<Incoming>, BorrowedConnection);
+pub(super) struct Answer {
+    pub(super) response: Response<Incoming>,
+    pub(super) borrowed: BorrowedConnection,
+}
 
 /// Why a try failed.
 pub(super) enum Failure {
@@ -56,16 +59,16 @@ pub(super) async fn http1(
     };
     let answer = connection.sender.try_send_request(request).await;
     match answer {
-        Ok(answer) => Ok((
-            answer,
-            BorrowedConnection {
+        Ok(answer) => Ok(Answer {
+            response: answer,
+            borrowed: BorrowedConnection {
                 worker: Arc::clone(worker),
                 target,
                 connection: Some(connection),
                 _stream: None,
                 _upload: None,
             },
-        )),
+        }),
         Err(mut error) => {
             let request = error.take_message().map(Box::new);
             Err((failure_of(error.error(), request, reused), target))
@@ -96,10 +99,16 @@ pub(super) async fn http2(
     match answer {
         Ok(answer) => {
             let _stream = Some(Box::new((connection, permit)));
-            Ok((
-                answer,
-                BorrowedConnection { worker: Arc::clone(worker), target, connection: None, _stream, _upload: None },
-            ))
+            Ok(Answer {
+                response: answer,
+                borrowed: BorrowedConnection {
+                    worker: Arc::clone(worker),
+                    target,
+                    connection: None,
+                    _stream,
+                    _upload: None,
+                },
+            })
         }
         Err(mut error) => {
             let request = error.take_message().map(Box::new);

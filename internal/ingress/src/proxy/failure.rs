@@ -19,7 +19,8 @@ pub(super) struct Failure<'a> {
 }
 
 pub(super) fn tell(routed: &Routed<'_>, failure: Failure<'_>) {
-    let (shared, route) = (&routed.client.worker.shared, routed.route);
+    let shared = &routed.client.worker.shared;
+    let route = routed.route;
     let Some(listener) = &shared.failed_requests else { return };
     route.state.failures.offer(shared.clock.now_ms(), |omitted| {
         let container = last_container(routed);

@@ -29,20 +29,20 @@ pub(super) async fn ask(
     let path = auth.path.parse().map_err(|_| Refusal::AuthUnavailable)?;
     let sent = Outbound::new(routed, Recipient::AuthService, path, None).send(question(routed, request)?);
     let answered = tokio::time::timeout(routed.client.worker.shared.limits.auth_timeout, sent).await;
-    let (answer, borrowed) = answered.ok().and_then(Result::ok).ok_or(Refusal::AuthUnavailable)?;
-    if !answer.status().is_success() {
-        return Ok(Some((answer, borrowed)));
+    let answer = answered.ok().and_then(Result::ok).ok_or(Refusal::AuthUnavailable)?;
+    if !answer.response.status().is_success() {
+        return Ok(Some(answer));
     }
     for name in copied {
-        for value in answer.headers().get_all(&name) {
+        for value in answer.response.headers().get_all(&name) {
             request.headers_mut().append(&name, value.clone());
         }
     }
     // A short body has arrived with the head. Taking it frees the connection for the next question.
-    let mut body = answer.into_body();
+    let mut body = answer.response.into_body();
     let _first_frame = poll_fn(|cx| Poll::Ready(Pin::new(&mut body).poll_frame(cx))).await;
     if body.is_end_stream() {
-        borrowed.give_back();
+        answer.borrowed.give_back();
     }
     Ok(None)
 }

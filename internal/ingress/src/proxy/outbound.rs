@@ -82,7 +82,8 @@ impl<'a> Outbound<'a> {
     /// Sends the request; after a failure that allows it, sends the request again, usually to another replica.
     pub(super) async fn send(mut self, mut request: Request<RequestBody>) -> Result<Answer, Refusal> {
         let Routed { client, origin, .. } = self.routed;
-        let (worker, mut addresses) = (&client.worker, client.peer.addresses);
+        let worker = &client.worker;
+        let mut addresses = client.peer.addresses;
         addresses.client.set_ip(origin.address);
         if self.upload.is_none() && request.method().is_idempotent() {
             self.repeatable = Some((request.method().clone(), request.headers().clone()));
@@ -116,8 +117,9 @@ impl<'a> Outbound<'a> {
                 }
             };
             match sent {
-                Ok((answer, borrowed)) => {
-                    return Ok((answer, BorrowedConnection { _upload: self.upload.map(EndsUpload), ..borrowed }));
+                Ok(Answer { response, borrowed }) => {
+                    let borrowed = BorrowedConnection { _upload: self.upload.map(EndsUpload), ..borrowed };
+                    return Ok(Answer { response, borrowed });
                 }
                 Err((Failure::Unanswered { reused: false, .. } | Failure::Unreadable, _)) if tries_upgrade => {
                     let (method, mut headers) = self.repeatable.clone().ok_or(Refusal::Upstream)?;
@@ -139,7 +141,8 @@ impl<'a> Outbound<'a> {
     }
 
     fn choose(&self) -> Option<InFlightGuard> {
-        let (worker, upstreams) = (&self.routed.client.worker, self.upstreams()?);
+        let worker = &self.routed.client.worker;
+        let upstreams = self.upstreams()?;
         let now_ms = worker.shared.clock.now_ms();
         let preferred = match self.recipient {
             Recipient::Service { preferred } => preferred.and_then(|id| upstreams.take_by_id(id, now_ms)),
@@ -192,7 +195,8 @@ impl<'a> Outbound<'a> {
 
     /// Adapts the request's target, version and framing to the upstream's protocol.
     fn adapt(&self, request: &mut Request<RequestBody>, protocol: UpstreamProtocol) -> Result<(), Refusal> {
-        let (host, path) = (&self.routed.destination.host, &self.path);
+        let host = &self.routed.destination.host;
+        let path = &self.path;
         match protocol {
             UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 | UpstreamProtocol::Https => {
                 // Most requests already have the right target. A request that was tried over HTTP/2 before has lost its Host field.

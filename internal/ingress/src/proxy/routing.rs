@@ -54,7 +54,8 @@ impl Destination {
     /// Tokens are base64url. Any other character could lead out of the folder in a program that reads paths in its own way.
     fn challenge_token(&self) -> Option<&str> {
         let token = self.target.normal.path().strip_prefix(CHALLENGE_PATH)?;
-        token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)).then_some(token)
+        let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        if is_base64url { Some(token) } else { None }
     }
 
     /// The answer, if this is an open challenge of the cluster.
@@ -91,10 +92,14 @@ impl Destination {
     fn passed_on<'a>(&'a self, table: &LiveTable, route: &LiveRoute, matched: &'a PathAndQuery) -> &'a PathAndQuery {
         let Some(sent) = &self.target.sent else { return matched };
         let was_judged = route.options.forward_auth.is_some() || self.challenge_token().is_some();
-        if was_judged || *matched != self.target.normal || !table.router.may_pass_as_sent(self.host(), &self.target) {
+        if was_judged {
             return matched;
         }
-        sent
+        let has_matched_with_slashes_decoded = *matched != self.target.normal;
+        if has_matched_with_slashes_decoded {
+            return matched;
+        }
+        if table.router.may_pass_as_sent(self.host(), &self.target) { sent } else { matched }
     }
 
     /// Whether a client that used this scheme is sent to HTTPS.

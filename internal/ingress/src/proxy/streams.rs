@@ -129,7 +129,9 @@ fn complete_head(head: &mut Parts, body: &ResponseBody) {
     {
         head.headers.insert(DATE, date);
     }
-    if let Some(length) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
+    if let Some(length) = body.size_hint().exact()
+        && !body.is_end_stream()
+    {
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
     }
 }

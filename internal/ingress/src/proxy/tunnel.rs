@@ -33,7 +33,8 @@ pub(crate) fn switch(
     client.worker.clients.spawn(async move {
         let joined = async {
             let (client_side, upstream_side) = tokio::try_join!(client_side, upstream_side)?;
-            let (mut client_side, mut upstream_side) = (TokioIo::new(client_side), TokioIo::new(upstream_side));
+            let mut client_side = TokioIo::new(client_side);
+            let mut upstream_side = TokioIo::new(upstream_side);
             copy_bidirectional(&mut client_side, &mut upstream_side).await?;
             Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
         };

@@ -125,11 +125,10 @@ fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidat
     for desired in view.list::<ReplicaDesired>().filter(|desired| !desired.is_run()) {
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
 
-        let remote = Some(observed.node).filter(|node| *node != own);
+        let remote = (observed.node != own).then_some(observed.node);
         let state = remote.and_then(|node| states.get(&node).copied());
-        if state == Some(NodeState::Down)
-            || remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own))
-        {
+        let is_beyond_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own));
+        if state == Some(NodeState::Down) || is_beyond_mesh {
             continue;
         }
         // A container on trial shares the requests with its predecessor, which takes over those that it refuses.
@@ -145,7 +144,11 @@ fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidat
                 address: first.address,
                 remote,
                 is_doubtful: state == Some(NodeState::Unreachable),
-                revision: desired.outgoing_revision.filter(|_| !is_current).unwrap_or(desired.revision),
+                revision: if is_current {
+                    desired.revision
+                } else {
+                    desired.outgoing_revision.unwrap_or(desired.revision)
+                },
             });
         }
     }

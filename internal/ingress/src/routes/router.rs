@@ -90,8 +90,13 @@ impl<T> Router<T> {
 
     /// Whether no program can take the target, as it was sent, for one of another rule than that of its normal form.
     pub(crate) fn may_pass_as_sent(&self, host: &str, target: &Target) -> bool {
-        let Some(host) = self.host(host).filter(|host| !host.prefixes.is_empty()) else { return true };
-        let (sent, normal) = (target.as_sent().path(), target.normal.path());
+        let Some(host) = self.host(host) else { return true };
+        let has_one_rule = host.prefixes.is_empty();
+        if has_one_rule {
+            return true;
+        }
+        let sent = target.as_sent().path();
+        let normal = target.normal.path();
         let begins_alike = match host.longest_prefix(normal) {
             None => true,
             Some((length, rule)) => {

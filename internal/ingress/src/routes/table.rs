@@ -36,9 +36,10 @@ pub struct Table {
 impl Table {
     /// This table with the gateway of sandboxes as the endpoint of their backends.
     pub(crate) fn with_gateway(&self, gateway: Option<SocketAddr>) -> Cow<'_, Table> {
-        let Some(address) = gateway.filter(|_| self.backends.iter().any(|backend| backend.is_gateway)) else {
+        let Some(address) = gateway else { return Cow::Borrowed(self) };
+        if !self.backends.iter().any(|backend| backend.is_gateway) {
             return Cow::Borrowed(self);
-        };
+        }
         let mut table = self.clone();
         for backend in table.backends.iter_mut().filter(|backend| backend.is_gateway) {
             backend.endpoints =

@@ -75,7 +75,8 @@ async fn http1_over(
     upstream: &Upstream,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Result<Http1Connection, ConnectError> {
-    let (piece, stream) = (worker.shared.limits.piece_bytes, TokioIo::new(stream));
+    let piece = worker.shared.limits.piece_bytes;
+    let stream = TokioIo::new(stream);
     // Vectored writes would save a copy of uploaded bodies, but make every request without a body slower.
     let (sender, connection) = http1::Builder::new().max_buf_size(piece).writev(false).handshake(stream).await?;
     let (address, lost) = (upstream.key.address, upstream.lost.clone());

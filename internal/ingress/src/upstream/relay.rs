@@ -51,7 +51,8 @@ async fn join(
     upstream: TcpStream,
     counters: Option<&RouteCounters>,
 ) -> io::Result<()> {
-    let (clock, limit) = (shared.clock, shared.limits.tcp_idle);
+    let clock = shared.clock;
+    let limit = shared.limits.tcp_idle;
     let last_read = AtomicU64::new(clock.now_micros());
     let mut client = TimedStream {
         stream: client,
