@@ -10,7 +10,7 @@ use http::HeaderValue;
 use crate::routes::live_route::RouteState;
 use crate::worker::Worker;
 use activity::Activity;
-use opening::Peer;
+use opening::Remote;
 
 pub(crate) mod accept;
 pub(crate) mod activity;
@@ -21,7 +21,7 @@ pub(crate) mod http2_body;
 mod opening;
 pub(crate) mod rates;
 mod read_ahead;
-mod read_turn;
+mod read_batch;
 mod small_writes;
 mod transport;
 
@@ -31,7 +31,7 @@ pub(crate) struct ClientConnection {
     pub(crate) activity: Arc<Activity>,
     /// The client's address as `X-Forwarded-For` has it.
     pub(crate) address: HeaderValue,
-    pub(crate) peer: Peer,
+    pub(crate) remote: Remote,
     /// The route for which the connection is counted.
     pub(crate) first_route: OnceLock<Arc<RouteState>>,
 }
@@ -40,11 +40,11 @@ impl ClientConnection {
     /// Reserves memory for a request. Returns false if this client, or all clients together, hold too much already.
     pub(crate) fn reserve(&self, bytes: usize) -> bool {
         let shared = &self.worker.shared;
-        shared.memory.take(self.peer.guard.memory(), bytes, (shared.limits.memory, shared.limits.memory_per_client))
+        shared.memory.take(self.remote.guard.memory(), bytes, (shared.limits.memory, shared.limits.memory_per_client))
     }
 
     pub(crate) fn give_back(&self, bytes: usize) {
-        self.worker.shared.memory.give_back(self.peer.guard.memory(), bytes);
+        self.worker.shared.memory.give_back(self.remote.guard.memory(), bytes);
     }
 }
 

@@ -88,7 +88,7 @@ pub struct Limits {
     /// TCP connections through one published port; further ones wait until one ends. So other ports keep room.
     pub tcp_connections: usize,
     /// Silence in both directions after which a TCP connection through a published port is closed. Long, so that a pool of database
-    /// connections survives an idle weekend; a peer that has vanished is noticed by keep-alive within two minutes.
+    /// connections survives an idle weekend; a client that has vanished is noticed by keep-alive within two minutes.
     pub tcp_idle: Duration,
     /// Flows (client address and port) through all published UDP ports. Each takes a local port, and a host has only 28,232 of them for
     /// all its outgoing connections, DNS included. Above the limit, an old flow ends for each new one.

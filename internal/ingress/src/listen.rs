@@ -10,12 +10,12 @@ use tokio::net::TcpStream;
 /// Connections the kernel queues per socket before it drops new ones; `net.core.somaxconn` caps it.
 const BACKLOG: i32 = 4096;
 
-/// After a minute of silence the kernel probes the peer, and closes the connection after six probes without an answer. Otherwise the
-/// tunnels and long polls of peers that have vanished would stay open for ever.
+/// After a minute of silence the kernel probes the other end, and closes the connection after six probes without an answer. Otherwise the
+/// tunnels and long polls of clients that have vanished would stay open for ever.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10)).with_retries(6);
 
-/// Sets the options of a proxied connection: small messages are sent at once, and vanished peers are noticed.
+/// Sets the options of a proxied connection: small messages are sent at once, and an end that has vanished is noticed.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_proxied_connection_notices_a_vanished_peer_and_delays_nothing() {
+    async fn a_proxied_connection_notices_a_vanished_end_and_delays_nothing() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         prepare(&stream).unwrap();

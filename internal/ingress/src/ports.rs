@@ -82,7 +82,7 @@ struct Listeners {
     unclaimed: Unclaimed,
     holders: Holders,
     open: BTreeMap<PortKey, Open>,
-    /// Owns the task of each listener, which in turn owns its connections.
+    /// Owns the task of each listener, which owns its connections.
     tasks: JoinSet<()>,
 }
 

@@ -53,10 +53,10 @@ type Outcome = Result<Response<ResponseBody>, Refusal>;
 pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<ClientBody>>) -> Response<ResponseBody> {
     let client = Arc::clone(&exchange.client);
     let shared = &client.worker.shared;
-    let peer = &client.peer;
+    let remote = &client.remote;
     let version = request.version();
-    let mut origin = Origin { address: peer.addresses.client.ip().to_canonical(), scheme: peer.scheme };
-    if peer.is_trusted {
+    let mut origin = Origin { address: remote.addresses.client.ip().to_canonical(), scheme: remote.scheme };
+    if remote.is_trusted {
         origin = origin.behind_proxy(request.headers(), |address| shared.trusts(address));
     }
     let line = shared.access_log.as_ref().map(|log| log.begin(&request, origin.address, origin.scheme.as_str()));
@@ -85,7 +85,7 @@ async fn route(
     let (body, upload) = stream_body(body, &exchange);
     let request = Request::from_parts(parts, body);
     let destination = Destination {
-        scheme: client.peer.scheme,
+        scheme: client.remote.scheme,
         host: headers::host_of(&request).ok_or(Refusal::BadHost)?,
         target: Target::of(request.uri()).map_err(|_| Refusal::BadPath)?,
     };
@@ -220,7 +220,7 @@ fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Opti
     if request.uri().authority().is_some() {
         request.headers_mut().insert(HOST, destination.host.clone());
     }
-    let reported = if client.peer.is_trusted { origin.address.to_string().parse().ok() } else { None };
+    let reported = if client.remote.is_trusted { origin.address.to_string().parse().ok() } else { None };
     headers::set_forwarded(
         request.headers_mut(),
         reported.as_ref().unwrap_or(&client.address),

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::TaskTracker;
 
 use crate::client::connection;
-use crate::client::opening::Peer;
+use crate::client::opening::Remote;
 use crate::listen::Scheme;
 use crate::proxy::reply::TOO_MANY_CONNECTIONS;
 use crate::proxy_protocol::Addresses;
@@ -90,11 +90,15 @@ fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: Socket
     if let Some(stats) = stats {
         stats.opened.fetch_add(1, Relaxed);
     }
-    let peer =
-        Peer { addresses: Addresses { client, server }, scheme, is_trusted: worker.shared.trusts(client.ip()), guard };
+    let remote = Remote {
+        addresses: Addresses { client, server },
+        scheme,
+        is_trusted: worker.shared.trusts(client.ip()),
+        guard,
+    };
     let serving = Arc::clone(worker);
     worker.clients.spawn(async move {
-        if let Err(error) = connection::serve(serving, stream, peer).await {
+        if let Err(error) = connection::serve(serving, stream, remote).await {
             tracing::debug!(%client, %error, "client connection ended");
         }
     });

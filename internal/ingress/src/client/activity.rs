@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::client::read_turn::ReadTurn;
+use crate::client::read_batch::ReadBatch;
 use crate::client::transport::Transport;
 use crate::clock::Clock;
 use crate::limits::Limits;
@@ -172,15 +172,20 @@ pub(crate) struct ClientStream {
     prefix: Bytes,
     activity: Arc<Activity>,
     /// Only for HTTP/2.
-    turn: Option<Arc<ReadTurn>>,
+    batch: Option<Arc<ReadBatch>>,
 }
 
 impl ClientStream {
-    pub(crate) fn new(stream: Transport, prefix: Bytes, activity: Arc<Activity>, turn: Option<Arc<ReadTurn>>) -> Self {
+    pub(crate) fn new(
+        stream: Transport,
+        prefix: Bytes,
+        activity: Arc<Activity>,
+        batch: Option<Arc<ReadBatch>>,
+    ) -> Self {
         if !prefix.is_empty() {
             activity.bytes_arrived();
         }
-        ClientStream { stream, prefix, activity, turn }
+        ClientStream { stream, prefix, activity, batch }
     }
 }
 
@@ -191,15 +196,15 @@ impl AsyncRead for ClientStream {
             buf.put_slice(&self.prefix.split_to(length));
             return Poll::Ready(Ok(()));
         }
-        if self.turn.as_ref().is_some_and(|turn| turn.is_over()) {
+        if self.batch.as_ref().is_some_and(|batch| batch.is_over()) {
             return Poll::Pending;
         }
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
         if polled.is_ready() && buf.filled().len() > before {
             self.activity.bytes_arrived();
-            if let Some(turn) = &self.turn {
-                turn.count(buf.filled().len() - before);
+            if let Some(batch) = &self.batch {
+                batch.count(buf.filled().len() - before);
             }
         }
         polled

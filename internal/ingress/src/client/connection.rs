@@ -21,8 +21,8 @@ use tokio::net::TcpStream;
 use crate::client::ClientConnection;
 use crate::client::activity::{Activity, ClientStream, TimerDecision};
 use crate::client::http2::Http2Connection;
-use crate::client::opening::{self, Opened, Peer};
-use crate::client::read_turn::ReadTurn;
+use crate::client::opening::{self, Opened, Remote};
+use crate::client::read_batch::ReadBatch;
 use crate::client::transport::{Replay, Transport};
 use crate::listen;
 use crate::proxy;
@@ -40,16 +40,16 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 /// Serves a client until it leaves, is too slow, or the ingress stops.
 ///
 /// Each stage is boxed, so that an idle connection holds only the memory of its own stage and protocol.
-pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut peer: Peer) -> io::Result<()> {
+pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut remote: Remote) -> io::Result<()> {
     let opening = Box::pin(async {
         listen::prepare(&stream)?;
-        while_opening(&worker, opening::open(&worker, stream, &mut peer)).await?
+        while_opening(&worker, opening::open(&worker, stream, &mut remote)).await?
     });
     let result = match opening.await {
         Ok(Opened::Http { transport, prefix, multiplexed }) => {
-            return serve_http(&worker, peer, transport, prefix, multiplexed).await;
+            return serve_http(&worker, remote, transport, prefix, multiplexed).await;
         }
-        Ok(Opened::Passthrough(stream, route)) => Box::pin(pass_through(&worker, &peer, stream, &route)).await,
+        Ok(Opened::Passthrough(stream, route)) => Box::pin(pass_through(&worker, &remote, stream, &route)).await,
         Err(error) => Err(error),
     };
     // An HTTP connection counts its own end, as a tunnel may outlive this task.
@@ -57,20 +57,20 @@ pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut peer: Peer
     result
 }
 
-async fn pass_through(worker: &Worker, peer: &Peer, stream: Replay, route: &LiveRoute) -> io::Result<()> {
-    if !route.allows(peer.addresses.client.ip().to_canonical()) {
+async fn pass_through(worker: &Worker, remote: &Remote, stream: Replay, route: &LiveRoute) -> io::Result<()> {
+    if !route.allows(remote.addresses.client.ip().to_canonical()) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     let Some(counters) = route.state.counters.get(worker.index) else { return Ok(()) };
     counters.connections.fetch_add(1, Relaxed);
-    let result = relay(&worker.shared, &route.upstreams, stream, &peer.addresses, Some(counters)).await;
+    let result = relay(&worker.shared, &route.upstreams, stream, &remote.addresses, Some(counters)).await;
     counters.connections.fetch_sub(1, Relaxed);
     result
 }
 
 async fn serve_http(
     worker: &Arc<Worker>,
-    peer: Peer,
+    remote: Remote,
     stream: Transport,
     prefix: Bytes,
     multiplexed: bool,
@@ -80,16 +80,16 @@ async fn serve_http(
     let connection = Arc::new(ClientConnection {
         worker: Arc::clone(worker),
         activity: Arc::clone(&activity),
-        address: HeaderValue::try_from(peer.addresses.client.ip().to_canonical().to_string())
+        address: HeaderValue::try_from(remote.addresses.client.ip().to_canonical().to_string())
             .map_err(io::Error::other)?,
-        peer,
+        remote,
         first_route: OnceLock::new(),
     });
     if multiplexed {
-        let turn = Arc::new(ReadTurn::default());
-        let stream = ClientStream::new(stream, prefix, Arc::clone(&activity), Some(Arc::clone(&turn)));
+        let batch = Arc::new(ReadBatch::default());
+        let stream = ClientStream::new(stream, prefix, Arc::clone(&activity), Some(Arc::clone(&batch)));
         let opening = Box::pin(async {
-            let opened = while_opening(worker, Http2Connection::open(connection, stream, turn)).await?;
+            let opened = while_opening(worker, Http2Connection::open(connection, stream, batch)).await?;
             opened.map(Box::pin).map_err(io::Error::other)
         });
         let served = opening.await?;

@@ -18,7 +18,7 @@ use crate::client::ClientConnection;
 use crate::client::activity::ClientStream;
 use crate::client::http2_body::Http2Body;
 use crate::client::read_ahead::ReadAhead;
-use crate::client::read_turn::ReadTurn;
+use crate::client::read_batch::ReadBatch;
 use crate::limits::Limits;
 use crate::proxy::exchange::{Exchange, Piece};
 use crate::proxy::streams;
@@ -31,7 +31,7 @@ const MAX_WINDOW: u32 = (1 << 31) - 1;
 pub(super) struct Http2Connection {
     library: server::Connection<ClientStream, Piece>,
     client: Arc<ClientConnection>,
-    turn: Arc<ReadTurn>,
+    batch: Arc<ReadBatch>,
     read_ahead: ReadAhead,
     /// It is not read, as there is no memory for more of its bodies.
     is_paused: bool,
@@ -41,17 +41,17 @@ pub(super) struct Http2Connection {
 }
 
 impl Http2Connection {
-    /// Waits for the client's preface. `stream` must count its reads in `turn`.
+    /// Waits for the client's preface. `stream` must count its reads in `batch`.
     pub(super) async fn open(
         client: Arc<ClientConnection>,
         stream: ClientStream,
-        turn: Arc<ReadTurn>,
+        batch: Arc<ReadBatch>,
     ) -> Result<Self, h2::Error> {
         let limits = &client.worker.shared.limits;
         let mut library = server::Builder::new()
             .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
             .max_concurrent_streams(limits.http2_streams)
-            // When a deadline passes, a gRPC client cancels all its calls at once. Many more in one turn are an attack.
+            // When a deadline passes, a gRPC client cancels all its calls at once. Many more in one batch are an attack.
             .max_pending_accept_reset_streams(2 * limits.http2_streams as usize)
             .initial_window_size(limits.http2_stream_window)
             .initial_connection_window_size(limits.http2_window)
@@ -65,7 +65,7 @@ impl Http2Connection {
             is_paused: false,
             window,
             client,
-            turn,
+            batch,
             pings,
         })
     }
@@ -85,17 +85,17 @@ impl Http2Connection {
                     self.begin(request, reply);
                 }
             }
-            if !self.is_paused && self.turn.has_read() {
+            if !self.is_paused && self.batch.has_read() {
                 self.pings.heard();
             }
             self.is_paused = self.read_ahead.poll_paid(cx).is_pending();
             self.adjust_window();
             if self.is_paused {
-                self.turn.end();
+                self.batch.end();
                 break;
             }
-            let may_have_more = self.turn.is_over();
-            self.turn.begin();
+            let may_have_more = self.batch.is_over();
+            self.batch.begin();
             if !may_have_more {
                 break;
             }

@@ -83,7 +83,7 @@ impl Inbox {
     }
 
     /// Lets the client send as many more bytes.
-    fn release(&mut self, bytes: usize) {
+    fn give_back_window(&mut self, bytes: usize) {
         // It fails only for more bytes than have arrived.
         let _released = self.stream.flow_control().release_capacity(bytes);
         if let Some(connection) = self.connection.take() {
@@ -94,7 +94,7 @@ impl Inbox {
 
 impl Drop for Inbox {
     fn drop(&mut self) {
-        self.release(self.waiting.bytes);
+        self.give_back_window(self.waiting.bytes);
     }
 }
 
@@ -111,7 +111,7 @@ impl Body for Http2Body {
             return Poll::Ready(Some(Err(error)));
         }
         if let Some(piece) = inbox.waiting.pop() {
-            inbox.release(piece.len());
+            inbox.give_back_window(piece.len());
             body.remaining = body.remaining.map(|bytes| bytes.saturating_sub(piece.len() as u64));
             return Poll::Ready(Some(Ok(Frame::data(piece))));
         }

@@ -25,7 +25,7 @@ const MAX_BYTES: usize = 16 * 1024;
 const READ_BYTES: usize = 2048;
 
 /// The other end of a connection.
-pub(crate) struct Peer {
+pub(crate) struct Remote {
     pub(crate) addresses: Addresses,
     pub(crate) scheme: Scheme,
     /// Whether it is a trusted proxy, whose `X-Forwarded-*` fields are believed.
@@ -45,24 +45,24 @@ pub(super) enum Opened {
     Passthrough(Replay, Arc<LiveRoute>),
 }
 
-/// The caller sets the deadline. After a PROXY header, `peer` is the client that the header names.
-pub(super) async fn open(worker: &Worker, stream: TcpStream, peer: &mut Peer) -> io::Result<Opened> {
+/// The caller sets the deadline. After a PROXY header, `remote` is the client that the header names.
+pub(super) async fn open(worker: &Worker, stream: TcpStream, remote: &mut Remote) -> io::Result<Opened> {
     let mut stream = Replay::new(stream);
-    if peer.is_trusted
+    if remote.is_trusted
         && let Some(addresses) = read_proxy_header(&mut stream).await?
     {
         let client = addresses.client.ip();
-        peer.guard = worker.shared.clients.enter(client).ok_or_else(|| refused(worker, "too many connections"))?;
-        peer.addresses = addresses;
-        peer.is_trusted = worker.shared.trusts(client);
+        remote.guard = worker.shared.clients.enter(client).ok_or_else(|| refused(worker, "too many connections"))?;
+        remote.addresses = addresses;
+        remote.is_trusted = worker.shared.trusts(client);
     }
-    match peer.scheme {
+    match remote.scheme {
         Scheme::Http => detect_version(Transport::Plain(stream)).await,
-        Scheme::Https => Box::pin(open_tls(worker, stream, peer)).await,
+        Scheme::Https => Box::pin(open_tls(worker, stream, remote)).await,
     }
 }
 
-async fn open_tls(worker: &Worker, mut stream: Replay, peer: &mut Peer) -> io::Result<Opened> {
+async fn open_tls(worker: &Worker, mut stream: Replay, remote: &mut Remote) -> io::Result<Opened> {
     let shared = &worker.shared;
     let mut read = Vec::new();
     let hello = read_hello(&mut stream, &mut read).await?;
@@ -70,7 +70,7 @@ async fn open_tls(worker: &Worker, mut stream: Replay, peer: &mut Peer) -> io::R
     let name = hello
         .as_ref()
         .ok()
-        .map(|hello| hello.server_name().unwrap_or_else(|| peer.addresses.server.ip().to_canonical().to_string()));
+        .map(|hello| hello.server_name().unwrap_or_else(|| remote.addresses.server.ip().to_canonical().to_string()));
     let target = shared.table.load().tls_target(name.as_deref());
     let acceptor = match target {
         TlsTarget::Passthrough(route) => {
@@ -81,10 +81,10 @@ async fn open_tls(worker: &Worker, mut stream: Replay, peer: &mut Peer) -> io::R
         TlsTarget::NoCertificate => shared.placeholder()?,
     };
     drop(read);
-    if !peer.is_trusted {
+    if !remote.is_trusted {
         let taken = shared.rates.take(
             Subject::Handshakes,
-            peer.addresses.client.ip(),
+            remote.addresses.client.ip(),
             shared.limits.handshakes,
             shared.clock.now_micros(),
         );

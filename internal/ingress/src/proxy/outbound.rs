@@ -83,7 +83,7 @@ impl<'a> Outbound<'a> {
     pub(super) async fn send(mut self, mut request: Request<RequestBody>) -> Result<Answer, Refusal> {
         let Routed { client, origin, .. } = self.routed;
         let worker = &client.worker;
-        let mut addresses = client.peer.addresses;
+        let mut addresses = client.remote.addresses;
         addresses.client.set_ip(origin.address);
         if self.upload.is_none() && request.method().is_idempotent() {
             self.repeatable = Some((request.method().clone(), request.headers().clone()));

@@ -31,8 +31,8 @@ async fn requests_spread_over_the_replicas() {
 
 #[tokio::test]
 async fn a_slow_replica_gets_fewer_requests() {
-    let release = Arc::new(Notify::new());
-    let held = Arc::clone(&release);
+    let finish = Arc::new(Notify::new());
+    let held = Arc::clone(&finish);
     let slow = Replica::start(move |_| {
         let held = Arc::clone(&held);
         async move {
@@ -55,7 +55,7 @@ async fn a_slow_replica_gets_fewer_requests() {
         assert_eq!(client.get("/").await.status, 200);
     }
     assert_eq!(fast.count() - before, 50, "a replica with a request in flight was preferred to an idle one");
-    release.notify_waiters();
+    finish.notify_waiters();
 }
 
 #[tokio::test]
@@ -217,17 +217,17 @@ async fn no_request_fails_while_the_table_changes() {
     assert_eq!(ingress.stats().finished.requests, [0, served, 0, 0, 0]);
 }
 
-/// A replica that answers with one chunk, and sends the rest when the test releases it.
+/// A replica that answers with one chunk, and sends the rest when the test lets it finish.
 async fn held_open() -> (Replica, watch::Sender<bool>) {
-    let (release, released) = watch::channel(false);
+    let (finish, may_finish) = watch::channel(false);
     let replica = Replica::start(move |_: Request<Incoming>| {
-        let mut released = released.clone();
+        let mut may_finish = may_finish.clone();
         async move {
             let (sender, body) = fed_body();
             let mut feed = JoinSet::new();
             feed.spawn(async move {
                 let _sent = sender.send(Frame::data(Bytes::from_static(b"begin "))).await;
-                drop(released.wait_for(|released| *released).await);
+                drop(may_finish.wait_for(|may_finish| *may_finish).await);
                 let _sent = sender.send(Frame::data(Bytes::from_static(b"end"))).await;
             });
             feed.detach_all();
@@ -235,12 +235,12 @@ async fn held_open() -> (Replica, watch::Sender<bool>) {
         }
     })
     .await;
-    (replica, release)
+    (replica, finish)
 }
 
 #[tokio::test]
 async fn a_withdrawn_container_gets_nothing_new_and_finishes_what_it_has() {
-    let (leaving, release) = held_open().await;
+    let (leaving, finish) = held_open().await;
     let staying = Replica::named().await;
     let (ingress, address) = start(&table(&[leaving.address]));
     let mut client = Client::connect(address).await;
@@ -258,7 +258,7 @@ async fn a_withdrawn_container_gets_nothing_new_and_finishes_what_it_has() {
     // The container stays withdrawn while new tables still name it.
     ingress.apply(&table(&[leaving.address]));
     assert_eq!(fetch(address, get("/")).await.status, 503);
-    release.send(true).unwrap();
+    finish.send(true).unwrap();
     assert_eq!(Reply::read(open).await.text(), "begin end");
     assert_eq!(withdrawn.await, WithdrawalResult::Idle);
 
@@ -281,7 +281,7 @@ async fn a_container_that_left_the_table_before_its_withdrawal_may_come_back() {
 
 #[tokio::test]
 async fn a_withdrawal_ends_at_its_deadline_or_when_given_up() {
-    let (replica, _release) = held_open().await;
+    let (replica, _finish) = held_open().await;
     let (ingress, address) = start(&table(&[replica.address]));
     let mut client = Client::connect(address).await;
     let _open = client.send(get("/")).await.unwrap();

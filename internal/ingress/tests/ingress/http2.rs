@@ -28,12 +28,12 @@ async fn http2_clients_that_read_slowly_hold_little_memory() {
     }
     jaco_testkit::eventually("all requests are under way", async || replica.count() == streams).await;
     let mut most = 0;
-    for round in 0..50 {
+    for number in 0..50 {
         for client in &mut slow {
             client.read_a_little().await;
         }
-        let reply = fetch(address, get(&format!("/{round}"))).await;
-        assert_eq!(reply.text(), format!("/{round}"));
+        let reply = fetch(address, get(&format!("/{number}"))).await;
+        assert_eq!(reply.text(), format!("/{number}"));
         most = most.max(ingress.stats().waiting_bytes);
     }
     // Each answer holds one piece, however much more there is.

@@ -174,21 +174,21 @@ async fn a_taken_port_is_reported_and_opened_when_it_is_free() {
 async fn answering(tasks: &mut JoinSet<()>) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
-    let peers = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&peers);
+    let senders = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&senders);
     tasks.spawn(async move {
         let mut known = std::collections::HashSet::new();
         let mut buffer = vec![0; 70_000];
         loop {
-            let (length, peer) = socket.recv_from(&mut buffer).await.unwrap();
-            if known.insert(peer) {
+            let (length, sender) = socket.recv_from(&mut buffer).await.unwrap();
+            if known.insert(sender) {
                 counter.fetch_add(1, Ordering::SeqCst);
             }
             let answer = format!("{} {length}", address.port());
-            let _sent = socket.send_to(answer.as_bytes(), peer).await;
+            let _sent = socket.send_to(answer.as_bytes(), sender).await;
         }
     });
-    (address, peers)
+    (address, senders)
 }
 
 /// Sends until there is an answer; returns the replica's port and the length it saw.
@@ -215,8 +215,8 @@ async fn ask(client: &UdpSocket, port: u16, datagram: &[u8]) -> (u16, usize) {
 #[tokio::test]
 async fn udp_keeps_one_flow_per_client() {
     let mut tasks = JoinSet::new();
-    let (replica_a, peers_a) = answering(&mut tasks).await;
-    let (replica_b, peers_b) = answering(&mut tasks).await;
+    let (replica_a, senders_a) = answering(&mut tasks).await;
+    let (replica_b, senders_b) = answering(&mut tasks).await;
     let ingress = ingress(Limits::default());
     let port = free_port().await;
     ingress.apply(&port_table(Protocol::Udp, port, &[replica_a, replica_b]));
@@ -230,7 +230,7 @@ async fn udp_keeps_one_flow_per_client() {
         seen.insert(first);
     }
     assert_eq!(seen.len(), 2, "the flows did not spread");
-    assert_eq!(peers_a.load(Ordering::SeqCst) + peers_b.load(Ordering::SeqCst), 4);
+    assert_eq!(senders_a.load(Ordering::SeqCst) + senders_b.load(Ordering::SeqCst), 4);
 }
 
 #[tokio::test]

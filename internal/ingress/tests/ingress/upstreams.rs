@@ -66,10 +66,10 @@ async fn an_early_refusal_of_an_upload_reaches_the_client() {
     .await;
     let (_ingress, address) = start(&table(&[refusing]));
     let upload = Bytes::from(vec![0; 8 << 20]);
-    for round in 0..40 {
+    for number in 0..40 {
         let mut client = http2(address, &mut tasks).await;
         let answer = client.send_request(request("POST", "http://a.example/", text(upload.clone()))).await.unwrap();
-        assert_eq!(answer.status(), 413, "round {round}");
+        assert_eq!(answer.status(), 413, "request {number}");
     }
 }
 
@@ -290,9 +290,9 @@ async fn the_copy_for_a_further_try_costs_its_client_memory_until_the_answer_beg
             while length < SENT {
                 length += body.frame().await.unwrap().unwrap().into_data().unwrap().len();
             }
-            let (release, released) = tokio::sync::oneshot::channel();
-            report.send((release, body)).unwrap();
-            Response::new(released.await.unwrap())
+            let (finish, may_finish) = tokio::sync::oneshot::channel();
+            report.send((finish, body)).unwrap();
+            Response::new(may_finish.await.unwrap())
         }
     })
     .await;
@@ -302,9 +302,9 @@ async fn the_copy_for_a_further_try_costs_its_client_memory_until_the_answer_beg
     let (mut tasks, (feed, body), (_answer_feed, answer)) = (JoinSet::new(), fed_body(), fed_body());
     let upload = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
     feed.send(Frame::data(vec![0; SENT].into())).await.unwrap();
-    let (release, _body) = received.recv().await.unwrap();
+    let (finish, _body) = received.recv().await.unwrap();
     assert_eq!(fetch(address, get("/")).await.status, 429);
-    release.send(answer).unwrap();
+    finish.send(answer).unwrap();
     let _answer = upload.await.unwrap();
     assert_eq!(fetch(address, get("/")).await.status, 200);
 }

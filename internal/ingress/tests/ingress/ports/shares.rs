@@ -110,7 +110,7 @@ async fn flood(from: &str, port: u16, count: u8) {
 async fn forged_datagrams_take_no_flow_from_a_client_that_is_served() {
     let mut tasks = JoinSet::new();
     let silent = silent().await;
-    let (answering, peers) = answering(&mut tasks).await;
+    let (answering, senders) = answering(&mut tasks).await;
     let ingress = ingress(Limits { udp_flows: 8, ..Limits::default() });
     let ports = [free_port().await, free_port().await];
     let mut table = port_table(Protocol::Udp, ports[0], &[silent.local_addr().unwrap()]);
@@ -122,14 +122,14 @@ async fn forged_datagrams_take_no_flow_from_a_client_that_is_served() {
     for _ in 0..2 {
         ask(&client, ports[1], b"x").await;
     }
-    let served = peers.load(Ordering::SeqCst);
-    for round in 0..10 {
-        flood(&format!("127.0.1.{round}"), ports[0], 20).await;
+    let served = senders.load(Ordering::SeqCst);
+    for number in 0..10 {
+        flood(&format!("127.0.1.{number}"), ports[0], 20).await;
         let new = UdpSocket::bind("127.0.0.2:0").await.unwrap();
         ask(&new, ports[1], b"x").await;
         ask(&client, ports[1], b"x").await;
     }
-    assert!(peers.load(Ordering::SeqCst) >= served + 10, "new clients are served");
+    assert!(senders.load(Ordering::SeqCst) >= served + 10, "new clients are served");
     jaco_testkit::eventually("the node has no more flows than it may", async || {
         flows_to(silent.local_addr().unwrap()) + flows_to(answering) <= 8
     })
