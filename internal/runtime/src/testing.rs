@@ -1,5 +1,6 @@
 //! Builds the records and the store for this crate's tests.
 
+pub(crate) mod full_specs;
 pub(crate) mod lab;
 mod networks;
 

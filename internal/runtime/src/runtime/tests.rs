@@ -16,6 +16,7 @@ mod pins;
 mod probes;
 mod put_back;
 mod replaced;
+mod requests;
 mod shutdown;
 mod stored_logs;
 mod trials;
