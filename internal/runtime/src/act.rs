@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bollard::models::ContainerCreateBody;
 use jaco_types::{
     ClusterMeta, DeploymentSpec, ErrorCode, Hook, HostAccess, PERMANENT_DETAIL, ReplicaDesired, ReplicaId,
     ReplicaState, ServiceName, ServiceSpec, UserError, label,
@@ -21,7 +20,7 @@ use tokio::sync::Semaphore;
 
 use crate::anonymous_volumes;
 use crate::container::{self, CreateError, CreateInput, CreateRequest};
-use crate::engine::{ApiVersion, Container, Engine, EngineError, ExecCommand, Image};
+use crate::engine::{ApiVersion, Container, Engine, EngineError, ExecCommand, Image, NewContainer};
 use crate::files::holding::Holding;
 use crate::files::{Files, Moment};
 use crate::hooks::{self, HOOKS_LIMIT};

@@ -16,17 +16,16 @@ pub(crate) mod selinux;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use bollard::models::{ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HealthConfig, NetworkingConfig};
 use jaco_types::{
-    ContainerSpec, DeploymentSpec, HealthTest, Healthcheck, MAX_EXPOSED_PORTS, NetworkMode, ReplicaDesired,
-    ServiceName, ServiceSpec, label,
+    ContainerSpec, DeploymentSpec, Healthcheck, MAX_EXPOSED_PORTS, NetworkMode, ReplicaDesired, ServiceName,
+    ServiceSpec, label,
 };
 
-use crate::engine::ApiVersion;
+use crate::engine::{ApiVersion, Endpoint, HealthCheck, NewContainer};
 use crate::network::Addressing;
 use crate::probe::ProbeLabel;
 
@@ -73,9 +72,9 @@ pub struct CreateRequest {
     /// Platform, if the spec names one.
     pub platform: Option<String>,
     /// Body of the request.
-    pub body: ContainerCreateBody,
+    pub body: NewContainer,
     /// Networks to connect to after the creation and before the start: engine name and settings.
-    pub connect: Vec<(String, EndpointSettings)>,
+    pub connect: Vec<(String, Endpoint)>,
     /// Names of the fields that this engine does not know.
     pub left_out: Vec<&'static str>,
 }
@@ -143,9 +142,9 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
         left_out.push("annotations");
     }
     let (first, connect) = endpoints(input);
-    let mut host_config = host::config(input, &mut left_out)?;
-    host_config.network_mode = Some(network_mode(input, first.as_ref().map(|(name, _)| name.as_str()))?);
-    let mut at_creation = HashMap::from_iter(first);
+    let mut host = host::config(input, &mut left_out)?;
+    host.network_mode = Some(network_mode(input, first.as_ref().map(|(name, _)| name.as_str()))?);
+    let mut at_creation = BTreeMap::from_iter(first);
     let connect = if input.api >= SEVERAL_NETWORKS {
         at_creation.extend(connect);
         Vec::new()
@@ -154,26 +153,25 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     };
     // Programs that look at the engine, such as Traefik, take a container's port from these.
     let published = input.service.ports.iter().map(|port| format!("{}/{}", port.target, port.protocol.as_str()));
-    let body = ContainerCreateBody {
+    let body = NewContainer {
         hostname: spec.hostname.clone(),
         domainname: spec.domainname.clone(),
         user: spec.user.clone(),
-        exposed_ports: exposed_ports(&spec.expose.iter().cloned().chain(published).collect::<Vec<_>>()),
+        exposed_ports: exposed_ports(&spec.expose.iter().cloned().chain(published).collect::<Vec<_>>())
+            .unwrap_or_default(),
         tty: Some(spec.tty),
         open_stdin: Some(spec.stdin_open),
-        env: Some(environment(input)),
-        cmd: spec.command.clone(),
+        environment: Some(environment(input)),
+        command: spec.command.clone(),
         entrypoint: spec.entrypoint.as_ref().map(|program| cleared_entrypoint(program)),
         healthcheck: spec.healthcheck.as_ref().map(|check| health(check, input.api, &mut left_out)),
-        image: Some(spec.engine_image()),
+        image: spec.engine_image(),
         working_dir: spec.working_dir.clone(),
-        labels: Some(labels(input)),
+        labels: labels(input),
         stop_signal: spec.stop_signal.clone(),
-        stop_timeout: spec
-            .stop_grace_period
-            .map(|grace| i64::try_from(grace.as_nanos().div_ceil(1_000_000_000)).unwrap_or(i64::MAX)),
-        host_config: Some(host_config),
-        networking_config: Some(NetworkingConfig { endpoints_config: Some(at_creation) }),
+        stop_grace: spec.stop_grace_period,
+        host,
+        networks: Some(at_creation),
         ..Default::default()
     };
     left_out.sort_unstable();
@@ -194,8 +192,8 @@ fn environment(input: CreateInput<'_>) -> Vec<String> {
     spec.map(|(key, value)| format!("{key}={value}")).chain(epoch).collect()
 }
 
-fn labels(input: CreateInput<'_>) -> HashMap<String, String> {
-    let mut labels: HashMap<String, String> = input.service.container.labels.clone().into_iter().collect();
+fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
+    let mut labels = input.service.container.labels.clone();
     // A container with this label counts as exclusive, so a spec may not set it.
     labels.remove(label::EPOCH);
     labels.extend(input.epoch.map(|epoch| (label::EPOCH.to_owned(), epoch.to_string())));
@@ -225,27 +223,19 @@ fn labels(input: CreateInput<'_>) -> HashMap<String, String> {
     labels
 }
 
-fn nanos(time: std::time::Duration) -> i64 {
-    i64::try_from(time.as_nanos()).unwrap_or(i64::MAX)
-}
-
-fn health(check: &Healthcheck, api: ApiVersion, left_out: &mut Vec<&'static str>) -> HealthConfig {
-    let test = match &check.test {
-        HealthTest::Image => Vec::new(),
-        HealthTest::None => vec!["NONE".to_owned()],
-        HealthTest::Command(command) => std::iter::once("CMD".to_owned()).chain(command.iter().cloned()).collect(),
-        HealthTest::Shell(line) => vec!["CMD-SHELL".to_owned(), line.clone()],
-    };
-    if check.start_interval.is_some() && api < START_INTERVAL {
+fn health(check: &Healthcheck, api: ApiVersion, left_out: &mut Vec<&'static str>) -> HealthCheck {
+    let mut start_interval = check.start_interval;
+    if start_interval.is_some() && api < START_INTERVAL {
         left_out.push("healthcheck.start_interval");
+        start_interval = None;
     }
-    HealthConfig {
-        test: Some(test),
-        interval: check.interval.map(nanos),
-        timeout: check.timeout.map(nanos),
-        retries: check.retries.map(i64::from),
-        start_period: check.start_period.map(nanos),
-        start_interval: check.start_interval.filter(|_| api >= START_INTERVAL).map(nanos),
+    HealthCheck {
+        test: check.test.clone(),
+        interval: check.interval,
+        timeout: check.timeout,
+        retries: check.retries,
+        start_period: check.start_period,
+        start_interval,
     }
 }
 
@@ -280,7 +270,7 @@ fn peer<'a>(input: CreateInput<'a>, service: &ServiceName) -> Result<&'a str, Cr
     found.ok_or_else(|| CreateError::PeerMissing { service: service.clone() })
 }
 
-type NamedEndpoint = (String, EndpointSettings);
+type NamedEndpoint = (String, Endpoint);
 
 /// The networks in the order in which they are connected. The first one is returned apart, because the container is created in it.
 fn endpoints(input: CreateInput<'_>) -> (Option<NamedEndpoint>, Vec<NamedEndpoint>) {
@@ -294,13 +284,7 @@ fn endpoints(input: CreateInput<'_>) -> (Option<NamedEndpoint>, Vec<NamedEndpoin
 
 /// The settings of a container in one network. The engine gets the aliases for programs that ask its resolver at 127.0.0.11, which knows
 /// the containers of this node only.
-pub fn endpoint(service: &str, aliases: &[String], address: Option<Ipv4Addr>) -> EndpointSettings {
+pub fn endpoint(service: &str, aliases: &[String], address: Option<Ipv4Addr>) -> Endpoint {
     let aliases: BTreeSet<String> = aliases.iter().cloned().chain([service.to_owned()]).collect();
-    let fixed =
-        |address: Ipv4Addr| EndpointIpamConfig { ipv4_address: Some(address.to_string()), ..Default::default() };
-    EndpointSettings {
-        ipam_config: address.map(fixed),
-        aliases: Some(aliases.into_iter().collect()),
-        ..Default::default()
-    }
+    Endpoint { aliases: aliases.into_iter().collect(), address }
 }

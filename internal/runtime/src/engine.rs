@@ -2,8 +2,8 @@
 //!
 //! [`DockerEngine`] talks to a real engine; `FakeEngine` replaces it in tests.
 //!
-//! Answers have types of our own. Requests to create a container or a volume are the documents of the engine's API: the settings of a compose file map
-//! to their fields one by one, and a type of ours would repeat all of them.
+//! Requests and answers have types of our own. Only the driver in `docker` knows the engine's client library, so another version
+//! of that changes nothing outside of it.
 //!
 //! Invariants: every call ends within its own time limit; no answer of an engine causes a panic; an error tells whether the engine was
 //! not reached, refused the call, or did not know the object, because the reconciler treats the three differently.
@@ -16,7 +16,9 @@ mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
 mod images;
+mod mount;
 mod network;
+mod new_container;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +27,6 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bollard::models::{ContainerCreateBody, EndpointSettings, VolumeCreateRequest};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -36,7 +37,9 @@ pub use docker::DockerEngine;
 pub use error::EngineError;
 pub use exec::{ExecCommand, ExecInput, StartedExec, TerminalSize};
 pub use images::{EngineImages, Image, ProgressSink, PullProgress, Registries};
+pub use mount::{MountSource, NewMount, Propagation};
 pub use network::{Network, NewNetwork};
+pub use new_container::{CgroupNamespace, Endpoint, HealthCheck, HostSettings, LogSettings, NewContainer};
 
 /// A version of the engine API, compared by number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -212,6 +215,17 @@ pub struct Volume {
     pub labels: BTreeMap<String, String>,
 }
 
+/// A volume that is to be made.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NewVolume {
+    /// Name.
+    pub name: String,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Options of its driver. `None` is not sent.
+    pub options: Option<BTreeMap<String, jaco_types::secret::SecretText>>,
+}
+
 /// Something happened to one of our containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerEvent {
@@ -305,7 +319,7 @@ pub trait Engine: EngineData + EngineImages + Send + Sync + 'static {
         &'a self,
         name: &'a str,
         platform: Option<&'a str>,
-        body: ContainerCreateBody,
+        body: NewContainer,
     ) -> BoxFuture<'a, Result<String, EngineError>>;
     /// Starts a container. No error when it already runs.
     fn start<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
@@ -346,7 +360,7 @@ pub trait Engine: EngineData + EngineImages + Send + Sync + 'static {
         &'a self,
         network: &'a str,
         container: &'a str,
-        endpoint: EndpointSettings,
+        endpoint: Endpoint,
     ) -> BoxFuture<'a, Result<(), EngineError>>;
     /// Disconnects a container from a network, whether it runs or not.
     fn disconnect<'a>(&'a self, network: &'a str, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
@@ -355,7 +369,7 @@ pub trait Engine: EngineData + EngineImages + Send + Sync + 'static {
     /// The volume with this name.
     fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, EngineError>>;
     /// Makes a volume; an existing volume of that name stays as it is.
-    fn create_volume(&self, request: VolumeCreateRequest) -> BoxFuture<'_, Result<(), EngineError>>;
+    fn create_volume(&self, volume: NewVolume) -> BoxFuture<'_, Result<(), EngineError>>;
     /// Events of containers with this label value from `since` (seconds since the Unix epoch) on; events of health check
     /// processes are left out. The stream ends, or gives an error and ends, when the connection breaks.
     fn events<'a>(

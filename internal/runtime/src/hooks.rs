@@ -116,7 +116,7 @@ mod tests {
     async fn a_dump_waits_for_that_of_a_backup_that_was_cut_off() {
         let engine = FakeEngine::new(Arc::new(jaco_testkit::ManualClock::new(0)));
         engine.state().images.push("db:1".to_owned());
-        let body = bollard::models::ContainerCreateBody { image: Some("db:1".to_owned()), ..Default::default() };
+        let body = crate::engine::NewContainer { image: "db:1".to_owned(), ..Default::default() };
         engine.start(&engine.create_container("db", None, body).await.unwrap()).await.unwrap();
         let command = vec!["exit".to_owned(), "0".to_owned()];
         let hooks =

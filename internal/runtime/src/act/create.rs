@@ -38,17 +38,15 @@ impl StepRunner {
         let view = self.files.store.view();
         if let Some(stored) = target.stored_service(&view) {
             let names = (&target.desired.deployment, &target.desired.service);
-            body.image = Some(view.with_late_pin(names, stored).container.engine_image());
+            body.image = view.with_late_pin(names, stored).container.engine_image();
         }
         self.clear_command(job, &mut body).await?;
         let mut own_files = Vec::from_iter(addressing.resolv_conf.clone());
         for mount in self.files.options.layout.mounts(&target.desired, &service.container) {
-            own_files.extend(mount.source.clone());
-            body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(mount);
+            own_files.extend(mount.source.name().map(str::to_owned));
+            body.host.mounts.get_or_insert_default().push(mount);
         }
-        if target.one_off.is_some() {
-            body.stdin_once = Some(true);
-        }
+        body.stdin_once = target.one_off.is_some();
         if !target.volumes.is_empty() {
             let image = self.image_of(job, &body).await?;
             let unmounted = anonymous_volumes::take_over(&mut body, &image.volumes, &target.volumes);
@@ -60,7 +58,7 @@ impl StepRunner {
             }
         }
         if self.engine.has_selinux().await.map_err(|error| step_error(job, &error))? {
-            container::selinux::label(body.host_config.get_or_insert_default(), &own_files);
+            container::selinux::label(&mut body.host, &own_files);
         }
         let id = match self.engine.create_container(&name, platform.as_deref(), body).await {
             Ok(id) => id,
@@ -108,8 +106,8 @@ impl StepRunner {
 
     /// Makes an empty command mean no command. The engine takes it for the image's command unless the request names an entrypoint, so the
     /// request names the image's entrypoint.
-    async fn clear_command(&self, job: &Job, body: &mut ContainerCreateBody) -> Result<(), StepError> {
-        if body.entrypoint.is_some() || !body.cmd.as_ref().is_some_and(Vec::is_empty) {
+    async fn clear_command(&self, job: &Job, body: &mut NewContainer) -> Result<(), StepError> {
+        if body.entrypoint.is_some() || !body.command.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }
         let image = self.image_of(job, body).await?;
@@ -117,9 +115,8 @@ impl StepRunner {
         Ok(())
     }
 
-    async fn image_of(&self, job: &Job, body: &ContainerCreateBody) -> Result<Image, StepError> {
-        let image = body.image.clone().unwrap_or_default();
-        let found = self.engine.image(&image).await.map_err(|error| step_error(job, &error))?;
+    async fn image_of(&self, job: &Job, body: &NewContainer) -> Result<Image, StepError> {
+        let found = self.engine.image(&body.image).await.map_err(|error| step_error(job, &error))?;
         found.ok_or(StepError::ImageGone)
     }
 

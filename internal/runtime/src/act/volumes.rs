@@ -1,10 +1,9 @@
 //! Creates the named volumes of a deployment, and refuses those of others.
 
-use bollard::models::VolumeCreateRequest;
 use jaco_types::{DeploymentSpec, ErrorCode, PERMANENT_DETAIL, UserError, VolumeName, VolumeSpec, label};
 
 use super::StepRunner;
-use crate::engine::{EngineError, Volume};
+use crate::engine::{EngineError, NewVolume, Volume};
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
 
@@ -55,15 +54,6 @@ impl StepRunner {
         let own = [(label::CLUSTER_ID, cluster_id.to_owned()), (label::DEPLOYMENT, deployment.name.to_string())];
         let own = own.into_iter().chain(spec.project.map(|project| (label::PROJECT_PATH, project.path)));
         let labels = spec.labels.into_iter().chain(own.map(|(key, value)| (key.to_owned(), value))).collect();
-        let options = spec.driver_opts.into_iter().map(|(key, value)| (key, value.reveal().to_owned())).collect();
-        self.engine
-            .create_volume(VolumeCreateRequest {
-                name: Some(name),
-                labels: Some(labels),
-                driver_opts: Some(options),
-                ..Default::default()
-            })
-            .await
-            .map(Ok)
+        self.engine.create_volume(NewVolume { name, labels, options: Some(spec.driver_opts) }).await.map(Ok)
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! Of the template's service only the image, the command and the variables count. Nothing that a sandbox can write is on the node's disk.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use bollard::models::{ContainerCreateBody, HealthConfig, HostConfig, HostConfigLogConfig, ResourcesUlimits};
-use jaco_types::{ContainerSpec, SandboxTemplate, label};
+use jaco_types::{ContainerSpec, HealthTest, Resources, SandboxTemplate, Ulimit, label};
 
+use crate::engine::{HealthCheck, HostSettings, LogSettings, NewContainer};
 use crate::files::layout::bind;
 
 const HOME: &str = "/home/user";
@@ -41,32 +42,30 @@ pub struct SandboxContainer<'a> {
     pub resolver: Ipv4Addr,
 }
 
-pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> ContainerCreateBody {
+pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> NewContainer {
     let SandboxContainer { service, user, .. } = sandbox;
     let own = [("HOME", HOME), ("USER", "user")].map(|(name, value)| format!("{name}={value}"));
     let variables = service.environment.iter().map(|(name, value)| format!("{name}={value}"));
     // An image could name a replica in this label, and the runtime would take the container for it.
     let labels = sandbox.labels.clone().into_iter().chain([(label::REPLICA_ID, String::new())]);
-    ContainerCreateBody {
-        image: Some(service.engine_image()),
+    NewContainer {
+        image: service.engine_image(),
         hostname: Some("sandbox".to_owned()),
         user: Some(format!("{user}:{user}")),
         working_dir: Some("/".to_owned()),
-        env: Some(variables.chain(own).collect()),
+        environment: Some(variables.chain(own).collect()),
         entrypoint: Some(sandbox.entrypoint.iter().chain(service.command.iter().flatten()).cloned().collect()),
-        healthcheck: Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() }),
-        labels: Some(labels.map(|(name, value)| (name.to_owned(), value)).collect()),
-        stop_timeout: Some(0),
-        host_config: Some(host_config(sandbox, image_volumes)),
+        healthcheck: Some(HealthCheck { test: HealthTest::None, ..Default::default() }),
+        labels: labels.map(|(name, value)| (name.to_owned(), value)).collect(),
+        stop_grace: Some(Duration::ZERO),
+        host: host_settings(sandbox, image_volumes),
         ..Default::default()
     }
 }
 
-fn host_config(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> HostConfig {
+fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> HostSettings {
     let SandboxContainer { template, user, .. } = sandbox;
-    let signed = |number: u64| Some(i64::try_from(number).unwrap_or(i64::MAX));
-    let limit =
-        |name: &str, value| ResourcesUlimits { name: Some(name.to_owned()), soft: Some(value), hard: Some(value) };
+    let limit = |name: &str, value| (name.to_owned(), Ulimit { soft: value, hard: value });
     let of_runtime = if template.runtime.is_some() { PROCESSES_OF_RUNTIME } else { 0 };
     // The engine would make a volume of any size for each of the image's.
     let small =
@@ -75,29 +74,29 @@ fn host_config(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Host
     let tmpfs =
         |(path, bytes): (&str, u64)| (path.to_owned(), format!("exec,size={bytes},uid={user},gid={user},mode=0755"));
     let log_options = [("max-size", "2m"), ("max-file", "2")].map(|(name, value)| (name.to_owned(), value.to_owned()));
-    HostConfig {
+    HostSettings {
         runtime: template.runtime.clone(),
         network_mode: Some(sandbox.network.clone()),
         // The engine's own resolver would else ask the node's name servers for a sandbox that may reach nothing.
-        dns: Some(vec![sandbox.resolver.to_string()]),
-        readonly_rootfs: Some(true),
-        tmpfs: Some(sizes.map(tmpfs).collect()),
-        shm_size: signed(SMALL_BYTES),
+        dns: vec![sandbox.resolver.to_string()],
+        read_only: Some(true),
+        tmpfs: sizes.map(tmpfs).collect(),
+        shm_size: Some(SMALL_BYTES),
         mounts: Some(sandbox.files.iter().map(|(source, target)| bind(source, target, true)).collect()),
-        cap_drop: Some(vec!["ALL".to_owned()]),
-        security_opt: Some(vec!["no-new-privileges".to_owned()]),
+        cap_drop: vec!["ALL".to_owned()],
+        security_opt: vec!["no-new-privileges".to_owned()],
         init: Some(false),
-        nano_cpus: signed(template.nano_cpus),
-        memory: signed(template.memory_bytes),
-        memory_swap: signed(template.memory_bytes),
-        pids_limit: Some(i64::from(template.processes) + of_runtime),
-        // When the node itself runs out of memory, sandboxes go before deployments.
-        oom_score_adj: Some(500),
-        ulimits: Some(vec![limit("nofile", OPEN_FILES), limit("core", 0), limit("nproc", template.processes.into())]),
-        log_config: Some(HostConfigLogConfig {
-            typ: Some("json-file".to_owned()),
-            config: Some(HashMap::from(log_options)),
-        }),
+        resources: Resources {
+            nano_cpus: Some(template.nano_cpus),
+            memory: Some(template.memory_bytes),
+            memory_swap: Some(i64::try_from(template.memory_bytes).unwrap_or(i64::MAX)),
+            pids: Some(i64::from(template.processes) + of_runtime),
+            // When the node itself runs out of memory, sandboxes go before deployments.
+            oom_score_adj: Some(500),
+            ..Default::default()
+        },
+        ulimits: vec![limit("nofile", OPEN_FILES), limit("core", 0), limit("nproc", template.processes.into())],
+        log: Some(LogSettings { driver: "json-file".to_owned(), options: Some(log_options.into()) }),
         ..Default::default()
     }
 }
@@ -121,13 +120,10 @@ mod tests {
             resolver: Ipv4Addr::LOCALHOST,
         };
         let body = body(&sandbox, &["/data/".into(), "/tmp".into()]);
-        let host = body.host_config.unwrap();
-        assert_eq!((host.privileged, host.cap_add, host.readonly_rootfs), (None, None, Some(true)));
-        assert_eq!(
-            (body.user.unwrap().as_str(), body.labels.unwrap()[label::REPLICA_ID].as_str()),
-            ("70001:70001", "")
-        );
-        let tmpfs = host.tmpfs.unwrap();
+        let host = body.host;
+        assert_eq!((host.privileged, host.cap_add, host.read_only), (None, Vec::new(), Some(true)));
+        assert_eq!((body.user.unwrap().as_str(), body.labels[label::REPLICA_ID].as_str()), ("70001:70001", ""));
+        let tmpfs = host.tmpfs;
         assert!(tmpfs["/data"].contains("size=16777216") && tmpfs["/tmp"].contains("size=67108864"), "{tmpfs:?}");
     }
 }

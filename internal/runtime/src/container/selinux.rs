@@ -3,19 +3,16 @@
 //! With SELinux a container may read nothing below `/var/lib` or `/run`, so it would lack its resolver, secrets and project files. The
 //! engine labels only what is bound in the short form.
 
-use bollard::models::{HostConfig, Mount, MountType};
+use crate::engine::{HostSettings, MountSource, NewMount};
 
 /// Turns the binds of `own` sources into the short form with `z`. That label is shared, as replicas share files. Paths of the host are
 /// left alone: a new label there could lock the host's own programs out.
-pub(crate) fn label(host: &mut HostConfig, own: &[String]) {
-    let short_form = |mount: &Mount| {
-        let (source, target) = (mount.source.as_ref()?, mount.target.as_ref()?);
-        let access = if mount.read_only == Some(true) { "ro" } else { "rw" };
-        let fits = mount.typ == Some(MountType::BIND)
-            && own.contains(source)
-            && !source.contains(':')
-            && !target.contains(':');
-        fits.then(|| format!("{source}:{target}:{access},z"))
+pub(crate) fn label(host: &mut HostSettings, own: &[String]) {
+    let short_form = |mount: &NewMount| {
+        let NewMount { source: MountSource::Bind { path, .. }, target, read_only } = mount else { return None };
+        let access = if *read_only == Some(true) { "ro" } else { "rw" };
+        let fits = own.contains(path) && !path.contains(':') && !target.contains(':');
+        fits.then(|| format!("{path}:{target}:{access},z"))
     };
     let mut binds = Vec::new();
     if let Some(mounts) = &mut host.mounts {
@@ -35,7 +32,7 @@ mod tests {
     fn the_nodes_own_files_get_a_label_and_paths_of_the_host_do_not() {
         let of_host = bind(Path::new("/srv"), "/srv", false);
         let mounts = vec![bind(Path::new("/run/jaco/s"), "/run/secrets", true), of_host.clone()];
-        let mut host = HostConfig { mounts: Some(mounts), ..Default::default() };
+        let mut host = HostSettings { mounts: Some(mounts), ..Default::default() };
         label(&mut host, &["/run/jaco/s".to_owned()]);
         assert_eq!(
             (host.binds.unwrap(), host.mounts.unwrap()),

@@ -1,6 +1,7 @@
-//! Tests create requests without an engine. `service/tests/docker/fields.rs` checks every field with a real engine.
+//! Tests create requests without an engine. `runtime/tests/docker/fields.rs` checks every field with a real engine.
 
 use super::*;
+use crate::engine::MountSource;
 use crate::testing;
 use jaco_types::{NetworkAttachment, NetworkName};
 
@@ -37,7 +38,7 @@ fn our_labels_win_and_the_users_stay() {
             .map(|(k, v)| (k.to_owned(), v.to_owned()))
             .into();
     });
-    let labels = request(&service, OLD).unwrap().body.labels.unwrap();
+    let labels = request(&service, OLD).unwrap().body.labels;
     assert_eq!(labels["mine"], "1");
     assert_eq!(labels[label::LEFT_VOLUMES], "");
     assert_eq!(labels[label::CLUSTER_ID], "c1");
@@ -54,12 +55,7 @@ fn several_networks_by_api_version_in_the_order_of_priority() {
             spec.networks.insert(NetworkName::new(name).unwrap(), attachment);
         }
     });
-    let names = |request: &CreateRequest| {
-        let mut names: Vec<_> =
-            request.body.networking_config.clone().unwrap().endpoints_config.unwrap().into_keys().collect();
-        names.sort();
-        names
-    };
+    let names = |request: &CreateRequest| Vec::from_iter(request.body.networks.clone().unwrap().into_keys());
     let old = request(&service, OLD).unwrap();
     assert_eq!(names(&old), ["jaco_shop_b"]);
     assert_eq!(old.connect.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["jaco_shop_a", "jaco_shop_c"]);
@@ -67,7 +63,7 @@ fn several_networks_by_api_version_in_the_order_of_priority() {
     assert_eq!(names(&new), ["jaco_shop_a", "jaco_shop_b", "jaco_shop_c"]);
     assert!(new.connect.is_empty());
     for request in [old, new] {
-        assert_eq!(request.body.host_config.unwrap().network_mode.as_deref(), Some("jaco_shop_b"));
+        assert_eq!(request.body.host.network_mode.as_deref(), Some("jaco_shop_b"));
     }
 }
 
@@ -81,8 +77,8 @@ fn fields_of_newer_engines_are_named_or_refused_on_older_ones() {
     assert_eq!(request(&timed, OLD).unwrap().left_out, ["annotations", "healthcheck.start_interval"]);
     let new = request(&timed, NEW).unwrap();
     assert!(new.left_out.is_empty());
-    assert_eq!(new.body.healthcheck.unwrap().start_interval, Some(1_000_000_000));
-    assert!(new.body.host_config.unwrap().annotations.is_some());
+    assert_eq!(new.body.healthcheck.unwrap().start_interval, Some(Duration::from_secs(1)));
+    assert_eq!(new.body.host.annotations["a"], "b");
 
     let subpath = service(|spec| {
         spec.mounts.push(jaco_types::Mount::Volume {
@@ -94,16 +90,16 @@ fn fields_of_newer_engines_are_named_or_refused_on_older_ones() {
         });
     });
     assert!(matches!(request(&subpath, OLD), Err(CreateError::EngineTooOld { field: "volumes.subpath", .. })));
-    let mounts = request(&subpath, NEW).unwrap().body.host_config.unwrap().mounts.unwrap();
-    assert_eq!(mounts[0].source.as_deref(), Some("jaco_shop_data"));
-    assert_eq!(mounts[0].volume_options.as_ref().unwrap().subpath.as_deref(), Some("x"));
+    let mounts = request(&subpath, NEW).unwrap().body.host.mounts.unwrap();
+    let part = MountSource::Volume { name: "jaco_shop_data".to_owned(), no_copy: false, subpath: Some("x".to_owned()) };
+    assert_eq!(mounts[0].source, part);
 }
 
 #[test]
 fn a_shared_namespace_needs_the_container_that_it_belongs_to() {
     let follows =
         |name: &str| service(|spec| spec.network_mode = NetworkMode::Service(ServiceName::new(name).unwrap()));
-    let host = request(&follows("db"), OLD).unwrap().body.host_config.unwrap();
+    let host = request(&follows("db"), OLD).unwrap().body.host;
     assert_eq!(host.network_mode.as_deref(), Some("container:cafe"));
     let missing = request(&follows("cache"), OLD).unwrap_err();
     assert_eq!(missing, CreateError::PeerMissing { service: ServiceName::new("cache").unwrap() });
@@ -112,8 +108,8 @@ fn a_shared_namespace_needs_the_container_that_it_belongs_to() {
 #[test]
 fn a_container_in_networks_has_one_clock_for_its_timestamps_unless_it_says_otherwise() {
     let timestamps = |change: &dyn Fn(&mut ContainerSpec)| {
-        let sysctls = request(&service(change), OLD).unwrap().body.host_config.unwrap().sysctls;
-        Vec::from_iter(sysctls.unwrap_or_default().into_values()).join(" ")
+        let sysctls = request(&service(change), OLD).unwrap().body.host.sysctls;
+        Vec::from_iter(sysctls.into_values()).join(" ")
     };
     assert_eq!(timestamps(&|_| ()), "2");
     for name in ["net.ipv4.tcp_timestamps", "net/ipv4/tcp_timestamps"] {
@@ -143,7 +139,7 @@ fn thousands_of_exposed_ranges_of_a_stored_spec_are_not_expanded() {
     let bomb: Vec<String> = (1..=4_000).map(|first| format!("{first}-65535/tcp")).collect();
     let begun = std::time::Instant::now();
     let request = request(&service(|spec| spec.expose = bomb), NEW).unwrap();
-    assert_eq!(request.body.exposed_ports, None);
+    assert!(request.body.exposed_ports.is_empty());
     // Expanded they would be 250 million strings.
     assert!(begun.elapsed() < std::time::Duration::from_secs(1), "{:?}", begun.elapsed());
     let most = [format!("1-{MAX_EXPOSED_PORTS}")];
@@ -152,16 +148,15 @@ fn thousands_of_exposed_ranges_of_a_stored_spec_are_not_expanded() {
 
 #[test]
 fn full_privileges_reach_the_engine() {
-    let host = |change: fn(&mut ContainerSpec)| request(&service(change), OLD).unwrap().body.host_config.unwrap();
+    let host = |change: fn(&mut ContainerSpec)| request(&service(change), OLD).unwrap().body.host;
     let plain = host(|_| {});
-    assert_eq!((plain.privileged, plain.security_opt, plain.masked_paths), (Some(false), None, None));
+    assert_eq!((plain.privileged, plain.security_opt, plain.opens_system_paths), (Some(false), Vec::new(), false));
     assert_eq!(host(|spec| spec.privileged = true).privileged, Some(true));
     let open = host(|spec| {
         spec.security_opt = ["seccomp=unconfined", "systempaths=unconfined", "label=disable"].map(str::to_owned).into();
     });
-    assert_eq!(open.security_opt.unwrap(), ["seccomp=unconfined", "label=disable"]);
-    // The engine hides these paths unless it is given others.
-    assert_eq!((open.masked_paths, open.readonly_paths), (Some(Vec::new()), Some(Vec::new())));
+    assert_eq!(open.security_opt, ["seccomp=unconfined", "label=disable"]);
+    assert!(open.opens_system_paths);
 }
 
 #[test]
@@ -187,7 +182,7 @@ fn an_exclusive_container_knows_its_epoch_and_no_user_can_forge_it() {
         config(input).unwrap().body
     };
     let exclusive = body(Some(12));
-    assert_eq!(exclusive.labels.unwrap()[label::EPOCH], "12");
-    assert_eq!(exclusive.env.unwrap(), ["MODE=a", "JACO_EPOCH=12"]);
-    assert!(!body(None).labels.unwrap().contains_key(label::EPOCH), "it would be taken for exclusive");
+    assert_eq!(exclusive.labels[label::EPOCH], "12");
+    assert_eq!(exclusive.environment.unwrap(), ["MODE=a", "JACO_EPOCH=12"]);
+    assert!(!body(None).labels.contains_key(label::EPOCH), "it would be taken for exclusive");
 }

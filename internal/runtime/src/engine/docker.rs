@@ -9,9 +9,11 @@ mod images;
 mod incomplete_images;
 mod log;
 mod login;
+mod mounted_volumes;
 mod paced;
 mod past;
 mod processes;
+mod requests;
 mod versioned;
 
 use std::collections::{BTreeSet, HashMap};
@@ -19,10 +21,7 @@ use std::future::Future;
 use std::sync::RwLock;
 use std::time::Duration;
 
-use bollard::models::{
-    ContainerCreateBody, ContainerInspectResponse, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest,
-    VolumeCreateRequest,
-};
+use bollard::models::{ContainerInspectResponse, NetworkConnectRequest, NetworkDisconnectRequest};
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions, InspectNetworkOptions,
     KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListNetworksOptions, ListNetworksOptionsBuilder,
@@ -35,10 +34,10 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, stream};
 
 use super::{
-    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, LogOptions,
-    Network, NewNetwork, OutputChunk, StartedExec, TerminalSize, Volume,
+    ApiVersion, Container, ContainerEvent, Endpoint, Engine, EngineError, EnginePast, EngineVersion, ExecCommand,
+    LogOptions, Network, NewContainer, NewNetwork, NewVolume, OutputChunk, StartedExec, TerminalSize, Volume,
 };
-use crate::anonymous_volumes;
+
 use crate::engine::Counters;
 use processes::Processes;
 
@@ -186,7 +185,7 @@ impl Engine for DockerEngine {
         &'a self,
         name: &'a str,
         platform: Option<&'a str>,
-        body: ContainerCreateBody,
+        body: NewContainer,
     ) -> BoxFuture<'a, Result<String, EngineError>> {
         async move {
             let docker = self.client().await?;
@@ -194,7 +193,7 @@ impl Engine for DockerEngine {
             if let Some(platform) = platform {
                 options = options.platform(platform);
             }
-            let call = docker.create_container(Some(options.build()), body);
+            let call = docker.create_container(Some(options.build()), requests::container(body));
             self.bounded("create container", LONG, call).await.map(|created| created.id)
         }
         .boxed()
@@ -249,7 +248,7 @@ impl Engine for DockerEngine {
             let keeps_some = !kept_volumes.is_empty();
             let options = RemoveContainerOptionsBuilder::new().v(!keeps_some).force(true).build();
             gone_is_fine(self.bounded("remove", LONG, docker.remove_container(container, Some(options))).await)?;
-            let volumes = found.map(|found| anonymous_volumes::of_container(&found, keeps_some)).unwrap_or_default();
+            let volumes = found.map(|found| mounted_volumes::of_container(&found, keeps_some)).unwrap_or_default();
             for volume in volumes.difference(kept_volumes) {
                 let call = docker.remove_volume(volume, None::<RemoveVolumeOptions>);
                 match gone_is_fine(self.bounded("remove volume", LONG, call).await) {
@@ -296,9 +295,7 @@ impl Engine for DockerEngine {
     fn create_network(&self, network: NewNetwork) -> BoxFuture<'_, Result<(), EngineError>> {
         async move {
             let docker = self.client().await?;
-            self.bounded("create network", LONG, docker.create_network(convert::network_request(network)))
-                .await
-                .map(|_| ())
+            self.bounded("create network", LONG, docker.create_network(requests::network(network))).await.map(|_| ())
         }
         .boxed()
     }
@@ -345,11 +342,14 @@ impl Engine for DockerEngine {
         &'a self,
         network: &'a str,
         container: &'a str,
-        endpoint: EndpointSettings,
+        endpoint: Endpoint,
     ) -> BoxFuture<'a, Result<(), EngineError>> {
         async move {
             let docker = self.client().await?;
-            let request = NetworkConnectRequest { container: container.to_owned(), endpoint_config: Some(endpoint) };
+            let request = NetworkConnectRequest {
+                container: container.to_owned(),
+                endpoint_config: Some(requests::endpoint(endpoint)),
+            };
             self.bounded("connect", LONG, docker.connect_network(network, request)).await
         }
         .boxed()
@@ -386,10 +386,10 @@ impl Engine for DockerEngine {
         .boxed()
     }
 
-    fn create_volume(&self, request: VolumeCreateRequest) -> BoxFuture<'_, Result<(), EngineError>> {
+    fn create_volume(&self, volume: NewVolume) -> BoxFuture<'_, Result<(), EngineError>> {
         async move {
             let docker = self.client().await?;
-            self.bounded("create volume", LONG, docker.create_volume(request)).await.map(|_| ())
+            self.bounded("create volume", LONG, docker.create_volume(requests::volume(volume))).await.map(|_| ())
         }
         .boxed()
     }

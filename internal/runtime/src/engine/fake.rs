@@ -10,7 +10,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use bollard::models::{ContainerCreateBody, EndpointSettings, MountType, VolumeCreateRequest};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -20,9 +19,9 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast;
 
 use super::{
-    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, Health,
-    LogOptions, Network, NewNetwork, OutputChunk, OutputStream, ProcessState, SentSignal, StartedExec, TerminalSize,
-    Volume,
+    ApiVersion, Container, ContainerEvent, Endpoint, Engine, EngineError, EnginePast, EngineVersion, ExecCommand,
+    Health, LogOptions, MountSource, Network, NewContainer, NewNetwork, NewVolume, OutputChunk, OutputStream,
+    ProcessState, SentSignal, StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
@@ -212,40 +211,42 @@ impl State {
         found.ok_or_else(|| missing("container", container))
     }
 
-    fn create(&mut self, name: &str, body: ContainerCreateBody, now: u64) -> Result<String, EngineError> {
-        let image = body.image.clone().unwrap_or_default();
+    fn create(&mut self, name: &str, body: NewContainer, now: u64) -> Result<String, EngineError> {
+        let image = body.image;
         if self.image_id(&image).is_none() {
             return Err(missing("image", &image));
         }
         if self.containers.values().any(|container| container.name == name) {
             return Err(EngineError::Conflict { message: format!("the name {name:?} is in use") });
         }
-        let host = body.host_config.unwrap_or_default();
-        let taken_over = anonymous_volumes::taken_over(Some(&host));
-        let volumes_from = host.volumes_from.unwrap_or_default();
+        let host = body.host;
+        let volumes_from = host.volumes_from;
         let shared = volumes_from.iter().filter_map(|text| self.containers.get(text.split(':').next()?));
         let mut sources: BTreeSet<String> = shared.flat_map(|container| container.sources.clone()).collect();
         let mut anonymous: BTreeMap<String, String> = BTreeMap::new();
         let mounts = host.mounts.unwrap_or_default();
         let declared = self.image_volumes.get(&image).into_iter().flatten().cloned();
-        let unnamed = mounts.iter().filter(|mount| mount.source.is_none() && mount.typ == Some(MountType::VOLUME));
-        for target in unnamed.filter_map(|mount| mount.target.clone()).chain(declared) {
-            if mounts.iter().all(|mount| mount.source.is_none() || mount.target.as_ref() != Some(&target)) {
+        let unnamed = mounts.iter().filter(|mount| mount.source == MountSource::Anonymous);
+        for target in unnamed.map(|mount| mount.target.clone()).chain(declared) {
+            if mounts.iter().all(|mount| mount.source.name().is_none() || mount.target != target) {
                 self.next += 1;
                 anonymous.insert(target, format!("{:064x}", self.next));
             }
         }
         for mount in mounts {
-            let source = mount.source.unwrap_or_default();
-            if taken_over.contains(&source) {
-                anonymous.insert(mount.target.unwrap_or_default(), source);
-                continue;
-            }
-            sources.extend(Some(source.clone()).filter(|source| !source.is_empty()));
-            if mount.typ == Some(MountType::BIND) && source.contains("missing") {
-                let message =
-                    format!("invalid mount config for type \"bind\": bind source path does not exist: {source}");
-                return Err(EngineError::Refused { status: 400, message });
+            match mount.source {
+                MountSource::Bind { path, .. } if path.contains("missing") => {
+                    let message =
+                        format!("invalid mount config for type \"bind\": bind source path does not exist: {path}");
+                    return Err(EngineError::Refused { status: 400, message });
+                }
+                MountSource::Bind { path: source, .. } | MountSource::Volume { name: source, .. } => {
+                    sources.insert(source);
+                }
+                MountSource::TakenOver { name } => {
+                    anonymous.insert(mount.target, name);
+                }
+                MountSource::Anonymous | MountSource::Tmpfs { .. } => {}
             }
         }
         for name in anonymous.values() {
@@ -254,8 +255,8 @@ impl State {
         }
         self.next += 1;
         let id = format!("{:064x}", self.next);
-        let joined = body.networking_config.and_then(|config| config.endpoints_config).unwrap_or_default();
-        let labels = body.labels.unwrap_or_default().into_iter().collect();
+        let joined = body.networks.unwrap_or_default();
+        let labels = body.labels;
         let left_volumes = anonymous_volumes::left_volumes(&labels);
         let container = Container {
             id: id.clone(),
@@ -271,8 +272,10 @@ impl State {
             error: String::new(),
             started_at_ms: None,
             finished_at_ms: None,
-            stop_grace: body.stop_timeout.and_then(|s| u64::try_from(s).ok()).map(Duration::from_secs),
-            networks: joined.into_iter().map(|(name, endpoint)| (name, fixed_address(endpoint))).collect(),
+            stop_grace: body
+                .stop_grace
+                .map(|grace| Duration::from_secs(grace.as_secs() + u64::from(grace.subsec_nanos() > 0))),
+            networks: joined.into_iter().map(|(name, endpoint)| (name, endpoint.address.map(IpAddr::V4))).collect(),
             network_namespace: String::new(),
             resolv_conf: None,
             shares: [host.network_mode, host.pid_mode, host.ipc_mode]
@@ -309,7 +312,7 @@ impl Engine for FakeEngine {
         &'a self,
         name: &'a str,
         platform: Option<&'a str>,
-        body: ContainerCreateBody,
+        body: NewContainer,
     ) -> BoxFuture<'a, Result<String, EngineError>> {
         if self.state().lacking_platform.as_deref().is_some_and(|lacking| platform == Some(lacking)) {
             let message = "image was found but does not match the specified platform".to_owned();
@@ -512,13 +515,13 @@ impl Engine for FakeEngine {
         &'a self,
         network: &'a str,
         container: &'a str,
-        endpoint: EndpointSettings,
+        endpoint: Endpoint,
     ) -> BoxFuture<'a, Result<(), EngineError>> {
         ready(self.answer(|state, _| {
             if !state.networks.contains_key(network) {
                 return Err(missing("network", network));
             }
-            state.find(container)?.networks.insert(network.to_owned(), fixed_address(endpoint));
+            state.find(container)?.networks.insert(network.to_owned(), endpoint.address.map(IpAddr::V4));
             Ok(())
         }))
     }
@@ -537,10 +540,9 @@ impl Engine for FakeEngine {
         ready(self.answer(|state, _| Ok(state.volumes.get(name).cloned())))
     }
 
-    fn create_volume(&self, request: VolumeCreateRequest) -> BoxFuture<'_, Result<(), EngineError>> {
+    fn create_volume(&self, volume: NewVolume) -> BoxFuture<'_, Result<(), EngineError>> {
         ready(self.answer(|state, _| {
-            let name = request.name.unwrap_or_default();
-            let labels = request.labels.unwrap_or_default().into_iter().collect();
+            let NewVolume { name, labels, .. } = volume;
             state.volumes.entry(name.clone()).or_insert(Volume {
                 name,
                 labels,
@@ -653,8 +655,4 @@ fn echo(input: tokio::io::DuplexStream) -> BoxStream<'static, Result<(OutputStre
         (count > 0).then(|| (Ok((OutputStream::Stdout, piece.into())), input))
     })
     .boxed()
-}
-
-fn fixed_address(endpoint: EndpointSettings) -> Option<IpAddr> {
-    endpoint.ipam_config?.ipv4_address?.parse().ok()
 }

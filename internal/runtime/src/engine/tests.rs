@@ -1,9 +1,9 @@
 //! Tests the fake and the real engine alike for the behaviour that the reconciler relies on.
 
-use std::collections::HashMap;
+use std::path::Path;
+
 use std::sync::Arc;
 
-use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
 use futures_util::StreamExt;
 use jaco_state::SystemClock;
 
@@ -19,10 +19,10 @@ async fn contract(engine: &dyn Engine, image: &str, run: &str) {
     assert!(engine.image(image).await.unwrap().is_some());
     assert!(engine.image("no-such-image-here").await.unwrap().is_none());
 
-    let body = ContainerCreateBody {
-        image: Some(image.to_owned()),
-        cmd: Some(vec!["sleep".to_owned(), "1000".to_owned()]),
-        labels: Some(HashMap::from([("jaco.test".to_owned(), run.to_owned())])),
+    let body = NewContainer {
+        image: image.to_owned(),
+        command: Some(vec!["sleep".to_owned(), "1000".to_owned()]),
+        labels: [("jaco.test".to_owned(), run.to_owned())].into(),
         ..Default::default()
     };
     let mut events = engine.events("jaco.test", run, 0);
@@ -39,7 +39,7 @@ async fn contract(engine: &dyn Engine, image: &str, run: &str) {
         let absent = engine.create_container(
             &name,
             None,
-            ContainerCreateBody { image: Some("no-such-image-here".to_owned()), ..body.clone() },
+            NewContainer { image: "no-such-image-here".to_owned(), ..body.clone() },
         );
         assert!(absent.await.unwrap_err().is_not_found());
         let id = engine.create_container(&name, None, body.clone()).await.unwrap();
@@ -71,7 +71,7 @@ async fn contract(engine: &dyn Engine, image: &str, run: &str) {
         assert!(actions.iter().any(|action| action == expected), "{expected} is not in {actions:?}");
     }
 
-    let volume = VolumeCreateRequest { name: Some(name.clone()), ..Default::default() };
+    let volume = NewVolume { name: name.clone(), ..Default::default() };
     assert!(engine.volume(&name).await.unwrap().is_none());
     engine.create_volume(volume.clone()).await.unwrap();
     engine.create_volume(volume).await.unwrap();
@@ -83,31 +83,20 @@ async fn contract(engine: &dyn Engine, image: &str, run: &str) {
 /// A container reports the sources of its mounts, also of those that it takes from another container, but no anonymous volumes.
 async fn mount_sources_are_reported(engine: &dyn Engine, image: &str, run: &str) {
     let volume = format!("jaco-contract-{run}");
-    let mount = |typ, source: Option<&str>, target: &str| Mount {
-        typ: Some(typ),
-        source: source.map(str::to_owned),
-        target: Some(target.to_owned()),
-        ..Default::default()
-    };
-    let make = |name: &str, host_config| {
-        let labels = HashMap::from([("jaco.test".to_owned(), run.to_owned())]);
-        let host_config = Some(host_config);
-        let body = ContainerCreateBody {
-            image: Some(image.to_owned()),
-            labels: Some(labels),
-            host_config,
-            ..Default::default()
-        };
+    let mount = |source, target: &str| NewMount { source, target: target.to_owned(), read_only: None };
+    let make = |name: &str, host| {
+        let labels = [("jaco.test".to_owned(), run.to_owned())].into();
+        let body = NewContainer { image: image.to_owned(), labels, host, ..Default::default() };
         let name = format!("{volume}-{name}");
         async move { engine.create_container(&name, None, body).await.unwrap() }
     };
     let mounts = vec![
-        mount(MountType::BIND, Some("/tmp"), "/bound"),
-        mount(MountType::VOLUME, Some(&volume), "/named"),
-        mount(MountType::VOLUME, None, "/anonymous"),
+        mount(MountSource::Bind { path: "/tmp".to_owned(), propagation: None }, "/bound"),
+        mount(MountSource::volume(volume.clone()), "/named"),
+        mount(MountSource::Anonymous, "/anonymous"),
     ];
-    let first = make("first", HostConfig { mounts: Some(mounts), ..Default::default() }).await;
-    let taken = HostConfig { volumes_from: Some(vec![format!("{first}:ro")]), ..Default::default() };
+    let first = make("first", HostSettings { mounts: Some(mounts), ..Default::default() }).await;
+    let taken = HostSettings { volumes_from: vec![format!("{first}:ro")], ..Default::default() };
     let second = make("second", taken).await;
     for container in [second, first] {
         let found = engine.inspect(&container).await.unwrap().unwrap();
@@ -137,4 +126,29 @@ async fn an_absent_engine_is_unreachable_and_not_a_panic() {
     assert!(engine.version().await.unwrap_err().is_unreachable());
     assert!(engine.events("a", "b", 0).next().await.unwrap().unwrap_err().is_unreachable());
     assert!(engine.logs("x", LogOptions::default()).next().await.unwrap().unwrap_err().is_unreachable());
+}
+
+/// The files below `path` that name the engine's client library, but for those at or below an `allowed` path.
+fn files_naming_the_library(path: &Path, allowed: &[&str]) -> Vec<String> {
+    // In two parts, so that this file does not name it.
+    const LIBRARY: &str = concat!("bol", "lard");
+    if allowed.iter().any(|allowed| path.ends_with(allowed)) {
+        return Vec::new();
+    }
+    if path.is_dir() {
+        let children = std::fs::read_dir(path).unwrap();
+        return children.flat_map(|child| files_naming_the_library(&child.unwrap().path(), allowed)).collect();
+    }
+    let names_it = std::fs::read_to_string(path).unwrap().contains(LIBRARY);
+    Vec::from_iter(names_it.then(|| path.display().to_string()))
+}
+
+#[test]
+fn only_the_driver_names_the_engines_library() {
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let driver = ["src/engine/docker.rs", "src/engine/docker"];
+    // These look at a real engine past the driver, and clean up on it.
+    let of_real_engine = ["src/testing/lab.rs", "src/runtime/tests/docker.rs"];
+    assert_eq!(files_naming_the_library(&sources, &[driver, of_real_engine].concat()), [""; 0]);
+    assert!(!files_naming_the_library(&sources, &of_real_engine).is_empty(), "the search must find the driver");
 }

@@ -5,25 +5,26 @@
 
 use std::path::Path;
 
-use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount as EngineMount, MountType};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_archive::helper::{MAX_FRAME_BYTES, Operation, Reply, Request};
 use jaco_archive::{Room, Seeded};
-use jaco_types::{ErrorCode, UserError, label};
+use jaco_types::{ErrorCode, Resources, UserError, label};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::layout::{Location, bind};
 use super::{Files, copy_failed};
-use crate::engine::{EngineError, ExecInput, OutputStream};
+use crate::engine::{
+    EngineError, ExecInput, HostSettings, LogSettings, MountSource, NewContainer, NewMount, OutputStream,
+};
 
 const IMAGE: &str = "jaco.invalid/empty";
 const PROGRAM: &str = "/jacod";
 const LIBRARIES: [&str; 4] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64"];
 /// Enough to read and write the files of any user.
 const CAPABILITIES: [&str; 4] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"];
-const MEMORY_BYTES: i64 = 2 << 30;
+const MEMORY_BYTES: u64 = 2 << 30;
 const PIECE: usize = 256 * 1024;
 
 /// Data in pieces. An error means that it is incomplete.
@@ -60,15 +61,11 @@ pub(super) fn root(index: usize) -> String {
 
 impl Files {
     /// Creates a helper's container, and does not start it. The engine makes the missing sources of `binds` at the start.
-    pub(super) async fn create_helper(
-        &self,
-        mounts: Vec<EngineMount>,
-        binds: Vec<String>,
-    ) -> Result<String, EngineError> {
+    pub(super) async fn create_helper(&self, mounts: Vec<NewMount>, binds: Vec<String>) -> Result<String, EngineError> {
         self.create_from(self.own_container(&["files-helper"], mounts, binds)).await
     }
 
-    pub(super) async fn create_from(&self, mut body: ContainerCreateBody) -> Result<String, EngineError> {
+    pub(super) async fn create_from(&self, mut body: NewContainer) -> Result<String, EngineError> {
         let importing = self.writing.lock(IMAGE).await;
         if self.engine.image(IMAGE).await?.is_none() {
             self.engine.import_empty_image(IMAGE).await?;
@@ -84,36 +81,36 @@ impl Files {
     pub(super) fn own_container(
         &self,
         arguments: &[&str],
-        mut mounts: Vec<EngineMount>,
+        mut mounts: Vec<NewMount>,
         binds: Vec<String>,
-    ) -> ContainerCreateBody {
+    ) -> NewContainer {
         mounts.push(bind(&self.options.program, PROGRAM, true));
         mounts.extend(
             LIBRARIES.into_iter().filter(|path| Path::new(path).exists()).map(|path| bind(Path::new(path), path, true)),
         );
-        let texts = |texts: &[&str]| Some(texts.iter().map(|&text| text.to_owned()).collect());
-        let host = HostConfig {
+        let texts = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
+        let host = HostSettings {
             mounts: Some(mounts),
             binds: Some(binds),
             network_mode: Some("none".to_owned()),
             cap_drop: texts(&["ALL"]),
             cap_add: texts(&CAPABILITIES),
             security_opt: texts(&["no-new-privileges", "label=disable"]),
-            readonly_rootfs: Some(true),
-            memory: Some(MEMORY_BYTES),
-            auto_remove: Some(true),
+            read_only: Some(true),
+            resources: Resources { memory: Some(MEMORY_BYTES), ..Default::default() },
+            auto_remove: true,
             // Its output is the content of volumes.
-            log_config: Some(HostConfigLogConfig { typ: Some("none".to_owned()), config: None }),
+            log: Some(LogSettings { driver: "none".to_owned(), options: None }),
             ..Default::default()
         };
-        ContainerCreateBody {
-            image: Some(IMAGE.to_owned()),
-            cmd: texts(&[&[PROGRAM], arguments].concat()),
-            labels: Some([(label::HELPER.to_owned(), self.node.to_string())].into()),
+        NewContainer {
+            image: IMAGE.to_owned(),
+            command: Some(texts(&[&[PROGRAM], arguments].concat())),
+            labels: [(label::HELPER.to_owned(), self.node.to_string())].into(),
             open_stdin: Some(true),
-            stdin_once: Some(true),
+            stdin_once: true,
             network_disabled: Some(true),
-            host_config: Some(host),
+            host,
             ..Default::default()
         }
     }
@@ -122,12 +119,9 @@ impl Files {
     pub(crate) async fn start_helper(&self, locations: Vec<Location>) -> Result<Helper, UserError> {
         let mount = |(index, location)| match location {
             Location::Directory(path) => bind(&path, &root(index), false),
-            Location::Volume(name) => EngineMount {
-                typ: Some(MountType::VOLUME),
-                source: Some(name),
-                target: Some(root(index)),
-                ..Default::default()
-            },
+            Location::Volume(name) => {
+                NewMount { source: MountSource::volume(name), target: root(index), read_only: None }
+            }
         };
         self.run_helper(&self.create_helper(locations.into_iter().enumerate().map(mount).collect(), Vec::new()).await?)
             .await

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use bollard::models::{Mount as EngineMount, MountType};
 use jaco_archive::SINGLE_FILE;
 use jaco_types::{
     ContainerSpec, DataOwner, DeploymentName, ProjectContent, ProjectMount, ReplicaDesired, ReplicaIndex,
     SECRETS_DIRECTORY, SecretMount, ServiceName, store_key,
 };
+
+use crate::engine::{MountSource, NewMount};
 
 /// The folder in a replica's directory of secrets that becomes `/run/secrets`.
 const SECRETS_FOLDER: &str = "secrets";
@@ -39,13 +40,11 @@ impl Location {
     }
 }
 
-pub(crate) fn bind(source: &Path, target: &str, read_only: bool) -> EngineMount {
-    EngineMount {
-        typ: Some(MountType::BIND),
-        source: Some(source.display().to_string()),
-        target: Some(target.to_owned()),
+pub(crate) fn bind(source: &Path, target: &str, read_only: bool) -> NewMount {
+    NewMount {
+        source: MountSource::Bind { path: source.display().to_string(), propagation: None },
+        target: target.to_owned(),
         read_only: Some(read_only),
-        ..Default::default()
     }
 }
 
@@ -110,7 +109,7 @@ impl Layout {
     }
 
     /// The mounts of a container's project files and secrets.
-    pub(crate) fn mounts(&self, replica: &ReplicaDesired, spec: &ContainerSpec) -> Vec<EngineMount> {
+    pub(crate) fn mounts(&self, replica: &ReplicaDesired, spec: &ContainerSpec) -> Vec<NewMount> {
         let project = |mount: &ProjectMount| match (self.project_directory(replica, mount), &mount.content) {
             (directory, Some(ProjectContent::File(_))) => {
                 bind(&directory.join(SINGLE_FILE), &mount.target, mount.read_only)

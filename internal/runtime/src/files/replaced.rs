@@ -3,7 +3,6 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use bollard::models::VolumeCreateRequest;
 use jaco_archive::Room;
 use jaco_archive::helper::Operation;
 use jaco_types::{ErrorCode, UserError, label, store_key};
@@ -12,7 +11,7 @@ use super::Files;
 use super::helper::Helper;
 use super::layout::Location;
 use super::ledger::{Ledger, Look, Phase};
-use crate::engine::Volume;
+use crate::engine::{NewVolume, Volume};
 
 const PREFIX: &str = "jaco-replaced-";
 const KEPT_HOURS: u32 = 7 * 24;
@@ -87,11 +86,11 @@ impl Files {
         };
         let cluster = view.cluster().map_or("", |cluster| cluster.cluster_id.as_str());
         let labels = [(label::CLUSTER_ID, cluster), (label::DEPLOYMENT, deployment), (label::PROJECT_PATH, path)];
-        let labels = Some(labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let aside = format!("{PREFIX}{now_ms}-{}", store_key(name));
         let (_command, location) = (self.volume_commands.lock(&aside).await, Location::Volume(aside.clone()));
         Ledger::in_phase(Phase::Receiving).write(&self.options.layout, &location).await?;
-        self.engine.create_volume(VolumeCreateRequest { name: Some(aside), labels, ..Default::default() }).await?;
+        self.engine.create_volume(NewVolume { name: aside, labels, options: None }).await?;
         self.copy_into(&location, source, room).await.map_err(|error| UserError {
             message: format!(
                 "nothing was changed, since the present content cannot be kept: {}; `--discard` restores without that",

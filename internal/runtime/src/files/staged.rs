@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bollard::models::VolumeCreateRequest;
 use jaco_archive::helper::Operation;
 use jaco_archive::{Room, Round};
 use jaco_types::{ErrorCode, UserError, label, store_key};
@@ -15,7 +14,7 @@ use super::cached::{CachedCopy, free_at};
 use super::helper::{Helper, Pieces, nothing, root};
 use super::layout::Location;
 use super::ledger::{Ledger, Phase};
-use crate::engine::Volume;
+use crate::engine::{NewVolume, Volume};
 
 const PREFIX: &str = "jaco-staged-";
 const LABEL: &str = "jaco.staged";
@@ -50,7 +49,7 @@ impl Files {
         let is_cached = self.cached.take(&name) && has_source;
         let view = self.store.view();
         let cluster = view.cluster().map(|cluster| (label::CLUSTER_ID.to_owned(), cluster.cluster_id.clone()));
-        let labels = Some(cluster.into_iter().chain([(LABEL.to_owned(), "true".to_owned())]).collect());
+        let labels = cluster.into_iter().chain([(LABEL.to_owned(), "true".to_owned())]).collect();
         match self.engine.volume(&name).await? {
             Some(left) if is_staged(&left) && is_cached => {}
             // The helper of a daemon that has died may still write to the last copy.
@@ -62,7 +61,7 @@ impl Files {
             None => {}
         }
         Ledger::in_phase(Phase::New).write(&self.options.layout, &location).await?;
-        self.engine.create_volume(VolumeCreateRequest { name: Some(name), labels, ..Default::default() }).await?;
+        self.engine.create_volume(NewVolume { name, labels, options: None }).await?;
         let helper = self.start_helper(std::iter::once(location.clone()).chain(source).collect()).await?;
         Ok(Staged { volume: volume.to_owned(), location, has_source, helper, _command })
     }

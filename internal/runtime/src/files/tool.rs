@@ -2,17 +2,16 @@
 
 use std::path::PathBuf;
 
-use bollard::models::{Mount as EngineMount, MountType};
 use futures_util::StreamExt;
-use jaco_types::UserError;
+use jaco_types::{Resources, UserError};
 
 use super::Files;
 use super::helper::{Pieces, ended};
 use super::layout::bind;
-use crate::engine::{ExecInput, OutputStream};
+use crate::engine::{ExecInput, MountSource, NewMount, OutputStream};
 
 /// A quarter of a container's usual share of the processors.
-const CPU_SHARES: i64 = 256;
+const CPU_SHARES: u64 = 256;
 /// When the memory runs out, the kernel ends a tool before any service.
 const OOM_SCORE: i64 = 1000;
 
@@ -34,26 +33,25 @@ pub struct Tool {
 impl Files {
     /// Returns its standard input and output. It ends with its input.
     pub(crate) async fn start_tool(&self, tool: Tool) -> Result<(ExecInput, Pieces<'static>), UserError> {
-        let volume = |(name, target, is_written): (String, String, bool)| EngineMount {
-            typ: Some(MountType::VOLUME),
-            source: Some(name),
-            target: Some(target),
+        let volume = |(name, target, is_written): (String, String, bool)| NewMount {
+            source: MountSource::volume(name),
+            target,
             read_only: Some(!is_written),
-            ..Default::default()
         };
         let paths = tool.paths.iter().map(|(source, target, is_written)| bind(source, target, !is_written));
         let mounts = tool.volumes.into_iter().map(volume).chain(paths).collect();
         let binds = tool.new_directories.iter().map(|path| format!("{path}:{path}")).collect();
         let mut body = self.own_container(&Vec::from_iter(tool.arguments.iter().map(String::as_str)), mounts, binds);
         body.network_disabled = Some(!tool.has_network);
-        if let Some(host) = &mut body.host_config {
-            host.network_mode = Some(if tool.has_network { "host" } else { "none" }.to_owned());
-            host.tmpfs = Some([("/tmp".to_owned(), String::new())].into());
-            // Its need grows with the repository, so no limit fits all.
-            host.memory = None;
-            host.oom_score_adj = Some(OOM_SCORE);
-            host.cpu_shares = Some(CPU_SHARES);
-        }
+        body.host.network_mode = Some(if tool.has_network { "host" } else { "none" }.to_owned());
+        body.host.tmpfs = [("/tmp".to_owned(), String::new())].into();
+        // Its need for memory grows with the repository, so no limit fits all.
+        body.host.resources = Resources {
+            memory: None,
+            oom_score_adj: Some(OOM_SCORE),
+            cpu_shares: Some(CPU_SHARES),
+            ..body.host.resources
+        };
         let container = self.create_from(body).await?;
         let attached = self.engine.attach(&container, false).await?;
         self.engine.start(&container).await?;

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use bollard::models::VolumeCreateRequest;
 use jaco_types::{DataOwner, DeploymentName, ErrorCode, UserError, VolumeCopy, label};
 
 use super::Runtime;
-use crate::engine::{Container, Volume};
+use crate::engine::{Container, NewVolume, Volume};
 use crate::files::host_paths::COMPOSE_PROJECT;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
@@ -168,10 +167,8 @@ impl Runtime {
         Ledger::in_phase(Phase::Receiving).write(&files.options.layout, &location).await?;
         let labels =
             [(label::CLUSTER_ID.to_owned(), self.cluster_id()), (label::DEPLOYMENT.to_owned(), deployment.to_string())];
-        let labels = owner.is_none().then(|| labels.into());
-        self.engine()
-            .create_volume(VolumeCreateRequest { name: Some(name.to_owned()), labels, ..Default::default() })
-            .await?;
+        let labels = if owner.is_none() { labels.into() } else { BTreeMap::new() };
+        self.engine().create_volume(NewVolume { name: name.to_owned(), labels, options: None }).await?;
         drop(writing);
         let mut reader = files.start_helper(vec![Location::Volume(source.to_owned())]).await?;
         let room = reader.measure(0).await?;

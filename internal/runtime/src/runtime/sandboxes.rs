@@ -18,7 +18,7 @@ impl Runtime {
         let mut body = sandbox::body(sandbox, &image.volumes);
         if engine.has_selinux().await? {
             let own = Vec::from_iter(sandbox.files.iter().map(|(source, _)| source.display().to_string()));
-            body.host_config.iter_mut().for_each(|host| selinux::label(host, &own));
+            selinux::label(&mut body.host, &own);
         }
         let id = engine.create_container(&sandbox.name, None, body).await?;
         if let Err(error) = engine.start(&id).await {

@@ -30,8 +30,8 @@ use jaco_state::MemoryStore;
 use jaco_types::{ErrorCode, ExclusiveSlot, NodeState, NodeStatus, ReplicaState, label};
 
 use super::*;
-use crate::engine::Health;
 use crate::engine::fake::{FakeEngine, PullBehaviour};
+use crate::engine::{Health, NewContainer};
 use crate::testing::{self, Bench, NODE, TokioClock};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -163,7 +163,7 @@ async fn a_missing_bind_source_and_a_foreign_container_are_named() {
     let observed = fixture.bench.observed("shop-web-0").unwrap();
     assert_eq!((observed.state, observed.details["source"].as_str()), (ReplicaState::Failed, "/missing/x"));
 
-    let foreign = bollard::models::ContainerCreateBody { image: Some("image".to_owned()), ..Default::default() };
+    let foreign = NewContainer { image: "image".to_owned(), ..Default::default() };
     fixture.engine.create_container("shop-web-0", None, foreign).await.unwrap();
     fixture.want("image", 2);
     fixture.until(|observed| observed.code == Some(ErrorCode::DockerError)).await;
@@ -344,9 +344,9 @@ async fn only_the_label_makes_a_container_ours_whatever_the_engine_answers() {
     let fixture = Fixture::new();
     fixture.engine.state().ignores_filters = true;
     let labels = [("jaco.cluster_id", "c2"), ("jaco.replica_id", "shop-other-0")];
-    let foreign = bollard::models::ContainerCreateBody {
-        image: Some("image".to_owned()),
-        labels: Some(labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+    let foreign = NewContainer {
+        image: "image".to_owned(),
+        labels: labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         ..Default::default()
     };
     fixture.engine.create_container("other", None, foreign).await.unwrap();
@@ -362,9 +362,9 @@ async fn logs_are_read_only_from_containers_of_this_cluster() {
     fixture.want("image", 1);
     fixture.running().await;
     let own = fixture.engine.state().containers.keys().next().unwrap().clone();
-    let foreign = |cluster: Option<&str>| bollard::models::ContainerCreateBody {
-        image: Some("image".to_owned()),
-        labels: cluster.map(|id| [("jaco.cluster_id".to_owned(), id.to_owned())].into()),
+    let foreign = |cluster: Option<&str>| NewContainer {
+        image: "image".to_owned(),
+        labels: cluster.into_iter().map(|id| ("jaco.cluster_id".to_owned(), id.to_owned())).collect(),
         ..Default::default()
     };
     let other = fixture.engine.create_container("other", None, foreign(Some("c2"))).await.unwrap();
@@ -393,7 +393,7 @@ async fn commands_run_only_in_containers_of_this_cluster() {
     fixture.want("image", 1);
     fixture.running().await;
     let own = fixture.engine.state().containers.keys().next().unwrap().clone();
-    let foreign = bollard::models::ContainerCreateBody { image: Some("image".to_owned()), ..Default::default() };
+    let foreign = NewContainer { image: "image".to_owned(), ..Default::default() };
     let other = fixture.engine.create_container("other", None, foreign).await.unwrap();
     fixture.engine.start(&other).await.unwrap();
     let command = |program: &str| crate::ExecCommand { command: vec![program.to_owned()], ..Default::default() };

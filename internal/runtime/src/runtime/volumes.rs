@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::models::VolumeCreateRequest;
 use futures_util::{StreamExt, stream};
 use jaco_archive::Room;
 use jaco_archive::helper::Operation;
@@ -14,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::interventions::{Held, Hold, Intervention, Interventions, Way};
 use super::{Runtime, Shared};
-use crate::engine::Volume;
+use crate::engine::{NewVolume, Volume};
 use crate::files::copy_failed;
 use crate::files::helper::{Helper, Pieces, nothing};
 use crate::files::layout::Location;
@@ -152,10 +151,7 @@ impl Runtime {
             make_private(&layout.parked_file(name)).map_err(copy_failed)
         } else {
             Ledger::in_phase(Phase::New).write(layout, &Location::Volume(name.to_owned())).await?;
-            Ok(self
-                .engine()
-                .create_volume(VolumeCreateRequest { name: Some(name.to_owned()), ..Default::default() })
-                .await?)
+            Ok(self.engine().create_volume(NewVolume { name: name.to_owned(), ..Default::default() }).await?)
         }
     }
 

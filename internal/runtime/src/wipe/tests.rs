@@ -1,11 +1,11 @@
 use std::sync::Arc;
-
-use bollard::models::ContainerCreateBody;
+use std::time::Duration;
 
 use super::*;
+use crate::engine::NewContainer;
 use crate::engine::fake::FakeEngine;
 
-fn labels(cluster: &str) -> std::collections::HashMap<String, String> {
+fn labels(cluster: &str) -> std::collections::BTreeMap<String, String> {
     [(label::CLUSTER_ID.to_owned(), cluster.to_owned())].into()
 }
 
@@ -13,16 +13,15 @@ async fn fill(engine: &Arc<FakeEngine>, cluster: &str) {
     engine
         .create_network(crate::engine::NewNetwork {
             name: format!("net-{cluster}"),
-            labels: labels(cluster).into_iter().collect(),
+            labels: labels(cluster),
             options: Default::default(),
             subnet: Default::default(),
             gateway: [10, 0, 0, 1].into(),
         })
         .await
         .unwrap();
-    for (number, stop_timeout) in [None, Some(45)].into_iter().enumerate() {
-        let (image, labels) = (Some("img".to_owned()), Some(labels(cluster)));
-        let body = ContainerCreateBody { image, labels, stop_timeout, ..Default::default() };
+    for (number, stop_grace) in [None, Some(Duration::from_secs(45))].into_iter().enumerate() {
+        let body = NewContainer { image: "img".to_owned(), labels: labels(cluster), stop_grace, ..Default::default() };
         let name = format!("c-{cluster}-{number}");
         engine.create_container(&name, None, body).await.unwrap();
     }

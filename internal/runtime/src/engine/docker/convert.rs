@@ -9,16 +9,15 @@ use std::time::{Duration, UNIX_EPOCH};
 use bollard::errors::Error;
 use bollard::models::{
     ContainerInspectResponse, ContainerNetworkStats, ContainerStateStatusEnum, ContainerStatsResponse, CreateImageInfo,
-    EventMessage, HealthConfig, HealthStatusEnum, HostConfig, Ipam, IpamConfig, MountPoint, NetworkCreateRequest,
-    NetworkInspect, NetworkSettings,
+    EventMessage, HealthConfig, HealthStatusEnum, HostConfig, Ipam, IpamConfig, MountPoint, NetworkInspect,
+    NetworkSettings,
 };
 use jaco_types::secret::hide_secrets;
 
+use super::mounted_volumes;
 use crate::anonymous_volumes;
 use crate::engine::Counters;
-use crate::engine::{
-    Container, ContainerEvent, EngineError, Health, Network, NewNetwork, ProcessState, PullProgress, SentSignal,
-};
+use crate::engine::{Container, ContainerEvent, EngineError, Health, Network, ProcessState, PullProgress, SentSignal};
 use crate::last_output;
 use crate::network::{RESOLV_CONF, RESOLV_CONF_SUFFIX};
 
@@ -141,7 +140,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         resolv_conf: resolv_conf.pop().and_then(|mount| mount.source),
         networks: addresses(answer.network_settings),
         shares: shares(answer.host_config.as_ref()),
-        anonymous: anonymous_volumes::anonymous(&mounts, answer.host_config.as_ref()),
+        anonymous: mounted_volumes::anonymous(&mounts, answer.host_config.as_ref()),
         has_log: answer.host_config.as_ref().and_then(|host| host.log_config.as_ref()?.typ.as_deref()) != Some("none"),
         borrows_volumes: answer
             .host_config
@@ -244,20 +243,6 @@ fn source(mount: MountPoint) -> Option<String> {
 fn ipv4_config(ipam: Option<Ipam>) -> IpamConfig {
     let mut configs = ipam.and_then(|ipam| ipam.config).into_iter().flatten();
     configs.find(|config| config.subnet.as_ref().is_some_and(|subnet| subnet.contains('.'))).unwrap_or_default()
-}
-
-pub(super) fn network_request(network: NewNetwork) -> NetworkCreateRequest {
-    let (subnet, gateway) = (Some(network.subnet.to_string()), Some(network.gateway.to_string()));
-    let config = Some(vec![IpamConfig { subnet, gateway, ..Default::default() }]);
-    NetworkCreateRequest {
-        name: network.name,
-        driver: Some("bridge".to_owned()),
-        enable_ipv6: Some(false),
-        ipam: Some(Ipam { driver: Some("default".to_owned()), config, options: None }),
-        options: Some(network.options.into_iter().collect()),
-        labels: Some(network.labels.into_iter().collect()),
-        ..Default::default()
-    }
 }
 
 pub(super) fn inspected_network(inspected: NetworkInspect) -> Network {

@@ -108,15 +108,15 @@ async fn killed_adopted_replaced_and_deleted() {
 
     // While no daemon runs, two containers appear: one with the labels of another cluster, and one of ours that is not wanted.
     running.stop().await;
-    let mut labels: std::collections::HashMap<_, _> =
+    let mut labels: std::collections::BTreeMap<_, _> =
         [(jaco_types::label::REPLICA_ID.to_owned(), "other-web-0".to_owned())].into();
     for (name, cluster) in [(stranger.as_str(), "not-ours"), (&format!("{stranger}-orphan"), lab.cluster.as_str())] {
         labels.insert(jaco_types::label::CLUSTER_ID.to_owned(), cluster.to_owned());
         labels.insert(jaco_types::label::DEPLOYMENT.to_owned(), lab.deployment.clone());
-        let body = bollard::models::ContainerCreateBody {
-            image: Some(lab.image.clone()),
-            labels: Some(labels.clone()),
-            stop_timeout: Some(0),
+        let body = NewContainer {
+            image: lab.image.clone(),
+            labels: labels.clone(),
+            stop_grace: Some(Duration::ZERO),
             ..Default::default()
         };
         let made = lab.engine.create_container(name, None, body).await.unwrap();

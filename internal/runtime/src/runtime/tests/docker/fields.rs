@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::container::{CreateInput, config};
-use crate::engine::ApiVersion;
+use crate::engine::{ApiVersion, HostSettings, NewVolume};
 use crate::testing::full_specs::{everything, peer, the_rest};
 
 type Row = (&'static str, &'static str, Value);
@@ -131,10 +131,10 @@ fn loose(found: &Value, lab: &Lab, peer: &str) -> Vec<(&'static str, bool)> {
 async fn every_field_reaches_the_engine() {
     let Some(lab) = Lab::new("every_field_reaches_the_engine").await else { return };
     let bench = lab.bench();
-    let body = bollard::models::ContainerCreateBody {
-        image: Some(lab.image.clone()),
-        labels: Some([(jaco_types::label::CLUSTER_ID.to_owned(), lab.cluster.clone())].into()),
-        host_config: Some(bollard::models::HostConfig { ipc_mode: Some("shareable".to_owned()), ..Default::default() }),
+    let body = NewContainer {
+        image: lab.image.clone(),
+        labels: [(jaco_types::label::CLUSTER_ID.to_owned(), lab.cluster.clone())].into(),
+        host: HostSettings { ipc_mode: Some("shareable".to_owned()), ..Default::default() },
         ..Default::default()
     };
     let other = lab.engine.create_container(&format!("{}-peer", lab.deployment), None, body).await.unwrap();
@@ -172,9 +172,9 @@ async fn every_field_reaches_the_engine() {
     };
 
     let data = format!("jaco_{}_data", lab.deployment);
-    let request = bollard::models::VolumeCreateRequest {
-        name: Some(data.clone()),
-        labels: Some([(jaco_types::label::CLUSTER_ID.to_owned(), lab.cluster.clone())].into()),
+    let request = NewVolume {
+        name: data.clone(),
+        labels: [(jaco_types::label::CLUSTER_ID.to_owned(), lab.cluster.clone())].into(),
         ..Default::default()
     };
     lab.engine.create_volume(request).await.unwrap();
