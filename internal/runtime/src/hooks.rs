@@ -110,6 +110,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::engine::EngineContainers;
     use crate::engine::fake::FakeEngine;
 
     #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use jaco_e2e::{Engine as TestEngine, WEB_IMAGE, build_web_image};
 use jaco_manifest::model::Options;
 use jaco_manifest::{SourceNames, resolve};
 use jaco_runtime::container::{CreateInput, CreateRequest, config};
-use jaco_runtime::engine::NewNetwork;
+use jaco_runtime::engine::{EngineContainers, EngineNetworks, NewNetwork};
 use jaco_runtime::{DockerEngine, Engine};
 use jaco_testkit::{ready_node, replica_desired, revision_of, service_name};
 use jaco_types::{DeploymentSpec, NetworkName, Scope};

@@ -1,3 +1,4 @@
+use jaco_runtime::engine::{EngineContainers, EngineNetworks};
 use std::collections::BTreeSet;
 
 use jaco_runtime::container;

@@ -4,12 +4,20 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use ipnet::IpNet;
 use jaco_types::ImageInfo;
+use jaco_types::secret::SecretText;
 
-use super::data::{Call, Login};
-use super::error::EngineError;
+use super::Call;
+
+/// The login for one pull.
+#[derive(Debug, Clone)]
+pub struct Login {
+    /// The user.
+    pub username: String,
+    /// The password or token.
+    pub password: SecretText,
+}
 
 /// A local image.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,16 +83,17 @@ pub trait EngineImages {
         platform: Option<&'a str>,
         login: Option<Login>,
         progress: ProgressSink,
-    ) -> BoxFuture<'a, Result<(), EngineError>>;
+    ) -> Call<'a, ()>;
     /// Asks the registry what a reference with a tag is now. Nothing is pulled.
-    fn look_up<'a>(&'a self, reference: &'a str, login: Option<Login>)
-    -> BoxFuture<'a, Result<ImageInfo, EngineError>>;
+    fn look_up<'a>(&'a self, reference: &'a str, login: Option<Login>) -> Call<'a, ImageInfo>;
     /// Gives a local image a tag, and takes that from any other image. `tag` is a repository with or without a tag.
-    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> Call<'a, ()>;
     /// The local image with this reference.
-    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>>;
+    fn image<'a>(&'a self, reference: &'a str) -> Call<'a, Option<Image>>;
     /// Pushes a local image to the registry in its name. `reference` must have a tag.
     fn push<'a>(&'a self, reference: &'a str, login: Login) -> Call<'a, ()>;
+    /// Makes an image without any file.
+    fn import_empty_image<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Removes a name of an image, and the image with its last name. No error when the name does not exist.
     fn remove_image<'a>(&'a self, reference: &'a str) -> Call<'a, ()>;
     /// The ids of the images of all containers, also of stopped and foreign ones.

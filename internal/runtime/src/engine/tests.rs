@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use jaco_state::SystemClock;

@@ -31,7 +31,7 @@ use jaco_types::{ErrorCode, ExclusiveSlot, NodeState, NodeStatus, ReplicaState, 
 
 use super::*;
 use crate::engine::fake::{FakeEngine, PullBehaviour};
-use crate::engine::{Health, NewContainer};
+use crate::engine::{EngineContainers, EngineVolumes, Health, NewContainer};
 use crate::testing::{self, Bench, NODE, TokioClock};
 
 const SOON: Duration = Duration::from_secs(30);

@@ -2,8 +2,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::engine::NewContainer;
 use crate::engine::fake::FakeEngine;
+use crate::engine::{EngineContainers, EngineNetworks, NewContainer};
 
 fn labels(cluster: &str) -> std::collections::BTreeMap<String, String> {
     [(label::CLUSTER_ID.to_owned(), cluster.to_owned())].into()

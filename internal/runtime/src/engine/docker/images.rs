@@ -7,19 +7,20 @@ use bollard::query_parameters::{
     CreateImageOptionsBuilder, ListContainersOptionsBuilder, PushImageOptionsBuilder, RemoveImageOptionsBuilder,
     TagImageOptionsBuilder,
 };
-use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use jaco_types::{ImageInfo, repository_and_tag};
 
 use super::convert::Layers;
 use super::{DockerEngine, LONG, SHORT, convert, gone_is_fine, login, present};
-use crate::engine::data::Call;
-use crate::engine::{EngineError, EngineImages, Image, Login, ProgressSink, Registries};
+use crate::engine::{Call, EngineError, EngineImages, Image, Login, ProgressSink, Registries};
 
 /// A pull is given up when no message arrives for this long.
 const PULL_SILENCE: Duration = Duration::from_secs(120);
 /// Time limit of a push. The engine compresses each new layer on one processor.
 const PUSH_LIMIT: Duration = Duration::from_secs(30 * 60);
+
+/// An archive without entries.
+const EMPTY_TAR: &[u8] = &[0; 1024];
 
 /// An engine unpacks at most a few hundred megabytes in this time.
 const DISK_LOOK: Duration = Duration::from_millis(100);
@@ -94,7 +95,7 @@ impl EngineImages for DockerEngine {
         platform: Option<&'a str>,
         login: Option<Login>,
         progress: ProgressSink,
-    ) -> BoxFuture<'a, Result<(), EngineError>> {
+    ) -> Call<'a, ()> {
         async move {
             tokio::select! {
                 pulled = self.pull_image(reference, platform, login, &progress) => pulled,
@@ -104,11 +105,7 @@ impl EngineImages for DockerEngine {
         .boxed()
     }
 
-    fn look_up<'a>(
-        &'a self,
-        reference: &'a str,
-        login: Option<Login>,
-    ) -> BoxFuture<'a, Result<ImageInfo, EngineError>> {
+    fn look_up<'a>(&'a self, reference: &'a str, login: Option<Login>) -> Call<'a, ImageInfo> {
         async move {
             let docker = self.client().await?;
             let call = docker.inspect_registry_image(reference, login.map(login::credentials));
@@ -117,7 +114,7 @@ impl EngineImages for DockerEngine {
         .boxed()
     }
 
-    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> Call<'a, ()> {
         async move {
             let (docker, (repository, tag)) = (self.client().await?, repository_and_tag(tag));
             let options = TagImageOptionsBuilder::new().repo(repository).tag(tag).build();
@@ -126,7 +123,7 @@ impl EngineImages for DockerEngine {
         .boxed()
     }
 
-    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
+    fn image<'a>(&'a self, reference: &'a str) -> Call<'a, Option<Image>> {
         async move {
             let docker = self.client().await?;
             let found = self.bounded("inspect image", SHORT, docker.inspect_image(reference).map(Ok)).await?;
@@ -154,6 +151,15 @@ impl EngineImages for DockerEngine {
             let options = PushImageOptionsBuilder::new().tag(tag).build();
             let messages = docker.push_image(repository, Some(options), Some(login::credentials(login)));
             self.bounded("push image", PUSH_LIMIT, messages.map_ok(drop).boxed().try_collect()).await
+        })
+    }
+
+    fn import_empty_image<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
+        Box::pin(async move {
+            let options = CreateImageOptionsBuilder::new().from_src("-").repo(name).build();
+            let messages =
+                self.client().await?.create_image(Some(options), Some(bollard::body_full(EMPTY_TAR.into())), None);
+            self.bounded("import image", LONG, messages.try_collect::<Vec<_>>()).await.map(drop)
         })
     }
 

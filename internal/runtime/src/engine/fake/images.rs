@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 
-use super::{FakeEngine, PullBehaviour, State, missing, ready};
-use crate::engine::data::Call;
-use crate::engine::{EngineError, EngineImages, Image, Login, ProgressSink, PullProgress, Registries};
+use super::{FakeEngine, PullBehaviour, State, missing, ready, refused};
+use crate::engine::{Call, EngineError, EngineImages, Image, Login, ProgressSink, PullProgress, Registries};
 
 impl State {
     /// The id of the image with this name.
@@ -24,7 +22,7 @@ impl EngineImages for FakeEngine {
         _platform: Option<&'a str>,
         _login: Option<Login>,
         progress: ProgressSink,
-    ) -> BoxFuture<'a, Result<(), EngineError>> {
+    ) -> Call<'a, ()> {
         let plain = reference.strip_suffix(":latest").unwrap_or(reference).to_owned();
         let behaviour = self.answer(|state, _| {
             state.pulled.push(plain.clone());
@@ -45,15 +43,11 @@ impl EngineImages for FakeEngine {
         .boxed()
     }
 
-    fn look_up<'a>(
-        &'a self,
-        reference: &'a str,
-        _login: Option<Login>,
-    ) -> BoxFuture<'a, Result<jaco_types::ImageInfo, EngineError>> {
+    fn look_up<'a>(&'a self, reference: &'a str, _login: Option<Login>) -> Call<'a, jaco_types::ImageInfo> {
         ready(Err(missing("image", reference)))
     }
 
-    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> Call<'a, ()> {
         ready(self.answer(|state, _| {
             let id = state.image_id(image).ok_or_else(|| missing("image", image))?;
             state.tags.insert(tag.to_owned(), id);
@@ -61,7 +55,7 @@ impl EngineImages for FakeEngine {
         }))
     }
 
-    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
+    fn image<'a>(&'a self, reference: &'a str) -> Call<'a, Option<Image>> {
         ready(self.answer(|state, _| {
             Ok(state.image_id(reference).as_ref().map(|image| Image {
                 id: image.clone(),
@@ -76,6 +70,15 @@ impl EngineImages for FakeEngine {
 
     fn push<'a>(&'a self, _: &'a str, _: Login) -> Call<'a, ()> {
         ready(Err(EngineError::Refused { status: 501, message: "the fake engine has no files".to_owned() }))
+    }
+
+    fn import_empty_image(&self, name: &str) -> Call<'_, ()> {
+        let mut state = self.state();
+        if state.helper.is_none() {
+            return refused();
+        }
+        state.images.push(name.to_owned());
+        Box::pin(async { Ok(()) })
     }
 
     fn remove_image<'a>(&'a self, reference: &'a str) -> Call<'a, ()> {

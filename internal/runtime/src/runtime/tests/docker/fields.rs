@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::container::{CreateInput, config};
-use crate::engine::{ApiVersion, HostSettings, NewVolume};
+use crate::engine::{ApiVersion, EngineNetworks, HostSettings, NewVolume};
 use crate::testing::full_specs::{everything, peer, the_rest};
 
 type Row = (&'static str, &'static str, Value);

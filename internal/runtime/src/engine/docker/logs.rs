@@ -7,16 +7,31 @@ use bytes::{Buf, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::SHORT;
 use super::exec::{FRAME_HEAD, send};
 use super::paced::PacedSocket;
-use crate::engine::{EngineError, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
+use super::{DockerEngine, SHORT};
+use crate::engine::{EngineError, EngineLogs, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
 
 /// No driver stores a message that is nearly this long.
 const LONGEST_FRAME: usize = 1 << 20;
 const LONGEST_TIME: usize = 40;
 
-pub(super) fn read(
+impl EngineLogs for DockerEngine {
+    fn logs<'a>(
+        &'a self,
+        container: &'a str,
+        options: LogOptions,
+    ) -> BoxStream<'static, Result<OutputChunk, EngineError>> {
+        let Some(docker) = self.known_client() else {
+            let error =
+                EngineError::Unreachable { socket: self.socket.clone(), reason: "not connected yet".to_owned() };
+            return stream::iter([Err(error)]).boxed();
+        };
+        read(self.socket.clone(), &docker.client_version().to_string(), container, options)
+    }
+}
+
+fn read(
     socket: String,
     api: &str,
     container: &str,

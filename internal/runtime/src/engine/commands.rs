@@ -1,4 +1,4 @@
-//! Defines how a command in a container is described, and what the engine returns for it.
+//! Defines the engine's calls about commands in containers, and their types.
 
 use std::pin::Pin;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use tokio::io::AsyncWrite;
 
-use super::{EngineError, OutputStream};
+use super::{Call, EngineError, OutputStream};
 
 /// Columns and rows of a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,4 +45,21 @@ pub struct StartedExec {
     pub input: ExecInput,
     /// Its output in pieces of at most 32 KiB; the stream ends with the output. A slow reader slows the command down.
     pub output: BoxStream<'static, Result<(OutputStream, Bytes), EngineError>>,
+}
+
+/// The part of [`super::Engine`] that runs commands in containers, and carries their input and output.
+pub trait EngineCommands {
+    /// Starts a command in a running container. No error when its program does not exist: the engine reports that in the command's output.
+    fn exec<'a>(&'a self, container: &'a str, command: ExecCommand) -> Call<'a, StartedExec>;
+    /// Gives the terminal of a command another size.
+    fn resize_exec<'a>(&'a self, exec: &'a str, size: TerminalSize) -> Call<'a, ()>;
+    /// Waits until a command has a process, and returns its id on this machine; `None` when the command has ended, or
+    /// when the engine reports no process ids. A start that hangs fails with [`EngineError::Timeout`].
+    fn exec_process<'a>(&'a self, exec: &'a str) -> Call<'a, Option<i32>>;
+    /// Waits until a command ends.
+    fn exec_exit_code<'a>(&'a self, exec: &'a str) -> Call<'a, i64>;
+    /// Connects to the input and the output of a container, before its start.
+    fn attach<'a>(&'a self, container: &'a str, has_terminal: bool) -> Call<'a, StartedExec>;
+    /// Gives a container's terminal another size.
+    fn resize_container<'a>(&'a self, container: &'a str, size: TerminalSize) -> Call<'a, ()>;
 }

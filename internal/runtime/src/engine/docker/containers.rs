@@ -1,0 +1,155 @@
+//! Creates, starts, stops, describes and removes the containers of a Docker engine.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bollard::models::ContainerInspectResponse;
+use bollard::query_parameters::{
+    CreateContainerOptionsBuilder, InspectContainerOptions, KillContainerOptionsBuilder, ListContainersOptionsBuilder,
+    RemoveContainerOptionsBuilder, RemoveVolumeOptions, RenameContainerOptionsBuilder, StartContainerOptions,
+    StatsOptionsBuilder, StopContainerOptionsBuilder,
+};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+
+use super::{DockerEngine, LONG, SHORT, by_label, convert, gone_is_fine, mounted_volumes, present, requests};
+use crate::engine::{Call, Container, Counters, EngineContainers, EngineError, NewContainer};
+
+impl DockerEngine {
+    async fn describe(&self, container: &str) -> Result<Option<ContainerInspectResponse>, EngineError> {
+        let docker = self.client().await?;
+        let call = docker.inspect_container(container, None::<InspectContainerOptions>);
+        let answer = present(self.bounded("inspect", SHORT, call).await)?;
+        Ok(answer.inspect(|answer| self.processes.learn(answer)))
+    }
+}
+
+impl EngineContainers for DockerEngine {
+    fn create_container<'a>(
+        &'a self,
+        name: &'a str,
+        platform: Option<&'a str>,
+        body: NewContainer,
+    ) -> Call<'a, String> {
+        async move {
+            let docker = self.client().await?;
+            let mut options = CreateContainerOptionsBuilder::new().name(name);
+            if let Some(platform) = platform {
+                options = options.platform(platform);
+            }
+            let call = docker.create_container(Some(options.build()), requests::container(body));
+            self.bounded("create container", LONG, call).await.map(|created| created.id)
+        }
+        .boxed()
+    }
+
+    fn start<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            self.bounded("start", LONG, docker.start_container(container, None::<StartContainerOptions>)).await
+        }
+        .boxed()
+    }
+
+    fn stop<'a>(&'a self, container: &'a str, grace: Duration) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            let options = StopContainerOptionsBuilder::new().t(convert::whole_seconds(grace)).build();
+            let bound = grace.saturating_add(LONG);
+            gone_is_fine(self.bounded("stop", bound, docker.stop_container(container, Some(options))).await)
+        }
+        .boxed()
+    }
+
+    fn kill<'a>(&'a self, container: &'a str, signal: &'a str) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            let options = KillContainerOptionsBuilder::new().signal(signal).build();
+            self.bounded("kill", LONG, docker.kill_container(container, Some(options))).await
+        }
+        .boxed()
+    }
+
+    fn unpause<'a>(&'a self, container: &'a str) -> Call<'a, ()> {
+        async move { self.bounded("unpause", LONG, self.client().await?.unpause_container(container)).await }.boxed()
+    }
+
+    fn wait<'a>(&'a self, container: &'a str) -> Call<'a, i64> {
+        Box::pin(async move {
+            match self.client().await?.wait_container(container, None).boxed().try_next().await {
+                Ok(ended) => Ok(ended.map_or(-1, |ended| ended.status_code)),
+                Err(bollard::errors::Error::DockerContainerWaitError { code, .. }) => Ok(code),
+                Err(error) => Err(convert::error(&self.socket, "wait", &error)),
+            }
+        })
+    }
+
+    fn remove<'a>(&'a self, container: &'a str, kept_volumes: &'a BTreeSet<String>) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            let call = docker.inspect_container(container, None::<InspectContainerOptions>);
+            let found = match self.bounded("inspect", SHORT, call).await {
+                Ok(found) => Some(found),
+                Err(error) if error.is_not_found() => return Ok(()),
+                // A container that the engine cannot describe is removed all the same.
+                Err(_) => None,
+            };
+            // The engine can only remove all anonymous volumes or none. If some stay, the others are removed one by one below.
+            let keeps_some = !kept_volumes.is_empty();
+            let options = RemoveContainerOptionsBuilder::new().v(!keeps_some).force(true).build();
+            gone_is_fine(self.bounded("remove", LONG, docker.remove_container(container, Some(options))).await)?;
+            let volumes = found.map(|found| mounted_volumes::of_container(&found, keeps_some)).unwrap_or_default();
+            for volume in volumes.difference(kept_volumes) {
+                let call = docker.remove_volume(volume, None::<RemoveVolumeOptions>);
+                match gone_is_fine(self.bounded("remove volume", LONG, call).await) {
+                    // A conflict means that the replica's next container uses the volume.
+                    Ok(()) | Err(EngineError::Conflict { .. }) => {}
+                    // No error: a retry would not find the volume, because its container is gone.
+                    Err(error) => {
+                        tracing::warn!(%volume, %error, "a volume that no container has any more is left behind")
+                    }
+                }
+            }
+            Ok(())
+        }
+        .boxed()
+    }
+
+    fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            let options = RenameContainerOptionsBuilder::new().name(name).build();
+            self.bounded("rename", SHORT, docker.rename_container(container, options)).await
+        }
+        .boxed()
+    }
+
+    fn inspect<'a>(&'a self, container: &'a str) -> Call<'a, Option<Container>> {
+        async move { self.describe(container).await?.map(convert::container).transpose() }.boxed()
+    }
+
+    fn has_process<'a>(&'a self, container: &'a str) -> Call<'a, bool> {
+        async move { Ok(self.describe(container).await?.is_some_and(|answer| self.processes.lives(&answer))) }.boxed()
+    }
+
+    fn list<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<String>> {
+        async move {
+            let docker = self.client().await?;
+            let options = ListContainersOptionsBuilder::new().all(true).filters(&by_label(label, value)).build();
+            let found = self.bounded("list containers", SHORT, docker.list_containers(Some(options))).await?;
+            Ok(found.into_iter().filter_map(|container| container.id).collect())
+        }
+        .boxed()
+    }
+
+    fn counters<'a>(&'a self, container: &'a str) -> Call<'a, Option<Counters>> {
+        async move {
+            let docker = self.client().await?;
+            let options = StatsOptionsBuilder::new().stream(false).one_shot(true).build();
+            let mut answers = std::pin::pin!(docker.stats(container, Some(options)));
+            let answer = async { answers.next().await.transpose() };
+            let answer = self.bounded("stats", SHORT, answer).await?;
+            Ok(answer.and_then(convert::counters))
+        }
+        .boxed()
+    }
+}

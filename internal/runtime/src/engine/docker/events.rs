@@ -1,0 +1,87 @@
+//! Follows the events of a Docker engine's containers, and reads what has happened before the runtime connected.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bollard::query_parameters::{EventsOptionsBuilder, InspectNetworkOptions};
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+
+use super::{DockerEngine, SHORT, by_label, convert, present};
+use crate::engine::{Call, ContainerEvent, EngineError, EngineEvents, EnginePast};
+
+/// The events that the reconciler needs. The `exec_*` events are left out: they would wake it at every health check.
+const EVENTS: &[&str] = &[
+    "create",
+    "start",
+    "restart",
+    "die",
+    "oom",
+    "destroy",
+    "rename",
+    "health_status",
+    "pause",
+    "unpause",
+    "kill",
+    "stop",
+];
+
+impl EngineEvents for DockerEngine {
+    fn events<'a>(
+        &'a self,
+        label: &'a str,
+        value: &'a str,
+        since: u64,
+    ) -> BoxStream<'a, Result<ContainerEvent, EngineError>> {
+        let connected = async move {
+            let docker = match self.client().await {
+                Ok(docker) => docker,
+                Err(error) => return stream::iter([Err(error)]).boxed(),
+            };
+            let mut filters = by_label(label, value);
+            filters.insert("type".to_owned(), vec!["container".to_owned()]);
+            filters.insert("event".to_owned(), EVENTS.iter().map(|&event| event.to_owned()).collect());
+            let options = EventsOptionsBuilder::new().since(&since.to_string()).filters(&filters).build();
+            let socket = self.socket.clone();
+            docker
+                .events(Some(options))
+                .map(move |event| match event {
+                    Ok(event) => convert::event(event),
+                    Err(error) => Err(convert::error(&socket, "events", &error)),
+                })
+                .boxed()
+        };
+        stream::once(connected).flatten().boxed()
+    }
+
+    fn past<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, EnginePast> {
+        async move {
+            Ok(EnginePast { started_at_ms: self.start_time().await?, signals: self.past_signals(label, value).await? })
+        }
+        .boxed()
+    }
+}
+
+impl DockerEngine {
+    /// The API has no time of the engine's start. But the engine makes its default network anew at each start that no container has
+    /// survived. `None` when it is configured without that network.
+    async fn start_time(&self) -> Result<Option<u64>, EngineError> {
+        let docker = self.client().await?;
+        let call = docker.inspect_network("bridge", None::<InspectNetworkOptions>);
+        let created = present(self.bounded("inspect network", SHORT, call).await)?.and_then(|network| network.created);
+        // Unlike the times of containers, this one is in the machine's time zone.
+        let time = created.and_then(|text| chrono::DateTime::parse_from_rfc3339(&text).ok());
+        Ok(time.and_then(|time| u64::try_from(time.timestamp_millis()).ok()))
+    }
+
+    async fn past_signals(&self, label: &str, value: &str) -> Result<Vec<ContainerEvent>, EngineError> {
+        let docker = self.client().await?;
+        let mut filters = by_label(label, value);
+        filters.insert("type".to_owned(), vec!["container".to_owned()]);
+        filters.insert("event".to_owned(), vec!["kill".to_owned()]);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let until = format!("{}.{:09}", now.as_secs(), now.subsec_nanos());
+        let options = EventsOptionsBuilder::new().since("1").until(&until).filters(&filters).build();
+        let events = self.bounded("past events", SHORT, docker.events(Some(options)).try_collect::<Vec<_>>()).await?;
+        events.into_iter().map(convert::event).collect()
+    }
+}

@@ -1,0 +1,70 @@
+//! Copies files into and out of the containers of a Docker engine.
+
+use std::time::Duration;
+
+use bollard::query_parameters::{
+    ContainerArchiveInfoOptionsBuilder, DownloadFromContainerOptionsBuilder, UploadToContainerOptionsBuilder,
+};
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
+
+use super::{DockerEngine, SHORT, convert, present};
+use crate::engine::{Call, EngineError, EngineFiles};
+
+/// Go's bit for a directory in a file's mode.
+const DIRECTORY: u32 = 1 << 31;
+
+impl EngineFiles for DockerEngine {
+    fn is_directory<'a>(&'a self, container: &'a str, path: &'a str) -> Call<'a, bool> {
+        Box::pin(async move {
+            let docker = self.client().await?;
+            let look = |path: &str| {
+                self.bounded(
+                    "stat",
+                    SHORT,
+                    docker.get_container_archive_info(
+                        container,
+                        Some(ContainerArchiveInfoOptionsBuilder::new().path(path).build()),
+                    ),
+                )
+            };
+            let found = match present(look(path).await)? {
+                Some(link) if !link.link_target.is_empty() => present(look(&link.link_target).await)?,
+                found => found,
+            };
+            Ok(found.is_some_and(|found| found.file_mode & DIRECTORY != 0))
+        })
+    }
+
+    fn download<'a>(
+        &'a self,
+        container: &'a str,
+        path: &'a str,
+    ) -> Call<'a, BoxStream<'a, Result<Bytes, EngineError>>> {
+        Box::pin(async move {
+            let pieces = self.client().await?.download_from_container(
+                container,
+                Some(DownloadFromContainerOptionsBuilder::new().path(path).build()),
+            );
+            Ok(pieces.map_err(|error| convert::error(&self.socket, "copy", &error)).boxed())
+        })
+    }
+
+    fn upload<'a>(
+        &'a self,
+        container: &'a str,
+        directory: &'a str,
+        archive: BoxStream<'static, Bytes>,
+    ) -> Call<'a, ()> {
+        let options = UploadToContainerOptionsBuilder::new().path(directory).no_overwrite_dir_non_dir("true").build();
+        Box::pin(async move {
+            self.bounded(
+                "copy",
+                Duration::MAX,
+                self.client().await?.upload_to_container(container, Some(options), bollard::body_stream(archive)),
+            )
+            .await
+        })
+    }
+}

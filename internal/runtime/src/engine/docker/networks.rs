@@ -1,0 +1,93 @@
+//! Makes, lists and removes the networks of a Docker engine, and connects containers to them.
+
+use bollard::models::{NetworkConnectRequest, NetworkDisconnectRequest};
+use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptions, ListNetworksOptionsBuilder};
+use futures_util::FutureExt;
+
+use super::{DockerEngine, LONG, SHORT, by_label, convert, gone_is_fine, present, requests};
+use crate::engine::{Call, Endpoint, EngineNetworks, Network, NewNetwork};
+
+/// Minor API version of engine 29.
+const FIRST_API_WITH_NFTABLES: usize = 52;
+
+impl EngineNetworks for DockerEngine {
+    fn create_network(&self, network: NewNetwork) -> Call<'_, ()> {
+        async move {
+            let docker = self.client().await?;
+            self.bounded("create network", LONG, docker.create_network(requests::network(network))).await.map(|_| ())
+        }
+        .boxed()
+    }
+
+    fn remove_network<'a>(&'a self, network: &'a str) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            gone_is_fine(self.bounded("remove network", LONG, docker.remove_network(network)).await)
+        }
+        .boxed()
+    }
+
+    fn network<'a>(&'a self, name: &'a str) -> Call<'a, Option<Network>> {
+        async move {
+            let docker = self.client().await?;
+            let call = docker.inspect_network(name, None::<InspectNetworkOptions>);
+            let found = present(self.bounded("inspect network", SHORT, call).await)?;
+            // The engine also finds networks by a prefix of their id.
+            Ok(found.map(convert::inspected_network).filter(|network| network.name == name))
+        }
+        .boxed()
+    }
+
+    fn networks<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<Network>> {
+        async move {
+            let docker = self.client().await?;
+            let options = ListNetworksOptionsBuilder::new().filters(&by_label(label, value)).build();
+            let found = self.bounded("list networks", SHORT, docker.list_networks(Some(options))).await?;
+            Ok(found.into_iter().map(convert::network).collect())
+        }
+        .boxed()
+    }
+
+    fn all_networks(&self) -> Call<'_, Vec<Network>> {
+        async move {
+            let docker = self.client().await?;
+            let found = self.bounded("list networks", SHORT, docker.list_networks(None::<ListNetworksOptions>)).await?;
+            Ok(found.into_iter().map(convert::network).collect())
+        }
+        .boxed()
+    }
+
+    fn connect<'a>(&'a self, network: &'a str, container: &'a str, endpoint: Endpoint) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            let request = NetworkConnectRequest {
+                container: container.to_owned(),
+                endpoint_config: Some(requests::endpoint(endpoint)),
+            };
+            self.bounded("connect", LONG, docker.connect_network(network, request)).await
+        }
+        .boxed()
+    }
+
+    fn disconnect<'a>(&'a self, network: &'a str, container: &'a str) -> Call<'a, ()> {
+        async move {
+            let docker = self.client().await?;
+            let request = NetworkDisconnectRequest { container: container.to_owned(), force: Some(true) };
+            self.bounded("disconnect", LONG, docker.disconnect_network(network, request)).await
+        }
+        .boxed()
+    }
+
+    fn uses_nftables(&self) -> Call<'_, bool> {
+        async move {
+            let docker = self.client().await?;
+            // The question starts several programs, so engines that have no choice are not asked.
+            if docker.client_version().minor_version < FIRST_API_WITH_NFTABLES {
+                return Ok(false);
+            }
+            let backend = self.bounded("info", SHORT, docker.info()).await?.firewall_backend;
+            Ok(backend.and_then(|backend| backend.driver).is_some_and(|driver| driver.starts_with("nftables")))
+        }
+        .boxed()
+    }
+}

@@ -1,0 +1,88 @@
+//! Runs commands in the containers of the fake engine. A test may play the helper containers on volumes.
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use tokio::io::AsyncReadExt;
+
+use super::{FakeEngine, missing, mounts, ready, refused};
+use crate::engine::{Call, EngineCommands, EngineError, ExecCommand, OutputStream, StartedExec, TerminalSize};
+
+impl EngineCommands for FakeEngine {
+    /// Knows two programs: `cat` prints its input, and `exit` ends with its argument as exit code. Any other command prints to standard
+    /// error that its program was not found, and ends with 127.
+    fn exec<'a>(&'a self, container: &'a str, command: ExecCommand) -> Call<'a, StartedExec> {
+        ready(self.answer(|state, _| {
+            let found = state.find(container)?;
+            if !found.is_up() {
+                return Err(EngineError::Conflict { message: format!("Container {container} is not running") });
+            }
+            let name = found.name.clone();
+            state.calls.push(format!("exec {name} {}", command.command.join(" ")));
+            state.next += 1;
+            let id = format!("exec-{}", state.next);
+            let program = command.command.first().map(String::as_str).unwrap_or_default();
+            let argument = command.command.get(1).and_then(|code| code.parse().ok());
+            let (input, echoed) = tokio::io::duplex(ECHO_BYTES);
+            let (code, output) = match program {
+                "cat" => (0, echo(echoed)),
+                "exit" => (argument.unwrap_or_default(), stream::empty().boxed()),
+                missing => {
+                    let text = format!("{missing}: not found\n").into();
+                    (127, stream::iter([Ok((OutputStream::Stderr, text))]).boxed())
+                }
+            };
+            state.execs.insert(id.clone(), code);
+            Ok(StartedExec { id, input: Box::pin(input), output })
+        }))
+    }
+
+    fn resize_exec<'a>(&'a self, exec: &'a str, size: TerminalSize) -> Call<'a, ()> {
+        ready(self.answer(|state, _| {
+            state.calls.push(format!("resize {exec} {}x{}", size.columns, size.rows));
+            Ok(())
+        }))
+    }
+
+    fn exec_process<'a>(&'a self, _exec: &'a str) -> Call<'a, Option<i32>> {
+        let timeout = EngineError::Timeout { operation: "start exec".to_owned(), seconds: 20 };
+        ready(if self.state().execs_hang { Err(timeout) } else { Ok(None) })
+    }
+
+    fn exec_exit_code<'a>(&'a self, exec: &'a str) -> Call<'a, i64> {
+        if self.state().execs_go_on {
+            return Box::pin(std::future::pending());
+        }
+        ready(self.answer(|state, _| state.execs.get(exec).copied().ok_or_else(|| missing("exec", exec))))
+    }
+
+    fn attach(&self, container: &str, _: bool) -> Call<'_, StartedExec> {
+        let state = &mut *self.state();
+        let found = state.containers.get(container);
+        let volume = state.volumes.values_mut().find(|volume| found.is_some_and(|found| mounts(found, &volume.name)));
+        if let Some(freezer) = state.freezer.take_if(|_| volume.is_none()) {
+            return Box::pin(async { Ok(freezer) });
+        }
+        let Some((helper, volume)) = state.helper.as_ref().zip(volume) else { return refused() };
+        let attached = helper(volume);
+        Box::pin(async { Ok(attached) })
+    }
+
+    fn resize_container(&self, _: &str, _: TerminalSize) -> Call<'_, ()> {
+        refused()
+    }
+}
+
+/// Size of the buffer of `cat`, bytes.
+const ECHO_BYTES: usize = 1024;
+
+fn echo(input: tokio::io::DuplexStream) -> BoxStream<'static, Result<(OutputStream, Bytes), EngineError>> {
+    stream::unfold(input, |mut input| async move {
+        let mut piece = vec![0; ECHO_BYTES];
+        // A read error ends the input.
+        let count = input.read(&mut piece).await.unwrap_or_default();
+        piece.truncate(count);
+        (count > 0).then(|| (Ok((OutputStream::Stdout, piece.into())), input))
+    })
+    .boxed()
+}

@@ -1,0 +1,37 @@
+//! Sends the events of the fake engine to their followers.
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use tokio::sync::broadcast;
+
+use super::{FakeEngine, away, ready};
+use crate::engine::{Call, ContainerEvent, EngineError, EngineEvents, EnginePast};
+
+impl EngineEvents for FakeEngine {
+    fn events<'a>(
+        &'a self,
+        label: &'a str,
+        value: &'a str,
+        _since: u64,
+    ) -> BoxStream<'a, Result<ContainerEvent, EngineError>> {
+        let ours = move |event: &ContainerEvent| {
+            // The labels of a removed container are gone, so every follower gets its events.
+            self.state().containers.get(&event.container).is_none_or(|container| container.label(label) == value)
+        };
+        stream::unfold((self.events.subscribe(), false), move |(mut receiver, ended)| async move {
+            loop {
+                match (ended, receiver.recv().await) {
+                    (true, _) | (_, Err(broadcast::error::RecvError::Closed)) => return None,
+                    (false, Ok(Some(event))) if ours(&event) => return Some((Ok(event), (receiver, false))),
+                    (false, Ok(Some(_)) | Err(broadcast::error::RecvError::Lagged(_))) => {}
+                    (false, Ok(None)) => return Some((Err(away()), (receiver, true))),
+                }
+            }
+        })
+        .boxed()
+    }
+
+    fn past<'a>(&'a self, _label: &'a str, _value: &'a str) -> Call<'a, EnginePast> {
+        ready(self.answer(|state, _| Ok(state.past.clone())))
+    }
+}

@@ -1,0 +1,21 @@
+//! Refuses the calls that copy files: the fake engine has none.
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+
+use super::{FakeEngine, refused};
+use crate::engine::{Call, EngineError, EngineFiles};
+
+impl EngineFiles for FakeEngine {
+    fn is_directory(&self, _: &str, _: &str) -> Call<'_, bool> {
+        refused()
+    }
+
+    fn download(&self, _: &str, _: &str) -> Call<'_, BoxStream<'_, Result<Bytes, EngineError>>> {
+        refused()
+    }
+
+    fn upload(&self, _: &str, _: &str, _: BoxStream<'static, Bytes>) -> Call<'_, ()> {
+        refused()
+    }
+}

@@ -1,0 +1,55 @@
+//! Keeps the volumes of the fake engine, which have no files.
+
+use std::collections::BTreeSet;
+
+use super::{FakeEngine, mounts, ready};
+use crate::engine::{Call, EngineError, EngineVolumes, NewVolume, Volume};
+
+impl EngineVolumes for FakeEngine {
+    fn volume<'a>(&'a self, name: &'a str) -> Call<'a, Option<Volume>> {
+        ready(self.answer(|state, _| Ok(state.volumes.get(name).cloned())))
+    }
+
+    fn volumes(&self, label: &str, value: &str) -> Call<'_, Vec<Volume>> {
+        let has_label = |volume: &&Volume| volume.labels.get(label).is_some_and(|found| found == value);
+        let found = self.state().volumes.values().filter(has_label).cloned().collect();
+        Box::pin(async { Ok(found) })
+    }
+
+    fn create_volume(&self, volume: NewVolume) -> Call<'_, ()> {
+        ready(self.answer(|state, _| {
+            let NewVolume { name, labels, .. } = volume;
+            state.volumes.entry(name.clone()).or_insert(Volume {
+                name,
+                labels,
+                mountpoint: String::new(),
+                options: Default::default(),
+            });
+            Ok(())
+        }))
+    }
+
+    fn remove_volume(&self, name: &str) -> Call<'_, ()> {
+        let mut state = self.state();
+        // A real helper is removed when it ends.
+        let mut others =
+            state.containers.values().filter(|container| container.label(jaco_types::label::HELPER).is_empty());
+        if others.any(|container| mounts(container, name)) {
+            return Box::pin(async { Err(EngineError::Conflict { message: "volume is in use".to_owned() }) });
+        }
+        state.volumes.remove(name);
+        Box::pin(async { Ok(()) })
+    }
+
+    fn containers_on(&self, volume: &str) -> Call<'_, Vec<String>> {
+        let state = self.state();
+        let mounting = state.containers.values().filter(|container| mounts(container, volume));
+        let found = mounting.map(|container| container.id.clone()).collect();
+        Box::pin(async { Ok(found) })
+    }
+
+    fn label_values(&self, label: &str) -> Call<'_, BTreeSet<String>> {
+        let found = self.state().volumes.values().filter_map(|volume| volume.labels.get(label).cloned()).collect();
+        Box::pin(async { Ok(found) })
+    }
+}
