@@ -91,19 +91,25 @@ impl Target {
         }
         let Some(run) = &self.one_off else { return spec };
         if let Some(ServiceSpec { container, .. }) = Arc::make_mut(&mut spec).services.get_mut(&self.desired.service) {
-            let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-            container.command =
-                Some(run.command.clone()).filter(|words| !words.is_empty()).or(container.command.take());
-            container.user = given(&run.user).or(container.user.take());
-            container.working_dir = given(&run.working_dir).or(container.working_dir.take());
+            if !run.command.is_empty() {
+                container.command = Some(run.command.clone());
+            }
+            if !run.user.is_empty() {
+                container.user = Some(run.user.clone());
+            }
+            if !run.working_dir.is_empty() {
+                container.working_dir = Some(run.working_dir.clone());
+            }
             container.environment.extend(
                 run.environment
                     .iter()
                     .filter_map(|text| text.split_once('='))
                     .map(|(name, value)| (name.into(), value.into())),
             );
-            (container.tty, container.stdin_open) = (run.terminal.is_some(), run.stdin);
-            (container.container_name, container.hooks) = Default::default();
+            container.tty = run.terminal.is_some();
+            container.stdin_open = run.stdin;
+            container.container_name = None;
+            container.hooks = Default::default();
             container.labels.insert(label::ONE_OFF.to_owned(), "true".to_owned());
             container.networks.values_mut().for_each(|network| network.ipv4_address = None);
         }

@@ -111,12 +111,10 @@ pub enum CreateError {
 /// The name of a replica's container.
 pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String {
     // An old copy or a spare leaves the fixed name to the replica itself.
-    service
-        .container
-        .container_name
-        .clone()
-        .filter(|_| desired.role == jaco_types::ReplicaRole::Current)
-        .unwrap_or_else(|| desired.id.to_string())
+    match &service.container.container_name {
+        Some(fixed) if desired.role == jaco_types::ReplicaRole::Current => fixed.clone(),
+        Some(_) | None => desired.id.to_string(),
+    }
 }
 
 /// The services whose containers must exist on this node before this one can be made.
@@ -198,11 +196,9 @@ fn labels(input: CreateInput<'_>) -> BTreeMap<String, String> {
     labels.remove(label::EPOCH);
     labels.extend(input.epoch.map(|epoch| (label::EPOCH.to_owned(), epoch.to_string())));
     // The label is always set, so that an image cannot name commands in it.
-    let pre_stop = Some(&input.service.container.hooks.pre_stop).filter(|hooks| !hooks.is_empty());
-    labels.insert(
-        label::PRE_STOP.to_owned(),
-        pre_stop.and_then(|hooks| serde_json::to_string(hooks).ok()).unwrap_or_default(),
-    );
+    let hooks = &input.service.container.hooks.pre_stop;
+    let pre_stop = if hooks.is_empty() { String::new() } else { serde_json::to_string(hooks).unwrap_or_default() };
+    labels.insert(label::PRE_STOP.to_owned(), pre_stop);
     // Set always, too: the node would send the requests that an image names in it.
     let network = input.deployment.networks_of(input.service).first().map(|network| network.scope.engine_name());
     let probe = input.service.container.probe.as_deref().cloned().zip(network);

@@ -102,7 +102,10 @@ impl PreBackups {
 
 /// The `pre_stop` hooks of a container that is up.
 pub(crate) fn pre_stop(container: &crate::engine::Container) -> Vec<Hook> {
-    serde_json::from_str(container.label(label::PRE_STOP)).ok().filter(|_| container.is_up()).unwrap_or_default()
+    if !container.is_up() {
+        return Vec::new();
+    }
+    serde_json::from_str(container.label(label::PRE_STOP)).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -189,7 +189,8 @@ impl Pulls {
                 progressed.notify_one();
             })
         };
-        let (images, ended) = (Arc::clone(&self.images), Arc::new(OnceLock::new()));
+        let images = Arc::clone(&self.images);
+        let ended = Arc::new(OnceLock::new());
         let end = Arc::clone(&ended);
         let result = async move {
             let outcome = match &request.pinned {

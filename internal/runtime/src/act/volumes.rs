@@ -32,7 +32,8 @@ impl StepRunner {
         deployment: &DeploymentSpec,
         key: &VolumeName,
     ) -> Result<Result<(), UserError>, EngineError> {
-        let (name, spec) = (deployment.engine_volume(key), deployment.volumes.get(key).cloned().unwrap_or_default());
+        let name = deployment.engine_volume(key);
+        let spec = deployment.volumes.get(key).cloned().unwrap_or_default();
         let refused = |text: String| Err(UserError::new(ErrorCode::DockerError, text).with(PERMANENT_DETAIL, true));
         let _writing = self.files.writing.lock(&name).await;
         match self.engine.volume(&name).await? {

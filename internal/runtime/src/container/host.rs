@@ -63,7 +63,8 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
 }
 
 fn sysctls(spec: &ContainerSpec) -> BTreeMap<String, String> {
-    let (mut sysctls, (name, value)) = (spec.sysctls.clone(), TIMESTAMPS);
+    let mut sysctls = spec.sysctls.clone();
+    let (name, value) = TIMESTAMPS;
     let is_set = sysctls.keys().any(|own| own.replace('/', ".") == name);
     if spec.network_mode == NetworkMode::Networks && !is_set {
         sysctls.insert(name.to_owned(), value.to_owned());

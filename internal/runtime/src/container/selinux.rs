@@ -16,7 +16,8 @@ pub(crate) fn label(host: &mut HostSettings, own: &[String]) {
     };
     let mut binds = Vec::new();
     if let Some(mounts) = &mut host.mounts {
-        mounts.retain(|mount| short_form(mount).map(|bind| binds.push(bind)).is_none());
+        binds.extend(mounts.iter().filter_map(short_form));
+        mounts.retain(|mount| short_form(mount).is_none());
     }
     host.binds.get_or_insert_default().extend(binds);
 }

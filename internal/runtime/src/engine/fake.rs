@@ -159,8 +159,10 @@ impl FakeEngine {
     pub fn go_down(&self, stop_all: bool) {
         let names: Vec<String> =
             self.state().containers.values().filter(|c| c.is_up()).map(|container| container.name.clone()).collect();
-        for name in names.iter().filter(|_| stop_all) {
-            self.exit(name, 0);
+        if stop_all {
+            for name in &names {
+                self.exit(name, 0);
+            }
         }
         self.state().down = true;
         let _nobody_listens = self.events.send(None);

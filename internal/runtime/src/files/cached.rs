@@ -41,7 +41,9 @@ impl CachedCopies {
     pub(crate) fn add(&self, name: String, copy: CachedCopy, free: u64) -> bool {
         let mut all = self.lock();
         let has_room = is_ample(free, all.values().chain([&copy]));
-        all.extend(has_room.then_some((name, copy)));
+        if has_room {
+            all.insert(name, copy);
+        }
         has_room
     }
 
@@ -62,7 +64,8 @@ impl CachedCopies {
     /// Forgets those that no backup will use, and all if their disk fills up. `free_at` measures that.
     pub(super) fn forget_spent(&self, view: &View, node: NodeId, now: Duration, free_at: impl Fn(&str) -> u64) {
         let is_backed_up = |volume: &str| {
-            let (settings, record) = (view.get::<BackupSettings>(CLUSTER_KEY), view.copy_on(volume, node));
+            let settings = view.get::<BackupSettings>(CLUSTER_KEY);
+            let record = view.copy_on(volume, node);
             settings
                 .zip(record)
                 .is_some_and(|(settings, record)| !record.is_older && !settings.left_out.contains(&record.name()))

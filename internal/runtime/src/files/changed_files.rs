@@ -16,7 +16,7 @@ use super::{Files, copy_failed};
 impl Files {
     async fn ledger_of(&self, directory: &Path) -> Result<Option<Ledger>, UserError> {
         let ledger = Ledger::read(&self.options.layout, &Location::Directory(directory.to_owned())).await?;
-        Ok(ledger.filter(|_| directory.is_dir()))
+        Ok(if directory.is_dir() { ledger } else { None })
     }
 
     /// The directory of the file with this name, if this node has it.
@@ -48,7 +48,8 @@ impl Files {
             return Ok(Some((name, path)));
         }
         // After `volume start-empty` the replica has a record that waits for its next file.
-        let (view, owner) = (self.store.view(), Some(holding.owner(&path, true)));
+        let view = self.store.view();
+        let owner = Some(holding.owner(&path, true));
         let is_waiting =
             |copy: &&VolumeCopy| copy.deployment == holding.deployment && copy.owner == owner && !copy.is_older;
         let waiting = view.on_node::<VolumeCopy>(self.node).find(is_waiting).map(|copy| copy.volume.clone());
@@ -73,7 +74,8 @@ impl Files {
         spec: &DeploymentSpec,
         mount: &ProjectMount,
     ) -> Result<(), UserError> {
-        let (view, layout) = (self.store.view(), &self.options.layout);
+        let view = self.store.view();
+        let layout = &self.options.layout;
         let own = layout.project_directory(replica, mount);
         let _writing = self.writing.lock(&Location::Directory(own.clone()).source()).await;
         match self.ledger_of(&own).await? {

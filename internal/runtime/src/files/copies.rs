@@ -36,8 +36,9 @@ impl Files {
         let view = self.store.view();
         let found = if view.unnamed_copy(name).is_some_and(VolumeCopy::is_file) {
             self.find_file(&view, name).await?.map(|directory| {
-                let (mountpoint, labels, options) =
-                    (directory.display().to_string(), Default::default(), Default::default());
+                let mountpoint = directory.display().to_string();
+                let labels = Default::default();
+                let options = Default::default();
                 (Location::Directory(directory), Volume { name: name.to_owned(), mountpoint, labels, options })
             })
         } else {
@@ -74,6 +75,9 @@ impl Files {
                 return Err(UserError::new(ErrorCode::DataMissing, why));
             }
         }
+        if service.reschedule == Reschedule::Always {
+            return Ok(());
+        }
         // The replica may have been placed while a move committed. No older copy would be in the way of a new, empty one here.
         let path = |copy: &VolumeCopy| copy.owner.as_ref().map(|owner| owner.path.clone());
         let is_missed = |copy: &&VolumeCopy| {
@@ -82,7 +86,7 @@ impl Files {
                 && copy.is_taken_by(spec, replica)
                 && here.iter().all(|own| path(own) != path(copy))
         };
-        match view.list::<VolumeCopy>().find(is_missed).filter(|_| service.reschedule != Reschedule::Always) {
+        match view.list::<VolumeCopy>().find(is_missed) {
             Some(copy) => Err(UserError::new(
                 ErrorCode::DataMissing,
                 format!("the volume {} is on another node; {}", copy.name(), copy.ways_out()),
@@ -158,13 +162,16 @@ impl Files {
 
     /// The same for a caller that holds the volume's lock.
     pub(crate) async fn report_locked(&self, name: &str) -> Result<(), UserError> {
-        let (view, found) = (self.store.view(), self.find(name).await?);
+        let view = self.store.view();
+        let found = self.find(name).await?;
         let before = view.copy_on(name, self.node);
         let after = match (before, found.map(|found| (found.volume, found.ledger))) {
             (Some(before), None | Some((_, Ledger { phase: Phase::New, .. }))) if before.is_older => None,
             (Some(before), Some((_, ledger))) if ledger.phase.has_content() => {
                 let is_written = ledger.look.is_none_or(|look| !look.is_empty);
-                Some(VolumeCopy { is_written, seed: ledger.blob.filter(|_| before.owner.is_none()), ..before.clone() })
+                let is_named = before.owner.is_none();
+                let seed = if is_named { ledger.blob } else { None };
+                Some(VolumeCopy { is_written, seed, ..before.clone() })
             }
             (None, Some((volume, ledger))) => self.first_record(&view, &volume, ledger),
             (before, _) => before.cloned(),
@@ -182,7 +189,8 @@ impl Files {
         name: &str,
         after: Option<VolumeCopy>,
     ) -> Result<(), UserError> {
-        let (mut transaction, key) = (Transaction::new(Actor::Runtime), VolumeCopy::key_of(name, self.node));
+        let mut transaction = Transaction::new(Actor::Runtime);
+        let key = VolumeCopy::key_of(name, self.node);
         transaction.check_unchanged::<VolumeCopy>(&key, view.version::<VolumeCopy>(&key));
         match after {
             Some(after) => transaction.put(after),
@@ -193,10 +201,11 @@ impl Files {
 
     /// The record of a volume of the cluster that has none, if it may hold data.
     fn first_record(&self, view: &View, volume: &Volume, ledger: Ledger) -> Option<VolumeCopy> {
-        volume
-            .labels
-            .get(label::CLUSTER_ID)
-            .filter(|id| view.cluster().is_some_and(|cluster| cluster.cluster_id == **id))?;
+        let is_of_cluster =
+            view.cluster().is_some_and(|cluster| volume.labels.get(label::CLUSTER_ID) == Some(&cluster.cluster_id));
+        if !is_of_cluster {
+            return None;
+        }
         let is_older = match ledger.phase {
             // Content that a restore has put aside is the copy of no volume.
             Phase::InUse if ledger.look.is_some() => return None,

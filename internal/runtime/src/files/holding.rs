@@ -97,7 +97,8 @@ impl Holding {
         if stored.is_older || is_lent || !(self.is_up || is_reclaimed) || own.writers.is_empty() {
             return None;
         }
-        Some(VolumeCopy { generation: stored.generation, ..own }).filter(|record| record != stored)
+        let record = VolumeCopy { generation: stored.generation, ..own };
+        (record != *stored).then_some(record)
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::Files;
 use super::layout::bind;
-use crate::engine::EngineError;
+
 use crate::plan::Records;
 
 /// The label by which docker compose names the project of a container or a volume.
@@ -31,7 +31,8 @@ pub(crate) struct ComposeProjects {
 impl Files {
     /// A known path is looked at again only while a deployment that binds it is pending, or while a replica here may make it.
     pub(crate) async fn report_host_paths(&self) -> Result<(), UserError> {
-        let (view, key) = (self.store.view(), self.node.to_string());
+        let view = self.store.view();
+        let key = self.node.to_string();
         if !view.cluster().is_some_and(ClusterMeta::has_projects)
             || view.get::<Node>(&key).is_none()
             || view.count::<Node>() < 2
@@ -46,8 +47,11 @@ impl Files {
                 let may_appear = spec.paths_to_make.contains(path)
                     && view.get::<HostPaths>(&key).is_some_and(|known| known.has(path) == Some(false))
                     && view.on_node::<jaco_types::ReplicaDesired>(self.node).any(|replica| {
-                        let service = spec.services.get(&replica.service).filter(|_| replica.deployment == spec.name);
-                        service.is_some_and(|service| service.data_paths().any(|(own, _)| own == path))
+                        replica.deployment == spec.name
+                            && spec
+                                .services
+                                .get(&replica.service)
+                                .is_some_and(|service| service.data_paths().any(|(own, _)| own == path))
                     });
                 *is_awaited.entry(path).or_default() |= deployment.status == DeploymentStatus::Pending || may_appear;
             }
@@ -101,12 +105,18 @@ impl Files {
     /// Records the paths on which containers of this node have started.
     pub(crate) async fn record_host_paths(&self) -> Result<(), UserError> {
         let view = self.store.view();
-        let (records, mut used) = (Records::read(&view, self.node), BTreeMap::new());
-        for (id, wanted) in records.wanted.iter().filter(|_| view.records_volumes()) {
+        if !view.records_volumes() {
+            return Ok(());
+        }
+        let records = Records::read(&view, self.node);
+        let mut used = BTreeMap::new();
+        for (id, wanted) in &records.wanted {
             let seen = records.committed.get(id).filter(|seen| seen.generation == wanted.desired.generation);
-            for (path, _) in
-                wanted.service.data_paths().filter(|_| seen.is_some_and(|seen| seen.started_at_ms.is_some()))
-            {
+            let has_started = seen.is_some_and(|seen| seen.started_at_ms.is_some());
+            if !has_started {
+                continue;
+            }
+            for (path, _) in wanted.service.data_paths() {
                 let path = wanted.deployment.filled_for(wanted.desired, path);
                 let record = VolumeCopy::of_host_path(&path, self.node, wanted.desired.deployment.clone());
                 used.insert(record.volume.clone(), record);
@@ -126,12 +136,13 @@ impl Files {
     /// The daemon does not see the whole host. The engine does, and refuses to create a container whose bind has no source. `None` while
     /// the engine is away. After any other error the path counts as present, and the replica shows the error.
     async fn has_path(&self, path: &Path) -> Option<bool> {
-        let probe = self.create_helper(vec![bind(path, "/probe", true)], Vec::new()).await;
-        if let Ok(container) = &probe {
-            self.engine.remove(container, &BTreeSet::new()).await.ok()?;
+        match self.create_helper(vec![bind(path, "/probe", true)], Vec::new()).await {
+            Ok(container) => {
+                self.engine.remove(&container, &BTreeSet::new()).await.ok()?;
+                Some(true)
+            }
+            Err(error) if error.is_unreachable() => None,
+            Err(error) => Some(!error.to_string().contains("bind source path does not exist")),
         }
-        let failure = probe.err();
-        (!failure.as_ref().is_some_and(EngineError::is_unreachable))
-            .then(|| !failure.is_some_and(|error| error.to_string().contains("bind source path does not exist")))
     }
 }

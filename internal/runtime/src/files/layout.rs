@@ -71,9 +71,9 @@ pub(super) fn is_copied(mount: &ProjectMount) -> bool {
 
 impl Layout {
     pub(super) fn project_directory(&self, replica: &ReplicaDesired, mount: &ProjectMount) -> PathBuf {
-        self.files.join(match mount.content.as_ref().filter(|_| !is_copied(mount)) {
-            Some(shared) => format!("{}@{}", replica.deployment, shared.blob()),
-            None => own_name(replica, &mount.source),
+        self.files.join(match &mount.content {
+            Some(shared) if !is_copied(mount) => format!("{}@{}", replica.deployment, shared.blob()),
+            Some(_) | None => own_name(replica, &mount.source),
         })
     }
 

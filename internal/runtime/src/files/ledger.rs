@@ -114,7 +114,8 @@ impl Ledger {
     pub(crate) async fn write(self, layout: &Layout, location: &Location) -> Result<(), UserError> {
         let path = layout.ledger(location);
         let write = move || {
-            let (folder, temporary) = (path.with_file_name(""), path.with_added_extension("new"));
+            let folder = path.with_file_name("");
+            let temporary = path.with_added_extension("new");
             make_private(&folder)?;
             let mut file = File::create(&temporary)?;
             file.write_all(&serde_json::to_vec(&self)?)?;
@@ -134,9 +135,15 @@ impl Ledger {
         if path.exists() { fs::remove_file(path).map_err(copy_failed) } else { Ok(()) }
     }
 
+    /// Whether a directory holds the copy of a project file that a container has changed, and so must not be deleted.
     pub(super) fn is_changed_copy(&self, directory: &Path) -> bool {
+        if self.phase == Phase::Receiving {
+            return false;
+        }
+        let is_recorded_as_data = self.name.is_some();
+        let is_copy = self.copy_stamp.is_some();
         let has_changed = || self.copy_stamp != stamp(directory) || !self.seeded.kept.is_empty();
-        self.phase != Phase::Receiving && (self.name.is_some() || (self.copy_stamp.is_some() && has_changed()))
+        is_recorded_as_data || (is_copy && has_changed())
     }
 
     /// The files that the last update left as a container had changed them, by their paths in the project.

@@ -30,6 +30,15 @@ enum Content<'a> {
     Any,
 }
 
+/// An archive that is to be unpacked into a location.
+struct PendingWrite {
+    location: Location,
+    /// The location's ledger, which already names the archive.
+    ledger: Ledger,
+    operation: Operation,
+    archive: std::fs::File,
+}
+
 /// The operation that a location needs, with its archive. Pure.
 fn next_write<'a>(
     ledger: &Ledger,
@@ -69,7 +78,8 @@ impl Files {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
         self.check_copies(&self.store.view(), spec, replica).await?;
         self.place_files(replica, spec).await?;
-        let (mut writes, mut locks) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut locks = Vec::new();
         // The locks are taken in the order of the map, so two replicas cannot wait for each other.
         for (location, (path, content)) in self.contents(replica, spec, &service.container) {
             if let (Content::Once(blob) | Content::Seed(blob, _), Location::Volume(_), Moment::Create) =
@@ -85,7 +95,8 @@ impl Files {
             let ledger = Ledger { path: path.to_owned(), ..self.settled_ledger(replica, spec, &location).await? };
             match next_write(&ledger, content, moment)? {
                 Some((operation, blob)) => {
-                    writes.push((location, ledger.with_blob(blob), operation, self.open_blob(blob).await?))
+                    let archive = self.open_blob(blob).await?;
+                    writes.push(PendingWrite { location, ledger: ledger.with_blob(blob), operation, archive });
                 }
                 None if ledger.phase == Phase::InUse && !ledger.is_from_compose => {}
                 None => {
@@ -105,10 +116,12 @@ impl Files {
             return Err(copy_failed(format!("{} is no regular file on this node", mount.source)));
         }
         drop(locks);
-        for key in service.container.volumes().filter(|_| moment == Moment::Start) {
-            // A node without a leader must still start its containers. It reports the volume when it has one.
-            if let Err(error) = self.report_volume(&spec.engine_volume(key)).await {
-                tracing::debug!(replica = %replica.id, %error, "a volume is not recorded as written yet");
+        if moment == Moment::Start {
+            for key in service.container.volumes() {
+                // A node without a leader must still start its containers. It reports the volume when it has one.
+                if let Err(error) = self.report_volume(&spec.engine_volume(key)).await {
+                    tracing::debug!(replica = %replica.id, %error, "a volume is not recorded as written yet");
+                }
             }
         }
         self.write_secrets(replica, spec, None).await
@@ -191,12 +204,12 @@ impl Files {
         Ok(ledger)
     }
 
-    async fn write_all(&self, writes: Vec<(Location, Ledger, Operation, std::fs::File)>) -> Result<(), UserError> {
+    async fn write_all(&self, writes: Vec<PendingWrite>) -> Result<(), UserError> {
         if writes.is_empty() {
             return Ok(());
         }
-        let mut helper = self.start_helper(writes.iter().map(|(location, ..)| location.clone()).collect()).await?;
-        for (index, (location, ledger, operation, archive)) in writes.into_iter().enumerate() {
+        let mut helper = self.start_helper(writes.iter().map(|write| write.location.clone()).collect()).await?;
+        for (index, PendingWrite { location, ledger, operation, archive }) in writes.into_iter().enumerate() {
             let is_seed = matches!(operation, Operation::Seed(_));
             let written = helper.write(index, operation, pieces_of(archive)).await;
             let seeded = written.map_err(|error| UserError {

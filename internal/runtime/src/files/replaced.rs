@@ -20,7 +20,11 @@ const KEPT_HOURS: u32 = 7 * 24;
 pub(super) fn replaced_at_ms(name: &str) -> Option<u64> {
     let (time, key) = name.strip_prefix(PREFIX)?.split_once('-')?;
     // A compose file may give its volume a similar name.
-    time.parse().ok().filter(|_| key.len() == store_key("").len() && key.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let is_store_key = key.len() == store_key("").len() && key.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if !is_store_key {
+        return None;
+    }
+    time.parse().ok()
 }
 
 /// Counts the hours in which the daemon runs. The wall clock may be set weeks ahead, and must not decide about a deletion.
@@ -88,7 +92,8 @@ impl Files {
         let labels = [(label::CLUSTER_ID, cluster), (label::DEPLOYMENT, deployment), (label::PROJECT_PATH, path)];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let aside = format!("{PREFIX}{now_ms}-{}", store_key(name));
-        let (_command, location) = (self.volume_commands.lock(&aside).await, Location::Volume(aside.clone()));
+        let _command = self.volume_commands.lock(&aside).await;
+        let location = Location::Volume(aside.clone());
         Ledger::in_phase(Phase::Receiving).write(&self.options.layout, &location).await?;
         self.engine.create_volume(NewVolume { name: aside, labels, options: None }).await?;
         self.copy_into(&location, source, room).await.map_err(|error| UserError {
@@ -109,7 +114,8 @@ impl Files {
         room: Room,
     ) -> Result<(), UserError> {
         let mut target = self.start_helper(vec![location.clone()]).await?;
-        let (needed, free) = (Room::needed_for(room.used_bytes), target.measure(0).await?.free_bytes);
+        let needed = Room::needed_for(room.used_bytes);
+        let free = target.measure(0).await?.free_bytes;
         if needed > free {
             let text =
                 format!("the node has {} MiB free, and a copy needs {} MiB", free >> 20, needed.div_ceil(1 << 20));
@@ -121,11 +127,21 @@ impl Files {
     }
 
     async fn count_hour(&self, location: &Location) -> Result<(), UserError> {
-        let (_writing, layout) = (self.writing.lock(&location.source()).await, &self.options.layout);
+        let _writing = self.writing.lock(&location.source()).await;
+        let layout = &self.options.layout;
         match Ledger::read(layout, location).await?.filter(|ledger| ledger.phase.has_content()) {
             Some(ledger) => Ledger { hours_aside: ledger.hours_aside + 1, ..ledger }.write(layout, location).await,
             None => Ok(()),
         }
+    }
+
+    /// Whether replaced content may be deleted. Without a ledger it may not.
+    async fn is_spent(&self, location: &Location) -> Result<bool, UserError> {
+        let Some(ledger) = Ledger::read(&self.options.layout, location).await? else { return Ok(false) };
+        // Its first hour was not a whole one.
+        let has_had_its_week = ledger.hours_aside > KEPT_HOURS;
+        let was_cut_off = !ledger.phase.has_content();
+        Ok(has_had_its_week || was_cut_off)
     }
 
     /// Deletes replaced content that has had its week, and copies that were cut off. `now` is on the monotonic clock.
@@ -137,16 +153,11 @@ impl Files {
             if has_hour_ended {
                 self.count_hour(&location).await?;
             }
-            let is_spent = async || {
-                let ledger = Ledger::read(&self.options.layout, &location).await?;
-                // Its first hour was not a whole one.
-                let is_spent = |ledger: Ledger| ledger.hours_aside > KEPT_HOURS || !ledger.phase.has_content();
-                Ok::<_, UserError>(ledger.is_some_and(is_spent))
-            };
+
             // The first look keeps this loop from taking a lock that would refuse an operator's command.
-            if is_spent().await?
+            if self.is_spent(&location).await?
                 && let Some(_command) = self.volume_commands.try_lock(&name)
-                && is_spent().await?
+                && self.is_spent(&location).await?
             {
                 let _writing = self.writing.lock(&name).await;
                 self.delete_data(&location).await?;

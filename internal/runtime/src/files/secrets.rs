@@ -92,7 +92,8 @@ impl Files {
         else {
             return Ok(());
         };
-        let (layout, mounts) = (&self.options.layout, &service.container.secrets);
+        let layout = &self.options.layout;
+        let mounts = &service.container.secrets;
         let directory = layout.secrets_directory(replica);
         let location = Location::Directory(directory.clone());
         let _writing = self.writing.lock(&location.source()).await;

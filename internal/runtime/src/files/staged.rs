@@ -44,8 +44,10 @@ pub(crate) struct Staged {
 impl Files {
     /// Begins a copy of the volume at `source`: with the cached one, or else empty. Without a source it is for another program to write to.
     pub(crate) async fn begin_staged(&self, volume: &str, source: Option<Location>) -> Result<Staged, UserError> {
-        let (name, has_source) = (staged_name(volume), source.is_some());
-        let (_command, location) = (self.volume_commands.lock(&name).await, Location::Volume(name.clone()));
+        let name = staged_name(volume);
+        let has_source = source.is_some();
+        let _command = self.volume_commands.lock(&name).await;
+        let location = Location::Volume(name.clone());
         let is_cached = self.cached.take(&name) && has_source;
         let view = self.store.view();
         let cluster = view.cluster().map(|cluster| (label::CLUSTER_ID.to_owned(), cluster.cluster_id.clone()));
@@ -94,7 +96,11 @@ impl Files {
         for name in self.volumes_with_ledger().filter(|name| name.starts_with(PREFIX)) {
             let location = Location::Volume(name.clone());
             let Some(_no_backup) = self.volume_commands.try_lock(&name) else { continue };
-            if !self.cached.has(&name) && self.engine.volume(&name).await?.as_ref().is_some_and(is_staged) {
+            if self.cached.has(&name) {
+                continue;
+            }
+            let is_our_copy = self.engine.volume(&name).await?.as_ref().is_some_and(is_staged);
+            if is_our_copy {
                 self.delete_left(&location).await?;
             }
         }
@@ -140,7 +146,8 @@ impl Staged {
 
     /// Leaves it for the next backup if there is ample room, and else deletes it. `now` is on the monotonic clock.
     pub(crate) async fn cache(mut self, files: &Files, now: Duration) -> Result<(), UserError> {
-        let (name, room) = (self.name(), self.helper.measure(COPY).await?);
+        let name = self.name();
+        let room = self.helper.measure(COPY).await?;
         let mountpoint = files.engine.volume(&name).await?.map(|found| found.mountpoint).unwrap_or_default();
         // Otherwise the daemon measures another disk than the helper, and would not see this one fill up.
         let is_watched = free_at(&mountpoint).abs_diff(room.free_bytes) < room.free_bytes / 10;

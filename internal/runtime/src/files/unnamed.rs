@@ -25,7 +25,8 @@ impl Files {
             VolumeCopy { is_written: true, ..copy }
         };
         for (path, name) in &holding.mounted {
-            let (_writing, location) = (self.writing.lock(name).await, Location::Volume(name.clone()));
+            let _writing = self.writing.lock(name).await;
+            let location = Location::Volume(name.clone());
             let ledger = Ledger::read(layout, &location).await?;
             if let Some(ledger) = ledger.filter(|ledger| holding.is_up && ledger.look.is_some()) {
                 Ledger { look: None, ..ledger }.write(layout, &location).await?;
@@ -52,7 +53,8 @@ impl Files {
     }
 
     async fn report_own(&self, holding: &Holding, own: VolumeCopy) -> Result<(), UserError> {
-        let (view, name) = (self.store.view(), own.volume.clone());
+        let view = self.store.view();
+        let name = own.volume.clone();
         let Some(record) = holding.record(view.copy_on(&name, self.node), own) else { return Ok(()) };
         // The container may be gone by now, and its volume removed.
         if record.is_file() || self.engine.volume(&name).await?.is_some() {
@@ -79,15 +81,17 @@ impl Files {
 
     /// Looks once into each anonymous volume on which no container runs.
     pub(crate) async fn look_into_idle(&self, holdings: &[Holding]) -> Result<(), UserError> {
-        let (view, mut result) = (self.store.view(), Ok(()));
+        let view = self.store.view();
+        let mut result = Ok(());
         for copy in view.on_node::<VolumeCopy>(self.node).filter(|copy| copy.owner.is_some() && !copy.is_file()) {
             let mounts_it = |holding: &&Holding| holding.mounted.values().any(|own| *own == copy.volume);
             let users = Vec::from_iter(holdings.iter().filter(mounts_it));
             let is_wanted = |replica: &ReplicaDesired| {
                 view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_taken_by(spec, replica))
             };
-            let is_needed = !users.is_empty()
-                || (!copy.writers.is_empty() && view.on_node::<ReplicaDesired>(self.node).any(is_wanted));
+            let is_mounted = !users.is_empty();
+            let is_awaited = || !copy.writers.is_empty() && view.on_node::<ReplicaDesired>(self.node).any(is_wanted);
+            let is_needed = is_mounted || is_awaited();
             if !users.iter().any(|holding| holding.is_up) {
                 result = result.and(self.look_into(&copy.volume, is_needed).await);
             }
@@ -97,7 +101,8 @@ impl Files {
 
     /// Notes the size of a volume. An empty one does not count as written any more, and is deleted unless it `is_needed`.
     async fn look_into(&self, name: &str, is_needed: bool) -> Result<(), UserError> {
-        let (layout, location) = (&self.options.layout, Location::Volume(name.to_owned()));
+        let layout = &self.options.layout;
+        let location = Location::Volume(name.to_owned());
         if self.engine.volume(name).await?.is_none() {
             return if is_needed { Ok(()) } else { self.forget_unwritten(name).await };
         }
@@ -105,7 +110,9 @@ impl Files {
         let before = Ledger::read(layout, &location).await?.unwrap_or_default();
         let is_known = before.look.is_some_and(|look| is_needed || !look.is_empty);
         // A copy from compose waits for its first apply, which must find it.
-        if is_known || before.is_from_compose || !before.phase.has_content() || before.restore_pending || is_busy() {
+        let awaits_first_apply = before.is_from_compose;
+        let is_incomplete = !before.phase.has_content() || before.restore_pending;
+        if is_known || awaits_first_apply || is_incomplete || is_busy() {
             return Ok(());
         }
         // No lock is held for this, so that it delays no start and refuses no command.
@@ -118,14 +125,16 @@ impl Files {
         }
         drop(helper);
         let ledger = Ledger::read(layout, &location).await?.unwrap_or_default();
-        if ledger != before || is_busy() {
+        let has_changed_meanwhile = ledger != before;
+        if has_changed_meanwhile || is_busy() {
             return Ok(());
         }
         let look = Look { is_empty: room.is_some_and(|room| room.is_empty), bytes: room.map(|room| room.used_bytes) };
         Ledger { look: Some(look), ..ledger }.write(layout, &location).await?;
         // The record comes first: a written volume that is gone would make its replica wait.
         self.report_locked(name).await?;
-        if !look.is_empty || is_needed {
+        let is_disposable = look.is_empty && !is_needed;
+        if !is_disposable {
             return Ok(());
         }
         // The removal waits for the end of the helper. A replica may have come during the look, and its start needs the lock.

@@ -34,7 +34,8 @@ impl Files {
     /// A failure for one replica does not hold up the others.
     pub(crate) async fn refresh_secrets(&self) -> Result<(), UserError> {
         let view = self.store.view();
-        let (records, mut result) = (Records::read(&view, self.node), Ok(()));
+        let records = Records::read(&view, self.node);
+        let mut result = Ok(());
         for (id, wanted) in &records.wanted {
             let Some(observed) =
                 records.committed.get(id).filter(|observed| observed.generation == wanted.desired.generation)
@@ -51,19 +52,24 @@ impl Files {
 
     /// The directories of the replicas that are to run here; `None` while the spec of one is missing.
     fn wanted_directories(&self) -> Option<BTreeSet<PathBuf>> {
-        let (view, layout) = (self.store.view(), &self.options.layout);
+        let view = self.store.view();
+        let layout = &self.options.layout;
         let records = Records::read(&view, self.node);
+        if !records.blocked.is_empty() {
+            return None;
+        }
         let directories = records.wanted.values().flat_map(|wanted| {
             let files =
                 wanted.service.container.project_mounts().map(|mount| layout.project_directory(wanted.desired, mount));
             files.chain([layout.secrets_directory(wanted.desired)])
         });
-        records.blocked.is_empty().then(|| directories.collect())
+        Some(directories.collect())
     }
 
     /// `is_mounted` says whether a container may mount a directory. A copy that a container has changed is data, and stays.
     pub(crate) async fn remove_unused(&self, is_mounted: impl Fn(&Path) -> bool) -> Result<(), UserError> {
-        let (layout, mut result) = (&self.options.layout, Ok(()));
+        let layout = &self.options.layout;
+        let mut result = Ok(());
         for path in [children(&layout.secrets), children(&layout.files)].concat() {
             let is_mounted = is_mounted(&path);
             result = result.and(self.remove_if_unused(path, is_mounted).await);
@@ -78,9 +84,12 @@ impl Files {
         }
         let location = Location::Directory(path.clone());
         let Some(_writing) = self.writing.try_lock(&location.source()) else { return Ok(()) };
-        let is_unused =
-            path.is_dir() && !is_mounted && self.wanted_directories().is_some_and(|wanted| !wanted.contains(&path));
-        if !is_unused {
+        if !path.is_dir() || is_mounted {
+            return Ok(());
+        }
+        // While the spec of a replica is missing, any directory may be one of its own.
+        let may_be_wanted = self.wanted_directories().is_none_or(|wanted| wanted.contains(&path));
+        if may_be_wanted {
             return Ok(());
         }
         let ledger = Ledger::read(layout, &location).await?.unwrap_or_default();
@@ -110,7 +119,8 @@ impl Files {
                 let deadline =
                     tokio::time::Instant::now() + crate::container::DEFAULT_GRACE * 2 + super::unnamed::MEASURE_LIMIT;
                 while let Err(error) = self.engine.remove_volume(name).await {
-                    if !matches!(error, EngineError::Conflict { .. }) || attempts.tick().await > deadline {
+                    let is_still_mounted = matches!(error, EngineError::Conflict { .. });
+                    if !is_still_mounted || attempts.tick().await > deadline {
                         return Err(error.into());
                     }
                 }
@@ -121,7 +131,8 @@ impl Files {
 
     /// Removes what a move that has failed left here.
     async fn remove_half_moved(&self, volume: &str) -> Result<(), UserError> {
-        let (layout, location) = (&self.options.layout, Location::Volume(volume.to_owned()));
+        let layout = &self.options.layout;
+        let location = Location::Volume(volume.to_owned());
         let is_half = || async {
             Ledger::read(layout, &location)
                 .await
@@ -141,9 +152,10 @@ impl Files {
     pub(crate) async fn remove_abandoned_helpers(&self, now_ms: u64) -> Result<(), UserError> {
         for id in self.engine.list(label::HELPER, &self.node.to_string()).await? {
             let found = self.engine.inspect(&id).await?;
-            if found.is_some_and(|helper| {
-                helper.state != ProcessState::Running && helper.created_at_ms + ABANDONED_AFTER_MS < now_ms
-            }) {
+            let Some(helper) = found else { continue };
+            let is_running = helper.state == ProcessState::Running;
+            let is_overdue = helper.created_at_ms + ABANDONED_AFTER_MS < now_ms;
+            if is_overdue && !is_running {
                 self.engine.remove(&id, &BTreeSet::new()).await?;
             }
         }

@@ -9,7 +9,7 @@ use jaco_types::UserError;
 
 use super::NodeImages;
 use super::ledger::{Entries, Entry};
-use crate::engine::EngineError;
+use crate::engine::{EngineError, Image};
 
 /// An image without a pin stays this long after its last revision, because only its registry could bring it back. A pinned one goes at
 /// once: the image stores keep it for as long.
@@ -45,6 +45,14 @@ impl Needs {
     }
 }
 
+/// Whether the image that the engine has under an entry's name is still the one that JACO has brought.
+fn is_ours(name: &str, entry: &Entry, image: &Image) -> bool {
+    let is_same_image = entry.id.as_ref().is_none_or(|id| *id == image.id);
+    // An id stands for an image that has lost its name. Any name that it has now is another entry's, or another user's.
+    let was_named_again = name.starts_with("sha256:") && !image.tags.is_empty();
+    is_same_image && !was_named_again
+}
+
 impl NodeImages {
     /// Removes names from the engine, and returns them. An image goes with its last name.
     pub(crate) async fn clean_up(&self, cleanup: Cleanup) -> Result<Vec<String>, UserError> {
@@ -66,12 +74,7 @@ impl NodeImages {
         }
         let mut removed = Vec::new();
         for (name, entry) in self.due(&needs, cleanup).await {
-            // An id stands for an image that has lost its name. Any name that it has now is another entry's, or somebody else's.
-            let is_ours = |image: &crate::engine::Image| {
-                entry.id.as_ref().is_none_or(|id| *id == image.id)
-                    && (!name.starts_with("sha256:") || image.tags.is_empty())
-            };
-            let image = self.engine.image(&name).await?.filter(is_ours);
+            let image = self.engine.image(&name).await?.filter(|image| is_ours(&name, &entry, image));
             let is_used = image.as_ref().is_some_and(|image| used.contains(&image.id));
             // The engine is slow, and an apply or a build may have come meanwhile.
             let promised = self.promised();
@@ -79,8 +82,12 @@ impl NodeImages {
                 continue;
             }
             if cleanup == Cleanup::Preview {
-                removed.extend(image.filter(|_| !is_used).map(|_| name));
-            } else if image.is_none() {
+                if image.is_some() && !is_used {
+                    removed.push(name);
+                }
+                continue;
+            }
+            if image.is_none() {
                 self.ledger.remove(&name).await;
             } else if !is_used && self.engine.remove_image(&name).await.is_ok() {
                 self.ledger.remove(&name).await;
@@ -101,7 +108,8 @@ impl NodeImages {
     /// The entries whose time has come.
     async fn due(&self, needs: &Needs, cleanup: Cleanup) -> Entries {
         let is_short = self.images.as_ref().is_some_and(|images| images.is_short_of_room());
-        let (now, mut due) = (self.clock.monotonic(), Entries::new());
+        let now = self.clock.monotonic();
+        let mut due = Entries::new();
         let note = |entries: &mut Entries| {
             for (name, entry) in entries {
                 if needs.include(name, entry) {
@@ -116,7 +124,9 @@ impl NodeImages {
                     Cleanup::Routine | Cleanup::Prune | Cleanup::Preview => UNPINNED_STAYS,
                 };
                 let is_put_off = cleanup == Cleanup::Routine && now < entry.next_try;
-                if now >= *entry.unneeded_since.get_or_insert(now) + stays && !is_put_off {
+                let unneeded_since = *entry.unneeded_since.get_or_insert(now);
+                let has_stayed_long_enough = now >= unneeded_since + stays;
+                if has_stayed_long_enough && !is_put_off {
                     due.insert(name.clone(), entry.clone());
                 }
             }

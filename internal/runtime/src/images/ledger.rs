@@ -63,7 +63,8 @@ impl Ledger {
         let before = serde_json::to_vec(&*entries).unwrap_or_default();
         let result = change(&mut entries);
         let after = serde_json::to_vec(&*entries).unwrap_or_default();
-        if let Some(path) = self.path.clone().filter(|_| after != before)
+        if after != before
+            && let Some(path) = self.path.clone()
             && let Ok(Err(error)) = tokio::task::spawn_blocking(move || replace(&path, &after)).await
         {
             tracing::warn!(%error, "the list of the images that JACO has brought cannot be written");

@@ -26,7 +26,8 @@ pub(crate) struct Pinned {
 
 impl Pinned {
     pub(crate) fn of(service: &ServiceSpec) -> Option<Pinned> {
-        let (container, has_registry) = (&service.container, service.image_source == ImageSource::Registry);
+        let container = &service.container;
+        let has_registry = service.image_source == ImageSource::Registry;
         Some(Pinned {
             digest: container.pin()?.to_owned(),
             name: container.engine_image(),
@@ -64,10 +65,10 @@ fn login_of(registry: &Registry) -> Login {
 
 /// The engine only knows that a request to the registry on loopback has failed. The image store knows why.
 fn cause(registry: &Registry, error: EngineError) -> PinnedError {
-    registry
-        .failure()
-        .filter(|_| !error.is_unreachable() && !error.lacks_room())
-        .map_or(PinnedError::Engine(error), PinnedError::from)
+    match registry.failure() {
+        Some(failure) if !error.is_unreachable() && !error.lacks_room() => failure.into(),
+        Some(_) | None => PinnedError::Engine(error),
+    }
 }
 
 impl NodeImages {
@@ -192,7 +193,8 @@ impl NodeImages {
         call: impl Future<Output = Result<(), EngineError>>,
     ) -> Result<(), EngineError> {
         let id = async || self.engine.image(name).await.map(|image| image.map(|image| image.id));
-        let (before, entry) = (id().await, self.ledger.get(name).await);
+        let before = id().await;
+        let entry = self.ledger.get(name).await;
         call.await?;
         let (Ok(before), Ok(Some(after))) = (before, id().await) else { return Ok(()) };
         let was_ours = entry.as_ref().is_some_and(|entry| entry.id == before);

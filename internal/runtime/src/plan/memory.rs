@@ -49,6 +49,14 @@ pub(super) struct ClosedPort {
     pub(super) since_ms: u64,
 }
 
+/// A failure that was counted, with what is needed to take it back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct CountedFailure {
+    /// Monotonic time.
+    at_ms: u64,
+    failures_before: u32,
+}
+
 /// Whether the image of the wanted generation is on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ImageState {
@@ -194,8 +202,13 @@ pub struct Memory {
     pub(super) cut_off_at: Option<u64>,
     /// The last ten states.
     pub history: Vec<StateChange>,
-    /// Monotonic time of the last failure, and the failure counter before it: restored when the engine's shutdown caused the failure.
-    pub(super) undo: Option<(u64, u32)>,
+    /// The last failure, which is taken back when the engine's shutdown has caused it.
+    pub(super) undo: Option<CountedFailure>,
+}
+
+/// When a container's last run has ended, on the wall clock; now, if it is still up.
+fn end_ms(container: &Container, now: Now) -> u64 {
+    if container.is_up() { now.wall_ms } else { container.finished_at_ms.unwrap_or(now.wall_ms) }
 }
 
 impl Memory {
@@ -204,13 +217,14 @@ impl Memory {
         let run =
             observed.container_id.clone().map(|container| Run { container, started_at_ms: observed.started_at_ms });
         let failed = observed.failures > 0 || observed.code.is_some();
+        let is_running = observed.state == ReplicaState::Running;
         Memory {
             generation: observed.generation,
             attempt: observed.attempt,
             failures: observed.failures,
             restart_count: observed.restart_count,
-            passed: run.clone().filter(|_| observed.state == ReplicaState::Running && observed.trial.is_none()),
-            judged: run.filter(|_| failed && observed.state != ReplicaState::Running),
+            passed: if is_running && observed.trial.is_none() { run.clone() } else { None },
+            judged: if failed && !is_running { run } else { None },
             ending: failed.then(|| Ending::read(&observed.details)),
             history: observed.history.clone(),
             mishaps: observed.mishaps.clone(),
@@ -290,9 +304,10 @@ impl Memory {
         if ran >= self.policy.window_ms() {
             self.failures = 0;
         }
-        self.undo = Some((now.mono_ms, self.failures));
+        self.undo = Some(CountedFailure { at_ms: now.mono_ms, failures_before: self.failures });
         if ended && cause == EndCause::Program && self.policy.is_success(container.exit_code) {
-            (self.final_state, self.failures) = (Some(FinalState::Completed), 0);
+            self.final_state = Some(FinalState::Completed);
+            self.failures = 0;
             // An earlier run is no longer its last ending.
             self.mishaps.last_ending = None;
             return;
@@ -302,7 +317,7 @@ impl Memory {
         self.recent.retain(|at| at + FLAP_WINDOW_MS > now.mono_ms);
         self.recent.push(now.mono_ms);
         let ending = Ending::of(container, cause);
-        let at_ms = container.finished_at_ms.filter(|_| ended).unwrap_or(now.wall_ms);
+        let at_ms = end_ms(container, now);
         self.mishaps.last_ending =
             Some(LastEnding { at_ms, exit_code: ending.exit_code, out_of_memory: ending.oom_killed });
         self.ending = Some(ending);
@@ -315,7 +330,7 @@ impl Memory {
     fn note_missed_kill(&mut self, container: &Container, now: Now) {
         let is_known = self.mishaps.memory_kills_ms.last().copied() >= container.started_at_ms;
         if container.oom_killed && !is_known {
-            let at_ms = container.finished_at_ms.filter(|_| !container.is_up()).unwrap_or(now.wall_ms);
+            let at_ms = end_ms(container, now);
             self.mishaps.note_memory_kill(at_ms.max(container.started_at_ms.unwrap_or(0)));
         }
     }
@@ -364,7 +379,7 @@ impl Memory {
 
     /// How long the failed run had served, milliseconds.
     fn served_ms(&self, container: &Container, run: &Run, now: Now) -> u64 {
-        let end = container.finished_at_ms.filter(|_| !container.is_up()).unwrap_or(now.wall_ms);
+        let end = end_ms(container, now);
         match &self.running_since {
             Some((known, since)) if known == run => end.saturating_sub(*since),
             _ if container.health.is_none() => end.saturating_sub(container.started_at_ms.unwrap_or(end)),
@@ -374,10 +389,10 @@ impl Memory {
 
     /// The engine went away: takes back a failure that was counted just before, because the engine's shutdown has caused it.
     pub fn engine_lost(&mut self, now: Now) {
-        if let Some((at, failures)) = self.undo.take()
-            && at + ENGINE_STOP_MS > now.mono_ms
+        if let Some(counted) = self.undo.take()
+            && counted.at_ms + ENGINE_STOP_MS > now.mono_ms
         {
-            self.failures = failures;
+            self.failures = counted.failures_before;
             self.final_state = None;
             self.attempt_now();
             self.recent.pop();
@@ -455,7 +470,10 @@ impl Memory {
                 self.withdrawing.remove(container);
                 self.restart_count = self.restart_count.saturating_add(u32::from(*again));
             }
-            Step::Examine { run, .. } => (self.passed, self.closed) = (Some(run.clone()), None),
+            Step::Examine { run, .. } => {
+                self.passed = Some(run.clone());
+                self.closed = None;
+            }
             Step::Create
             | Step::Rename { .. }
             | Step::Withdraw { .. }

@@ -40,7 +40,9 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     let is_awaited = |old: &&&Container| old.is_up() || memory.problem.is_none();
     let is_replaced =
         matches!(status.state, ReplicaState::Running | ReplicaState::Completed) && split.current.is_some();
-    if let Some(old) = split.outgoing.iter().find(is_awaited).filter(|_| is_replaced) {
+    if let Some(old) = split.outgoing.iter().find(is_awaited)
+        && is_replaced
+    {
         status.details.insert(jaco_types::OLD_CONTAINER_DETAIL.to_owned(), old.id.clone());
     }
     if world.facts.shutdown_since_ms.is_some()
@@ -62,7 +64,10 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         details: status.details,
         container_id: split.current.map(|container| container.id.clone()),
         image: wanted.service.container.image.clone(),
-        endpoints: split.current.filter(|_| serves).map(|current| endpoints(wanted, current)).unwrap_or_default(),
+        endpoints: match split.current {
+            Some(current) if serves => endpoints(wanted, current),
+            Some(_) | None => Default::default(),
+        },
         outgoing,
         trial: trial::judge(world, wanted, memory, split.current).map(|verdict| verdict.state),
         starting_endpoints: split

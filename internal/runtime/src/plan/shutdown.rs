@@ -23,7 +23,8 @@ pub(super) fn waits_until(world: &World<'_>, id: &ReplicaId, since_ms: u64) -> O
             && wanted.service.depends_on.contains_key(&own.service)
             && to_stop(world, other).is_some()
     });
-    Some(since_ms + ORDER_LIMIT_MS).filter(|until| is_needed && *until > world.facts.now.mono_ms)
+    let until = since_ms + ORDER_LIMIT_MS;
+    (is_needed && until > world.facts.now.mono_ms).then_some(until)
 }
 
 /// Whether nothing is left to stop.

@@ -45,7 +45,10 @@ pub(super) fn judge(
     memory: &Memory,
     current: Option<&Container>,
 ) -> Option<Verdict> {
-    let trial = wanted.desired.trial.filter(|_| memory.final_state != Some(FinalState::Completed))?;
+    let trial = wanted.desired.trial?;
+    if memory.final_state == Some(FinalState::Completed) {
+        return None;
+    }
     let now = world.facts.now;
     let is_own_problem = memory
         .problem
@@ -85,9 +88,10 @@ pub(super) fn judge(
 pub(super) fn routed_ports(wanted: &Wanted<'_>, container: &Container) -> Vec<SocketAddr> {
     let first_network = wanted.deployment.networks_of(wanted.service).into_iter().next();
     let address = first_network.and_then(|network| *container.networks.get(&network.scope.engine_name())?);
-    let Some(address) = address.filter(|_| container.health.is_none() && !wanted.desired.is_run()) else {
+    let Some(address) = address else { return Vec::new() };
+    if container.health.is_some() || wanted.desired.is_run() {
         return Vec::new();
-    };
+    }
     let routes = wanted.deployment.routes.iter();
     let served = routes.filter(|route| route.service == wanted.desired.service && route.options.redirect.is_none());
     let ports: BTreeSet<u16> = served.map(|route| route.port).collect();

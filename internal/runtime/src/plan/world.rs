@@ -152,7 +152,7 @@ fn has_older_data(world: &World<'_>, container: &Container) -> bool {
 
 /// Whether the container was made in the epoch of the slot that this node has. Without a slot any epoch is accepted.
 fn is_of_epoch(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
-    let held = world.facts.permits.epochs.get(&wanted.desired.id).filter(|_| wanted.service.exclusive);
+    let held = if wanted.service.exclusive { world.facts.permits.epochs.get(&wanted.desired.id) } else { None };
     held.is_none_or(|held| epoch_of(container) == Some(held.to_string().as_str()))
 }
 

@@ -99,7 +99,10 @@ impl Runtime {
         let mut containers = self.compose_containers(COMPOSE_PROJECT, project).await?;
         let mut uses = BTreeMap::new();
         for volume in self.engine().volumes(COMPOSE_PROJECT, project).await? {
-            if let Some(key) = volume.labels.get(VOLUME).filter(|_| !volume.labels.contains_key(label::CLUSTER_ID)) {
+            let is_of_cluster = volume.labels.contains_key(label::CLUSTER_ID);
+            if let Some(key) = volume.labels.get(VOLUME)
+                && !is_of_cluster
+            {
                 uses.insert(volume.name.clone(), ComposeUse::Named(key.clone()));
             }
         }
@@ -111,7 +114,8 @@ impl Runtime {
                 continue;
             };
             for (path, name) in &container.anonymous {
-                let (service, path) = (container.label(SERVICE).to_owned(), path.clone());
+                let service = container.label(SERVICE).to_owned();
+                let path = path.clone();
                 uses.entry(name.clone()).or_insert(ComposeUse::Anonymous { service, number, path });
             }
         }
@@ -145,7 +149,8 @@ impl Runtime {
         deployment: &DeploymentName,
         owner: Option<DataOwner>,
     ) -> Result<(), UserError> {
-        let (files, location) = (&self.shared.runner.files, Location::Volume(name.to_owned()));
+        let files = &self.shared.runner.files;
+        let location = Location::Volume(name.to_owned());
         let _command = self.lock_volume(name)?;
         if self.compose_volumes(project).await?.iter().all(|volume| volume.name != source) {
             let text = format!("the compose project {project} has no volume {source} on this node");
@@ -153,11 +158,9 @@ impl Runtime {
         }
         let started_at_ms = self.last_start(source).await?;
         let writing = files.writing.lock(name).await;
-        if files
-            .find(name)
-            .await?
-            .is_some_and(|found| found.ledger.phase.has_content() && !found.ledger.is_from_compose)
-        {
+        let earlier = files.find(name).await?.map(|found| found.ledger);
+        let has_own_data = earlier.is_some_and(|ledger| ledger.phase.has_content() && !ledger.is_from_compose);
+        if has_own_data {
             let view = self.shared.store.view();
             let name = view.copy_on(name, self.shared.node).map_or_else(|| name.to_owned(), VolumeCopy::name);
             return Err(conflict(format!(

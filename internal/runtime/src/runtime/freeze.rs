@@ -138,7 +138,8 @@ impl Settled {
         if self.containers.is_empty() {
             return work.await;
         }
-        let (shared, engine) = (&self.shared, &*self.shared.runner.engine);
+        let shared = &self.shared;
+        let engine = &*self.shared.runner.engine;
         let _turn = shared.frozen.turn.lock().await;
         let mut freezer = shared.runner.files.start_freezer().await?;
         // A container that a user has paused stays so, and shows as that.
@@ -229,7 +230,8 @@ async fn work_while_frozen(
     freezer: &mut Freezer,
     work: impl Future<Output = Result<(), UserError>>,
 ) -> Option<Result<(), Failure>> {
-    let (mut said, mut worked) = (freezer.next().await?, None);
+    let mut said = freezer.next().await?;
+    let mut worked = None;
     if said == Said::Frozen {
         said = tokio::select! {
             early = freezer.next() => early?,

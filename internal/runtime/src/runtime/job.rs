@@ -21,7 +21,11 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
     let target = world.records.wanted.get(&id).map(|wanted| Target {
         desired: wanted.desired.clone(),
         raft_index: wanted.raft_index,
-        epoch: world.facts.permits.epochs.get(&wanted.desired.id).copied().filter(|_| wanted.service.exclusive),
+        epoch: if wanted.service.exclusive {
+            world.facts.permits.epochs.get(&wanted.desired.id).copied()
+        } else {
+            None
+        },
         spec: Arc::new(wanted.deployment.clone()),
         limited_binds: wanted.limited_binds,
         one_off: None,
@@ -75,7 +79,8 @@ fn addresses(world: &World<'_>, container: &str) -> Vec<IpAddr> {
 /// The anonymous volumes that the next container of a replica takes over, by their path in it. The records say which, and the previous
 /// container for those that have none yet.
 fn volumes_to_take_over(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<String, String> {
-    let (view, node) = (world.records.view, world.records.node);
+    let view = world.records.view;
+    let node = world.records.node;
     let mut volumes = volumes_of_previous(world, &wanted.desired.id);
     volumes.retain(|_, volume| view.copy_on(volume, node).is_none());
     let mut recorded = Vec::from_iter(view.on_node::<VolumeCopy>(node));
@@ -100,8 +105,10 @@ fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, St
 fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<String> {
     // A forced drain moves replicas without their data, and promises that the data stays.
     let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
-    let keeps_all = left_by(world, removed).is_some()
-        || operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
+    let is_forced_drain =
+        operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
+    let gets_records = left_by(world, removed).is_some();
+    let keeps_all = gets_records || is_forced_drain;
     let mounted = world.facts.containers.get(removed).into_iter().flat_map(|container| container.anonymous.values());
     let recorded = mounted.filter(|volume| world.records.view.copy_on(volume, world.records.node).is_some());
     let remaining =
@@ -152,7 +159,9 @@ fn are_of_one_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Conta
 /// Whether a container, and every container whose namespaces it shares, has the spec of its service in this revision and mounts nothing
 /// from the node that the revision does not give them.
 fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Container) -> bool {
-    let (mut open, mut seen, mut services) = (vec![container], BTreeSet::new(), Vec::new());
+    let mut open = vec![container];
+    let mut seen = BTreeSet::new();
+    let mut services = Vec::new();
     while let Some(container) = open.pop() {
         if !seen.insert(container.id.as_str()) {
             continue;
@@ -185,9 +194,14 @@ fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Contain
 
 /// The paths of the node and the named volumes that these services mount, also through `volumes_from`.
 fn sources<'a>(revision: &'a DeploymentSpec, services: Vec<&'a ServiceName>) -> BTreeSet<String> {
-    let (mut open, mut seen, mut sources) = (services, BTreeSet::new(), BTreeSet::new());
+    let mut open = services;
+    let mut seen = BTreeSet::new();
+    let mut sources = BTreeSet::new();
     while let Some(name) = open.pop() {
-        let Some(service) = revision.services.get(name).filter(|_| seen.insert(name)) else { continue };
+        let Some(service) = revision.services.get(name) else { continue };
+        if !seen.insert(name) {
+            continue;
+        }
         for mount in &service.container.mounts {
             match mount {
                 Mount::Volume { source, .. } => {

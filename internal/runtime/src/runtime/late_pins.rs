@@ -20,7 +20,10 @@ impl Shared {
         let request = || PullRequest::of(&self.store.view().with_late_pin(names, service));
         let login = || self.runner.specs.login(&service.container.image);
         let pulled = self.pulls.ensure(request(), login(), &on_progress, on_begin).await?;
-        let Some(digest) = pulled.filter(|_| self.store.view().is_pinned_by_pull(service)) else { return Ok(()) };
+        let Some(digest) = pulled else { return Ok(()) };
+        if !self.store.view().is_pinned_by_pull(service) {
+            return Ok(());
+        }
         let pin = LatePin { deployment: names.0.clone(), service: names.1.clone(), spec_hash: service.hash(), digest };
         let mut transaction = Transaction::new(Actor::Runtime);
         transaction.check_absent::<LatePin>(pin.key()).put(pin);

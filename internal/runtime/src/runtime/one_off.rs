@@ -35,7 +35,9 @@ impl Runtime {
         service: &ServiceName,
         command: ExecCommand,
     ) -> Result<(StartedExec, Intervention), UserError> {
-        let (shared, view, terminal) = (&self.shared, self.shared.store.view(), command.terminal);
+        let shared = &self.shared;
+        let view = self.shared.store.view();
+        let terminal = command.terminal;
         let changed = || UserError::new(ErrorCode::Conflict, "the deployment has changed meanwhile; try again");
         let stored =
             view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision)).ok_or_else(changed)?;

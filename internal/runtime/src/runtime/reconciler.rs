@@ -152,7 +152,7 @@ impl Reconciler {
         let mut wake_at = self.pass();
         loop {
             pulse.beat();
-            let renewals = self.follows_lease().then_some(lease.as_mut()).flatten();
+            let renewals = if self.follows_lease() { lease.as_mut() } else { None };
             let wait = Duration::from_millis(wake_at.saturating_sub(self.now().mono_ms));
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
@@ -267,7 +267,8 @@ impl Reconciler {
     fn reconcile(&mut self, records: &Records<'_>, cluster: &ClusterMeta, now: Now) -> Option<u64> {
         let permits = self.permits(records.view, now);
         let EngineState::Up(engine) = &mut self.engine else { return None };
-        let (api, watched) = (engine.api, std::mem::replace(&mut engine.watched, true));
+        let api = engine.api;
+        let watched = std::mem::replace(&mut engine.watched, true);
         self.deployments.clone_from(&records.deployments);
         let users = Users { records, containers: &self.containers, busy: &self.busy };
         self.shared.interventions.send_if_modified(|all| all.advance_holds(&users));
@@ -294,7 +295,9 @@ impl Reconciler {
         let mut world = World::new(records, facts, &mut self.memory);
         self.shared.runner.progress.retain(|id| world.knows(id));
         let plan = plan(&world);
-        if let Some(since_ms) = shutdown_since_ms.filter(|_| shutdown::is_over(&world)) {
+        if let Some(since_ms) = shutdown_since_ms
+            && shutdown::is_over(&world)
+        {
             let over = Shutdown::Over { since_ms };
             self.shared.shutdown.send_if_modified(|state| std::mem::replace(state, over) != over);
         }

@@ -167,7 +167,9 @@ pub(super) fn node_status(
     }
     let schedulable = status.state == NodeState::Ready;
     let mut transaction = Transaction::new(Actor::Runtime);
-    if let Some(reason) = unisolated.filter(|_| before.is_none_or(|before| !before.details.contains_key("isolation"))) {
+    if let Some(reason) = unisolated
+        && before.is_none_or(|before| !before.details.contains_key("isolation"))
+    {
         let hostname = view.get::<Node>(&key).map(|node| node.hostname.to_string()).unwrap_or_default();
         transaction.audit(
             "isolation_unavailable",

@@ -55,7 +55,8 @@ fn conflict(text: String) -> UserError {
 
 /// The error for a hold that has got no further in time.
 fn not_held(hold: &Hold) -> UserError {
-    let (hours, seconds) = (JOB_LIMIT.as_secs() / 3600, STOP_LIMIT.as_secs());
+    let hours = JOB_LIMIT.as_secs() / 3600;
+    let seconds = STOP_LIMIT.as_secs();
     conflict(match hold {
         Hold::Awaiting(task) => format!(
             "{task} has not ended within {hours} hours, so nothing was stopped or copied; \
@@ -80,7 +81,9 @@ impl Runtime {
     /// The cluster's volumes and recorded files on this node.
     pub async fn volumes(&self) -> Result<Vec<ListedVolume>, UserError> {
         const NAMED_FILES: usize = 100;
-        let (view, files, mut listed) = (self.shared.store.view(), &self.shared.runner.files, Vec::new());
+        let view = self.shared.store.view();
+        let files = &self.shared.runner.files;
+        let mut listed = Vec::new();
         let mut found = Vec::new();
         for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
             let ledger = self.shared.ledger(&Location::Volume(volume.name.clone())).await?;
@@ -106,8 +109,8 @@ impl Runtime {
             let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
             // An empty volume in the place of a written one must show as missing.
             if ledger.phase.has_content() || !(had_data || volume.replaced_at_ms().is_some()) {
-                let (kept_files, bytes) =
-                    (ledger.kept_paths().take(NAMED_FILES).collect(), ledger.look.and_then(|look| look.bytes));
+                let kept_files = ledger.kept_paths().take(NAMED_FILES).collect();
+                let bytes = ledger.look.and_then(|look| look.bytes);
                 listed.push(ListedVolume { volume, kept_files, bytes });
             }
         }
@@ -123,8 +126,8 @@ impl Runtime {
     async fn locate(&self, name: &str) -> Result<Location, UserError> {
         let is_recorded = self.shared.store.view().unnamed_copy(name).is_some();
         let found = self.shared.runner.files.find(name).await?;
-        let found =
-            found.filter(|found| is_recorded || found.volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id()));
+        let has_our_label = |volume: &Volume| volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id());
+        let found = found.filter(|found| is_recorded || has_our_label(&found.volume));
         found.map(|found| found.location).ok_or_else(|| {
             UserError::new(
                 ErrorCode::VolumeNotFound,
@@ -135,13 +138,15 @@ impl Runtime {
 
     /// Makes an empty volume, or the directory of a file, unless the node has it. No container starts on it.
     async fn make(&self, spec: &DeploymentSpec, name: &str) -> Result<(), UserError> {
-        let (files, view) = (&self.shared.runner.files, self.shared.store.view());
+        let files = &self.shared.runner.files;
+        let view = self.shared.store.view();
         let Some(copy) = view.unnamed_copy(name) else {
             let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name);
             let key = key.ok_or_else(|| conflict(format!("no service mounts {name}")))?;
             return self.shared.runner.ensure_volume(&self.cluster_id(), spec, key).await?;
         };
-        let (_writing, layout) = (files.writing.lock(name).await, &files.options.layout);
+        let _writing = files.writing.lock(name).await;
+        let layout = &files.options.layout;
         if files.find(name).await?.is_some() {
             return Ok(());
         }
@@ -180,7 +185,8 @@ impl Runtime {
     pub async fn open_for_move(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
         self.remove_cached_copies().await;
         self.refuse_mounted(name)?;
-        let (view, command) = (self.shared.store.view(), self.lock_volume(name)?);
+        let view = self.shared.store.view();
+        let command = self.lock_volume(name)?;
         // A missing image must show before the services are stopped.
         for (service_name, service) in &spec.services {
             if view.has_data_in(spec, service_name, name) {
@@ -211,7 +217,8 @@ impl Runtime {
     /// Opens a volume, and makes it if it is missing. Such a volume counts as missing until a restore has filled it.
     pub async fn open_for_restore(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
         self.remove_cached_copies().await;
-        let (files, command) = (&self.shared.runner.files, self.lock_volume(name)?);
+        let files = &self.shared.runner.files;
+        let command = self.lock_volume(name)?;
         let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name && spec.holds_its_data(key));
         let can_be_made = key.is_some() || self.shared.store.view().unnamed_copy(name).is_some();
         if !can_be_made || files.has_content(name).await? {
@@ -240,7 +247,8 @@ impl Runtime {
 
     /// Deletes a volume that no replica mounts.
     pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
-        let (_command, location) = (self.lock_volume(name)?, self.locate(name).await?);
+        let _command = self.lock_volume(name)?;
+        let location = self.locate(name).await?;
         self.refuse_mounted(name)?;
         self.shared.runner.files.remove_cached_of(name).await;
         let _writing = self.shared.runner.files.writing.lock(&location.source()).await;
@@ -266,7 +274,8 @@ impl Runtime {
         names: &[String],
         report: impl Fn(&str),
     ) -> Result<(Intervention, Vec<String>), UserError> {
-        let (files, mut volumes) = (&self.shared.runner.files, BTreeSet::new());
+        let files = &self.shared.runner.files;
+        let mut volumes = BTreeSet::new();
         for name in names {
             volumes.insert(files.find(name).await?.map_or_else(|| name.clone(), |found| found.location.source()));
         }
@@ -275,7 +284,8 @@ impl Runtime {
         let intervention = Intervention::begin(&self.shared.interventions, own);
         let mut changes = self.shared.interventions.subscribe();
         let begun = Instant::now();
-        let (mut known, mut deadline) = (Hold::Requested, begun + STOP_LIMIT);
+        let mut known = Hold::Requested;
+        let mut deadline = begun + STOP_LIMIT;
         loop {
             let state = |all: &Interventions| all.holds.get(&volumes).map(|held| held.state.clone());
             let change = changes.wait_for(|all| state(all).as_ref() != Some(&known));
@@ -301,7 +311,8 @@ impl Runtime {
     /// Runs the `pre_backup` commands of the running replicas on these volumes, each once. Returns whether there was one.
     pub async fn run_pre_backup(&self, volumes: &[String]) -> Result<bool, UserError> {
         let view = self.shared.store.view();
-        let (records, mut has_run) = (Records::read(&view, self.shared.node), false);
+        let records = Records::read(&view, self.shared.node);
+        let mut has_run = false;
         let mounting = volumes.iter().flat_map(|volume| records.mounting(volume));
         let replicas = BTreeMap::from_iter(mounting.map(|wanted| (&wanted.desired.id, wanted)));
         for wanted in replicas.into_values() {
@@ -384,7 +395,8 @@ impl OpenVolume {
         self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;
         let operation = if self.is_file() { Operation::RestoreFile } else { Operation::Restore };
         // The helper replaces nothing before the end of its input. So a restore that fails earlier leaves no copy for `--undo` to find.
-        let (aside, files) = (self.aside.take(), &self.shared.runner.files);
+        let aside = self.aside.take();
+        let files = &self.shared.runner.files;
         let confirm = async move {
             if let Some(aside) = aside {
                 aside.confirm(files).await?;

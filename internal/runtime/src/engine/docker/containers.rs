@@ -97,6 +97,7 @@ impl EngineContainers for DockerEngine {
             let keeps_some = !kept_volumes.is_empty();
             let options = RemoveContainerOptionsBuilder::new().v(!keeps_some).force(true).build();
             gone_is_fine(self.bounded("remove", LONG, docker.remove_container(container, Some(options))).await)?;
+            // A container that was not described has no known volumes, so none is removed.
             let volumes = found.map(|found| mounted_volumes::of_container(&found, keeps_some)).unwrap_or_default();
             for volume in volumes.difference(kept_volumes) {
                 let call = docker.remove_volume(volume, None::<RemoveVolumeOptions>);

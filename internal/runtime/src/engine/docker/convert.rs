@@ -274,7 +274,7 @@ pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> 
     })?;
     let action = event.action.unwrap_or_default();
     let at_ms = event.time_nano.map(|nanos| nanos.unsigned_abs() / 1_000_000);
-    let memory_kill_ms = at_ms.filter(|_| action == "oom");
+    let memory_kill_ms = if action == "oom" { at_ms } else { None };
     let signal = (action == "kill").then(|| SentSignal {
         number: actor.attributes.unwrap_or_default().get("signal").and_then(|text| text.parse().ok()).unwrap_or(0),
         at_ms: at_ms.unwrap_or(u64::MAX),
@@ -330,7 +330,9 @@ impl Layers {
     pub(super) fn note(&mut self, message: &CreateImageInfo) -> PullProgress {
         let status = message.status.as_deref().unwrap_or_default();
         // In a "Pulling from …" message the id is the image's tag, not a layer.
-        if let Some(id) = message.id.as_deref().filter(|_| !status.starts_with("Pulling from")) {
+        if let Some(id) = message.id.as_deref()
+            && !status.starts_with("Pulling from")
+        {
             let layer = self.layers.entry(id.to_owned()).or_default();
             if let (true, Some(detail)) = (status == "Downloading", &message.progress_detail) {
                 layer.done = detail.current.and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(layer.done);

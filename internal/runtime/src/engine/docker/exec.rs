@@ -31,7 +31,7 @@ impl DockerEngine {
     pub(super) async fn start_exec(&self, container: &str, command: ExecCommand) -> Result<StartedExec, EngineError> {
         let docker = self.client().await?;
         let terminal = command.terminal;
-        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+        let non_empty = |text: String| (!text.is_empty()).then_some(text);
         let options = CreateExecOptions {
             attach_stdin: Some(command.stdin),
             attach_stdout: Some(true),
@@ -192,11 +192,12 @@ fn take(
     frame: &mut Option<(OutputStream, usize)>,
 ) -> Option<(OutputStream, Bytes)> {
     while framed && frame.is_none() {
-        let (kind, mut length) = (*buffer.first()?, buffer.get(FRAME_HEAD - 4..FRAME_HEAD)?);
+        let kind = *buffer.first()?;
+        let mut length = buffer.get(FRAME_HEAD - 4..FRAME_HEAD)?;
         let length = length.get_u32();
         let stream = if kind == 2 { OutputStream::Stderr } else { OutputStream::Stdout };
         buffer.advance(FRAME_HEAD);
-        *frame = Some((stream, length as usize)).filter(|(_, length)| *length > 0);
+        *frame = (length > 0).then_some((stream, length as usize));
     }
     let (stream, left) = frame.unwrap_or((OutputStream::Stdout, usize::MAX));
     let piece = buffer.split_to(buffer.len().min(left).min(PIECE)).freeze();
@@ -204,7 +205,8 @@ fn take(
         return None;
     }
     if framed {
-        *frame = Some((stream, left - piece.len())).filter(|(_, left)| *left > 0);
+        let left = left - piece.len();
+        *frame = (left > 0).then_some((stream, left));
     }
     Some((stream, piece))
 }

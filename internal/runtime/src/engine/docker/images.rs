@@ -116,7 +116,8 @@ impl EngineImages for DockerEngine {
 
     fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> Call<'a, ()> {
         async move {
-            let (docker, (repository, tag)) = (self.client().await?, repository_and_tag(tag));
+            let docker = self.client().await?;
+            let (repository, tag) = repository_and_tag(tag);
             let options = TagImageOptionsBuilder::new().repo(repository).tag(tag).build();
             self.bounded("tag image", SHORT, docker.tag_image(image, Some(options))).await
         }
@@ -147,7 +148,8 @@ impl EngineImages for DockerEngine {
 
     fn push<'a>(&'a self, reference: &'a str, login: Login) -> Call<'a, ()> {
         Box::pin(async move {
-            let (docker, (repository, tag)) = (self.client().await?, repository_and_tag(reference));
+            let docker = self.client().await?;
+            let (repository, tag) = repository_and_tag(reference);
             let options = PushImageOptionsBuilder::new().tag(tag).build();
             let messages = docker.push_image(repository, Some(options), Some(login::credentials(login)));
             self.bounded("push image", PUSH_LIMIT, messages.map_ok(drop).boxed().try_collect()).await
@@ -165,8 +167,9 @@ impl EngineImages for DockerEngine {
 
     fn remove_image<'a>(&'a self, reference: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
+            let docker = self.client().await?;
             // An image's parents without a name may be another user's build cache.
-            let (docker, options) = (self.client().await?, RemoveImageOptionsBuilder::new().noprune(true).build());
+            let options = RemoveImageOptionsBuilder::new().noprune(true).build();
             let call = docker.remove_image(reference, Some(options), None);
             gone_is_fine(self.bounded("remove image", LONG, call).await.map(drop))
         })
@@ -174,7 +177,8 @@ impl EngineImages for DockerEngine {
 
     fn images_in_use(&self) -> Call<'_, BTreeSet<String>> {
         Box::pin(async move {
-            let (docker, options) = (self.client().await?, ListContainersOptionsBuilder::new().all(true).build());
+            let docker = self.client().await?;
+            let options = ListContainersOptionsBuilder::new().all(true).build();
             let found = self.bounded("list containers", SHORT, docker.list_containers(Some(options))).await?;
             Ok(found.into_iter().filter_map(|container| container.image_id).collect())
         })

@@ -48,12 +48,14 @@ impl DockerEngine {
             known.clear();
         }
         known.insert(id.clone(), settings.clone());
-        let (Settings { entrypoint, volumes }, tags) = (settings, repo_tags.unwrap_or_default());
+        let Settings { entrypoint, volumes } = settings;
+        let tags = repo_tags.unwrap_or_default();
         Ok(Image { id, tags, digests: repo_digests.unwrap_or_default(), created_at_ms: None, entrypoint, volumes })
     }
 
     async fn settings_of(&self, id: &str) -> Result<Settings, EngineError> {
-        let (docker, name) = (self.client().await?, format!("jaco-look-{:.12}", id.trim_start_matches("sha256:")));
+        let docker = self.client().await?;
+        let name = format!("jaco-look-{:.12}", id.trim_start_matches("sha256:"));
         let remove = async || {
             let call = docker.remove_container(&name, Some(RemoveContainerOptionsBuilder::new().v(true).build()));
             gone_is_fine(self.bounded("remove", LONG, call).await)

@@ -38,7 +38,8 @@ fn read(
     options: LogOptions,
 ) -> BoxStream<'static, Result<OutputChunk, EngineError>> {
     let LogOptions { follow, since, tail } = options;
-    let (since, tail) = (since.unwrap_or(0), tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string()));
+    let since = since.unwrap_or(0);
+    let tail = tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string());
     let container =
         String::from_iter(container.chars().filter(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(*letter)));
     // In HTTP/1.0 the body comes as it is, and ends with the connection.
@@ -112,7 +113,11 @@ fn take_message(buffer: &mut BytesMut) -> Option<OutputChunk> {
     let time_bytes = buffer.iter().take(LONGEST_TIME).position(|byte| *byte == b' ').map_or(0, |space| space + 1);
     let longest = time_bytes + LOG_MESSAGE_BYTES;
     let newline = buffer.iter().take(longest).position(|byte| *byte == b'\n');
-    let length = newline.map(|at| at + 1).or((buffer.len() >= longest).then_some(longest))?;
+    let length = match newline {
+        Some(at) => at + 1,
+        None if buffer.len() >= longest => longest,
+        None => return None,
+    };
     Some(OutputChunk { stream: OutputStream::Stdout, bytes: buffer.split_to(length).freeze() })
 }
 

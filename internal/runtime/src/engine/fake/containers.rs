@@ -208,7 +208,8 @@ impl EngineContainers for FakeEngine {
     fn remove<'a>(&'a self, container: &'a str, kept_volumes: &'a BTreeSet<String>) -> Call<'a, ()> {
         let removed = self.answer(|state, _| {
             let Ok(found) = state.find(container) else { return Ok(()) };
-            let (id, name) = (found.id.clone(), found.name.clone());
+            let id = found.id.clone();
+            let name = found.name.clone();
             let mut ended: BTreeSet<String> = found.kept_volumes().into_values().cloned().collect();
             state.containers.remove(&id);
             let is_in_use =

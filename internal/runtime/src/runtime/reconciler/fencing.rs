@@ -131,7 +131,8 @@ impl Reconciler {
     /// The node's present right to run exclusive replicas. Renews the guard's orders if that is due, but only when this node has an exclusive slot.
     pub(super) fn permits(&mut self, view: &View, now: Now) -> ExclusivePermits {
         let Some(exclusive) = &self.shared.exclusive else { return ExclusivePermits::default() };
-        let (lease, boot) = (exclusive.lease.get(), exclusive.clock.monotonic());
+        let lease = exclusive.lease.get();
+        let boot = exclusive.clock.monotonic();
         let mut permits = ExclusivePermits::new(view, self.shared.node, lease, now, boot, true);
         if !permits.epochs.is_empty() && self.guard.retry.is_due(now) {
             let orders = GuardOrders { lease, containers: self.guard.orders.containers.clone() };

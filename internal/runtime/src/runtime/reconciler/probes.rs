@@ -58,7 +58,7 @@ impl Reconciler {
             return;
         }
         // A paused container would fail, and be restarted.
-        let address = address.filter(|_| container.state == ProcessState::Running);
+        let address = if container.state == ProcessState::Running { address } else { None };
         let probed = known.filter(|known| known.address == address).unwrap_or_else(|| self.watch(run, address, prober));
         self.probes.insert(container.id.clone(), probed);
     }

@@ -27,7 +27,10 @@ impl Reconciler {
         };
         let clean = engine.is_ok() && self.knows_all_containers() && !self.runs_unwanted(records);
         self.shared.reconciled.store(clean, Ordering::Relaxed);
-        let Some(network) = self.network.as_ref().filter(|_| self.node_reporting.is_due(now)) else { return };
+        let Some(network) = &self.network else { return };
+        if !self.node_reporting.is_due(now) {
+            return;
+        }
         if let Some(transaction) = report::node_status(records.view, records.node, engine, network, clean) {
             self.node_reporting.begin();
             self.propose(transaction, Done::NodeReported);

@@ -66,7 +66,9 @@ impl Reconciler {
     fn pull(&mut self, job: Job) {
         let Some(target) = job.target else { return };
         let Some(service) = target.stored_service(&self.shared.store.view()).cloned() else { return };
-        let (shared, id, generation) = (Arc::clone(&self.shared), job.id, target.desired.generation);
+        let shared = Arc::clone(&self.shared);
+        let id = job.id;
+        let generation = target.desired.generation;
         self.tasks.spawn(async move {
             let progress = &shared.runner.progress;
             let show = |pull| progress.update(&id, |entry| entry.pull = Some(pull));
