@@ -165,6 +165,20 @@ impl From<UserError> for StepError {
     }
 }
 
+/// For a step that is carried out for `jaco run`, where no plan tries it again.
+impl From<StepError> for UserError {
+    fn from(error: StepError) -> Self {
+        match error {
+            StepError::Problem(problem) => UserError::new(problem.code, problem.message),
+            StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
+            StepError::PortClosed(port) => UserError::new(ErrorCode::DockerError, format!("its port {port} is closed")),
+            StepError::ImageGone => {
+                UserError::new(ErrorCode::ImagePullFailed, "the image was removed meanwhile; try again")
+            }
+        }
+    }
+}
+
 pub(crate) struct StepRunner {
     pub(crate) files: Files,
     pub(crate) engine: Arc<dyn Engine>,
@@ -288,13 +302,14 @@ impl StepRunner {
         };
         // The kill fails when the container has ended by itself.
         drop(self.engine.kill(container, "SIGKILL").await);
-        Err(failure.into())
+        Err(UserError::from(failure).into())
     }
 
     /// A hook that fails does not keep the container from being stopped.
     async fn prepare_stop(&self, job: &Job, container: &str) {
         self.drain_traffic(job, container).await;
         if let Err(error) = hooks::run(&*self.engine, container, "pre_stop", &job.pre_stop, HOOKS_LIMIT).await {
+            let error = UserError::from(error);
             tracing::warn!(replica = %job.id, %error, "the container is stopped all the same");
         }
     }

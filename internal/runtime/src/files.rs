@@ -20,7 +20,6 @@ pub(crate) mod tool;
 mod unnamed;
 mod upkeep;
 
-use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -28,7 +27,7 @@ use std::sync::atomic::AtomicBool;
 use jaco_blobs::Blobs;
 use jaco_state::Store;
 use jaco_task::KeyedLock;
-use jaco_types::{ErrorCode, NodeId, UserError, label};
+use jaco_types::{NodeId, UserError, label};
 
 use crate::engine::{Container, Engine};
 use crate::specs::SpecOpener;
@@ -70,10 +69,6 @@ pub(crate) struct Files {
     pub(crate) compose_projects: tokio::sync::Mutex<Option<host_paths::ComposeProjects>>,
     pub(crate) running_hours: replaced::RunningHours,
     pub(crate) cached: cached::CachedCopies,
-}
-
-pub(crate) fn copy_failed(reason: impl Display) -> UserError {
-    UserError::new(ErrorCode::CopyFailed, reason.to_string())
 }
 
 impl Files {

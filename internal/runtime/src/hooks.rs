@@ -6,21 +6,22 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use jaco_task::KeyedLock;
-use jaco_types::{ErrorCode, Hook, UserError, label};
+use jaco_types::{Hook, label};
 
 use crate::engine::{Engine, ExecCommand};
+use crate::error::HookError;
 
 /// Time for all `post_start` hooks of a container, and for all its `pre_stop` hooks.
 pub(crate) const HOOKS_LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs hooks one after another, until one fails. Errors have neither arguments nor output, as both may hold secrets.
+/// Runs hooks one after another, until one fails.
 pub(crate) async fn run(
     engine: &dyn Engine,
     container: &str,
-    kind: &str,
+    kind: &'static str,
     hooks: &[Hook],
     limit: Duration,
-) -> Result<(), UserError> {
+) -> Result<(), HookError> {
     run_noting(engine, container, kind, hooks, limit, |_| ()).await
 }
 
@@ -28,11 +29,11 @@ pub(crate) async fn run(
 async fn run_noting(
     engine: &dyn Engine,
     container: &str,
-    kind: &str,
+    kind: &'static str,
     hooks: &[Hook],
     limit: Duration,
     note: impl Fn(&str),
-) -> Result<(), UserError> {
+) -> Result<(), HookError> {
     let deadline = tokio::time::Instant::now() + limit;
     for (number, Hook { command, user, working_dir, environment }) in (1..).zip(hooks.iter().cloned()) {
         let exit_code = async {
@@ -43,13 +44,12 @@ async fn run_noting(
             while started.output.try_next().await?.is_some() {}
             engine.exec_exit_code(&started.id).await
         };
-        let how = match tokio::time::timeout_at(deadline, exit_code).await {
-            Ok(Ok(0)) => continue,
-            Ok(Ok(code)) => format!("ended with {code}"),
-            Ok(Err(error)) => format!("cannot be run: {error}"),
-            Err(_) => format!("did not end within {} s", limit.as_secs()),
-        };
-        return Err(UserError::new(ErrorCode::HookFailed, format!("{kind} command {number} {how}")));
+        match tokio::time::timeout_at(deadline, exit_code).await {
+            Ok(Ok(0)) => {}
+            Ok(Ok(code)) => return Err(HookError::Exited { kind, number, code }),
+            Ok(Err(error)) => return Err(HookError::NotRun { kind, number, error }),
+            Err(_) => return Err(HookError::Late { kind, number, limit }),
+        }
     }
     Ok(())
 }
@@ -75,22 +75,16 @@ impl PreBackups {
         container: &str,
         hooks: &[Hook],
         limit: Duration,
-    ) -> Result<(), UserError> {
+    ) -> Result<(), HookError> {
         let _alone = self.running.lock(container).await;
         let earlier = self.unfinished().get(container).cloned();
         if let Some(earlier) = earlier {
-            let how = match tokio::time::timeout(limit, engine.exec_exit_code(&earlier)).await {
-                Ok(Ok(_)) => None,
+            match tokio::time::timeout(limit, engine.exec_exit_code(&earlier)).await {
+                Ok(Ok(_)) => {}
                 // The engine forgets a command some time after its end.
-                Ok(Err(error)) if error.is_not_found() => None,
-                Ok(Err(error)) => Some(format!("cannot be looked at: {error}")),
-                Err(_) => Some("still runs".to_owned()),
-            };
-            if let Some(how) = how {
-                return Err(UserError::new(
-                    ErrorCode::HookFailed,
-                    format!("the pre_backup command of an earlier backup {how}"),
-                ));
+                Ok(Err(error)) if error.is_not_found() => {}
+                Ok(Err(error)) => return Err(HookError::EarlierUnknown(error)),
+                Err(_) => return Err(HookError::EarlierRuns),
             }
         }
         let note = |id: &str| _ = self.unfinished().insert(container.to_owned(), id.to_owned());

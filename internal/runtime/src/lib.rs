@@ -19,6 +19,7 @@ mod act;
 mod anonymous_volumes;
 pub mod container;
 pub mod engine;
+mod error;
 mod files;
 mod hooks;
 mod images;

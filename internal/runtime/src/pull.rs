@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use jaco_types::{ImageInfo, PullPolicy, RegistryCredential};
+use jaco_types::{ErrorCode, ImageInfo, PullPolicy, RegistryCredential, UserError};
 use tokio::time::Instant;
 
 use crate::engine::{Engine, EngineError, Login, ProgressSink, PullProgress};
@@ -51,6 +51,12 @@ pub(crate) enum PullError {
         /// Cause.
         reason: String,
     },
+}
+
+impl From<PullError> for UserError {
+    fn from(error: PullError) -> Self {
+        UserError::new(ErrorCode::ImagePullFailed, error.to_string())
+    }
 }
 
 /// What to do about a refused login. A node's own `docker login` is not used, which the engine's message does not tell.

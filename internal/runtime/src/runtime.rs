@@ -26,7 +26,7 @@ use std::time::Duration;
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::{CancellationToken, Pulse};
 use jaco_types::{DeploymentName, ServiceName};
-use jaco_types::{ErrorCode, NodeId, ReplicaObserved, ServiceSpec, UserError};
+use jaco_types::{NodeId, ReplicaObserved, ServiceSpec, UserError};
 use tokio::sync::{Semaphore, watch};
 
 use crate::act::StepRunner;
@@ -258,7 +258,7 @@ impl Runtime {
     /// Makes sure that the image of a service is on this node.
     pub async fn pull(&self, names: (&DeploymentName, &ServiceName), service: &ServiceSpec) -> Result<(), UserError> {
         let pulled = self.shared.bring_image(names, service, |_| (), || ());
-        pulled.await.map_err(|error| UserError::new(ErrorCode::ImagePullFailed, error.to_string()))
+        Ok(pulled.await?)
     }
 
     /// Asks the registry of a tag what that is now, with the cluster's login. The error is a text for users.

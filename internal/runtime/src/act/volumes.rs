@@ -1,27 +1,29 @@
 //! Creates the named volumes of a deployment, and refuses those of others.
 
-use jaco_types::{DeploymentSpec, ErrorCode, PERMANENT_DETAIL, UserError, VolumeName, VolumeSpec, label};
+use jaco_types::{DeploymentSpec, UserError, VolumeName, VolumeSpec, label};
 
 use super::StepRunner;
 use crate::engine::{EngineError, NewVolume, Volume};
+use crate::error::UnusableVolume;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
 
 /// Why an existing volume cannot be used. A volume outlives its deployment, and another deployment can give the same name.
-fn objection(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSpec) -> Option<String> {
-    let name = &found.name;
+fn objection(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSpec) -> Option<UnusableVolume> {
+    let name = found.name.clone();
     if found.labels.get(label::CLUSTER_ID).is_none_or(|id| id != cluster_id) {
-        Some(format!(
-            "a volume {name:?} exists that is not this cluster's; declare it external to use its data, or rename yours"
-        ))
-    } else if let Some(owner) = found.labels.get(label::DEPLOYMENT).filter(|owner| *owner != deployment) {
-        Some(format!("the volume {name:?} belongs to deployment {owner:?}; declare it external to use it here"))
-    } else {
-        // The options may bind a path of the host, which the author of this spec need not have the right to mount.
-        (found.options != spec.driver_opts).then(|| {
-            format!("the volume {name:?} was made with other driver_opts; rename it, or run `jaco volume remove`")
-        })
+        return Some(UnusableVolume::Foreign { name });
     }
+    if let Some(owner) = found.labels.get(label::DEPLOYMENT)
+        && owner != deployment
+    {
+        return Some(UnusableVolume::OfOtherDeployment { name, owner: owner.clone() });
+    }
+    // The options may bind a path of the host, which the author of this spec need not have the right to mount.
+    if found.options != spec.driver_opts {
+        return Some(UnusableVolume::OtherOptions { name });
+    }
+    None
 }
 
 impl StepRunner {
@@ -34,7 +36,7 @@ impl StepRunner {
     ) -> Result<Result<(), UserError>, EngineError> {
         let name = deployment.engine_volume(key);
         let spec = deployment.volumes.get(key).cloned().unwrap_or_default();
-        let refused = |text: String| Err(UserError::new(ErrorCode::DockerError, text).with(PERMANENT_DETAIL, true));
+        let refused = |reason: UnusableVolume| Err(UserError::from(reason));
         let _writing = self.files.writing.lock(&name).await;
         match self.engine.volume(&name).await? {
             Some(_) if spec.external => return Ok(Ok(())),
@@ -42,7 +44,7 @@ impl StepRunner {
                 return Ok(objection(&found, cluster_id, deployment.name.as_str(), &spec).map_or(Ok(()), refused));
             }
             None if spec.external => {
-                return Ok(refused(format!("the external volume {name:?} does not exist on this node")));
+                return Ok(refused(UnusableVolume::ExternalMissing { name }));
             }
             None => {}
         }

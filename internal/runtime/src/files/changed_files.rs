@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use jaco_state::View;
 use jaco_types::{DataOwner, DeploymentSpec, ProjectMount, ReplicaDesired, UserError, VolumeCopy};
 
+use super::Files;
 use super::holding::Holding;
 use super::layout::{Location, is_copied};
 use super::ledger::Ledger;
-use super::{Files, copy_failed};
+use crate::error::FileError;
 
 impl Files {
     async fn ledger_of(&self, directory: &Path) -> Result<Option<Ledger>, UserError> {
@@ -118,7 +119,7 @@ impl Files {
         let layout = &self.options.layout;
         let ledger = self.ledger_of(from).await?.unwrap_or_default();
         ledger.write(layout, &Location::Directory(to.to_owned())).await?;
-        tokio::fs::rename(from, to).await.map_err(jaco_archive::at_path(from)).map_err(copy_failed)?;
+        tokio::fs::rename(from, to).await.map_err(jaco_archive::at_path(from)).map_err(FileError::Io)?;
         Ledger::remove(layout, &Location::Directory(from.to_owned()))
     }
 }

@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, DeploymentName, DeploymentSpec, ErrorCode, ReplicaDesired, Reschedule, UserError, VolumeCopy,
-    given_volume_name, label,
+    Actor, DeploymentName, DeploymentSpec, ReplicaDesired, Reschedule, UserError, VolumeCopy, given_volume_name, label,
 };
 
 use super::Files;
 use super::layout::Location;
 use super::ledger::{Ledger, Phase};
 use crate::engine::Volume;
+use crate::error::MissingData;
 
 impl Volume {
     /// Its deployment, and what commands call it after that.
@@ -71,8 +71,8 @@ impl Files {
         let copies = Vec::from_iter(named.chain(here.iter().map(|copy| (*copy, true))));
         for (copy, holds_its_data) in copies {
             let may_be_new = service.reschedule == Reschedule::Always || !holds_its_data;
-            if let Some(why) = copy.objection(may_be_new || self.has_content(&copy.volume).await?) {
-                return Err(UserError::new(ErrorCode::DataMissing, why));
+            if let Some(objection) = copy.objection(may_be_new || self.has_content(&copy.volume).await?) {
+                return Err(MissingData::InvalidCopy { objection }.into());
             }
         }
         if service.reschedule == Reschedule::Always {
@@ -87,10 +87,7 @@ impl Files {
                 && here.iter().all(|own| path(own) != path(copy))
         };
         match view.list::<VolumeCopy>().find(is_missed) {
-            Some(copy) => Err(UserError::new(
-                ErrorCode::DataMissing,
-                format!("the volume {} is on another node; {}", copy.name(), copy.ways_out()),
-            )),
+            Some(copy) => Err(MissingData::Elsewhere { volume: copy.name(), ways_out: copy.ways_out() }.into()),
             None => Ok(()),
         }
     }
@@ -104,7 +101,7 @@ impl Files {
         let view = self.store.view();
         let Some(copy) = view.copy_on(name, self.node) else { return Ok(()) };
         let objection = copy.objection(service.reschedule == Reschedule::Always || self.has_content(name).await?);
-        objection.map_or(Ok(()), |why| Err(UserError::new(ErrorCode::DataMissing, why)))
+        objection.map_or(Ok(()), |objection| Err(MissingData::InvalidCopy { objection }.into()))
     }
 
     /// The anonymous volumes and files on this node that a replica mounts.

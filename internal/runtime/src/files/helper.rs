@@ -10,14 +10,15 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_archive::helper::{MAX_FRAME_BYTES, Operation, Reply, Request};
 use jaco_archive::{Room, Seeded};
-use jaco_types::{ErrorCode, Resources, UserError, label};
+use jaco_types::{Resources, UserError, label};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::Files;
 use super::layout::{Location, bind};
-use super::{Files, copy_failed};
 use crate::engine::{
     EngineError, ExecInput, HostSettings, LogSettings, MountSource, NewContainer, NewMount, OutputStream,
 };
+use crate::error::{FileError, HelperError};
 
 const IMAGE: &str = "jaco.invalid/empty";
 const PROGRAM: &str = "/jacod";
@@ -37,7 +38,7 @@ pub(crate) fn nothing() -> Pieces<'static> {
 pub(super) fn pieces_of(file: std::fs::File) -> Pieces<'static> {
     let next = |mut file: tokio::fs::File| async move {
         let mut piece = BytesMut::with_capacity(PIECE);
-        Ok((file.read_buf(&mut piece).await.map_err(copy_failed)? > 0).then(|| (piece.freeze(), file)))
+        Ok((file.read_buf(&mut piece).await.map_err(FileError::Io)? > 0).then(|| (piece.freeze(), file)))
     };
     stream::try_unfold(file.into(), next).boxed()
 }
@@ -153,7 +154,7 @@ impl Helper {
 
     pub(crate) async fn measure(&mut self, index: usize) -> Result<Room, UserError> {
         let pieces: Vec<_> = self.read(index, Operation::Measure).await?.try_collect().await?;
-        serde_json::from_slice(&pieces.concat()).map_err(copy_failed)
+        Ok(serde_json::from_slice(&pieces.concat()).map_err(HelperError::Encoding)?)
     }
 
     /// Runs an operation that gives data.
@@ -173,23 +174,21 @@ async fn send(
     operation: Operation,
     mut body: Pieces<'_>,
 ) -> Result<(), UserError> {
-    send_frame(input, &serde_json::to_vec(&Request { root: root(index).into(), operation }).map_err(copy_failed)?)
-        .await?;
+    let request =
+        serde_json::to_vec(&Request { root: root(index).into(), operation }).map_err(HelperError::Encoding)?;
+    send_frame(input, &request).await?;
     while let Some(piece) = body.try_next().await? {
         if !piece.is_empty() {
             send_frame(input, &piece).await?;
         }
     }
-    send_frame(input, &[]).await
+    Ok(send_frame(input, &[]).await?)
 }
 
-async fn send_frame(input: &mut ExecInput, content: &[u8]) -> Result<(), UserError> {
-    input.write_u32(u32::try_from(content.len()).map_err(copy_failed)?).await.map_err(ended)?;
-    input.write_all(content).await.map_err(ended)
-}
-
-pub(super) fn ended(reason: impl std::fmt::Display) -> UserError {
-    copy_failed(format!("the helper container has ended: {reason}"))
+async fn send_frame(input: &mut ExecInput, content: &[u8]) -> Result<(), HelperError> {
+    let length = u32::try_from(content.len()).map_err(HelperError::RequestTooLong)?;
+    input.write_u32(length).await.map_err(HelperError::InputClosed)?;
+    input.write_all(content).await.map_err(HelperError::InputClosed)
 }
 
 impl Frames {
@@ -197,10 +196,8 @@ impl Frames {
         while self.buffer.len() < length {
             match self.pieces.try_next().await? {
                 Some((OutputStream::Stdout, piece)) => self.buffer.extend_from_slice(&piece),
-                Some((OutputStream::Stderr, text)) => {
-                    return Err(ended(format!("{:.300}", String::from_utf8_lossy(&text).trim())));
-                }
-                None => return Err(ended("it was killed, or ran out of memory")),
+                Some((OutputStream::Stderr, text)) => return Err(HelperError::Complained(text).into()),
+                None => return Err(HelperError::Killed.into()),
             }
         }
         Ok(self.buffer.split_to(length).freeze())
@@ -209,17 +206,14 @@ impl Frames {
     async fn next(&mut self) -> Result<Bytes, UserError> {
         match self.take(size_of::<u32>()).await?.get_u32() as usize {
             length @ ..=MAX_FRAME_BYTES => self.take(length).await,
-            _ => Err(copy_failed("the directory has too many files; exclude some in .jacoignore")),
+            _ => Err(HelperError::ReplyTooLong.into()),
         }
     }
 
     async fn reply(&mut self) -> Result<Seeded, UserError> {
-        let reply: Reply = serde_json::from_slice(&self.next().await?).map_err(copy_failed)?;
+        let reply: Reply = serde_json::from_slice(&self.next().await?).map_err(HelperError::Encoding)?;
         reply.map_err(|failure| {
-            UserError::new(
-                if failure.is_disk_full { ErrorCode::DiskFull } else { ErrorCode::CopyFailed },
-                format!("{:.500}", failure.message),
-            )
+            HelperError::Failed { message: failure.message, is_disk_full: failure.is_disk_full }.into()
         })
     }
 }

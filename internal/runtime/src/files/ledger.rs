@@ -9,8 +9,8 @@ use jaco_archive::{SINGLE_FILE, Seeded, at_path};
 use jaco_types::{BlobId, UserError};
 use serde::{Deserialize, Serialize};
 
-use super::copy_failed;
 use super::layout::{Layout, Location};
+use crate::error::FileError;
 
 /// Longest path of a kept file in an observation, characters.
 const PATH_LETTERS: usize = 200;
@@ -102,12 +102,12 @@ impl Ledger {
 
     pub(crate) async fn read(layout: &Layout, location: &Location) -> Result<Option<Self>, UserError> {
         let path = layout.ledger(location);
-        if !path.try_exists().map_err(at_path(&path)).map_err(copy_failed)? {
+        if !path.try_exists().map_err(at_path(&path)).map_err(FileError::Io)? {
             return Ok(None);
         }
         let read =
             move || fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).map_err(at_path(&path));
-        tokio::task::spawn_blocking(read).await.map_err(copy_failed)?.map_err(copy_failed)
+        Ok(tokio::task::spawn_blocking(read).await.map_err(FileError::Task)?.map_err(FileError::Io)?)
     }
 
     /// Returns when the ledger is on the disk.
@@ -123,16 +123,16 @@ impl Ledger {
             fs::rename(temporary, path)?;
             File::open(folder)?.sync_all()
         };
-        tokio::task::spawn_blocking(write)
-            .await
-            .map_err(copy_failed)?
-            .map_err(at_path(layout.ledger(location)))
-            .map_err(copy_failed)
+        let written = tokio::task::spawn_blocking(write).await.map_err(FileError::Task)?;
+        Ok(written.map_err(at_path(layout.ledger(location))).map_err(FileError::Io)?)
     }
 
     pub(crate) fn remove(layout: &Layout, location: &Location) -> Result<(), UserError> {
         let path = layout.ledger(location);
-        if path.exists() { fs::remove_file(path).map_err(copy_failed) } else { Ok(()) }
+        if path.exists() {
+            fs::remove_file(path).map_err(FileError::Io)?;
+        }
+        Ok(())
     }
 
     /// Whether a directory holds the copy of a project file that a container has changed, and so must not be deleted.

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use jaco_archive::helper::Operation;
 use jaco_types::{BlobId, ContainerSpec, DeploymentSpec, ProjectContent, ReplicaDesired, SeedChoice, UserError};
 
+use super::Files;
 use super::helper::{nothing, pieces_of};
 use super::layout::{Location, is_copied};
 use super::ledger::{Ledger, Phase, make_private, stamp};
-use super::{Files, copy_failed};
+use crate::error::FileError;
 
 /// When files are provided.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,20 +45,13 @@ fn next_write<'a>(
     ledger: &Ledger,
     content: Content<'a>,
     moment: Moment,
-) -> Result<Option<(Operation, &'a BlobId)>, UserError> {
+) -> Result<Option<(Operation, &'a BlobId)>, FileError> {
     let is_new = ledger.phase == Phase::New;
     Ok(match content {
         Content::Any => None,
         Content::Once(blob) | Content::Seed(blob, _) if ledger.blob.as_ref() == Some(blob) => None,
         Content::Once(blob) if is_new => Some((Operation::Fill, blob)),
-        Content::Once(_) => {
-            let path = &ledger.path;
-            return Err(copy_failed(format!(
-                "the volume of {path} has earlier data, which --copy-data does not replace; apply with \
-                 `--empty-data {path}` to go on with that data, or run `jaco delete` and `jaco volume remove` first"
-            ))
-            .with(jaco_types::PERMANENT_DETAIL, true));
-        }
+        Content::Once(_) => return Err(FileError::EarlierData { path: ledger.path.clone() }),
         Content::Seed(blob, _) if is_new => Some((Operation::Seed(None), blob)),
         Content::Seed(blob, choice) => {
             // Without a choice the volume may be a restored one or an older copy, whose seed nobody has compared with this one.
@@ -113,7 +107,7 @@ impl Files {
         if let Some(mount) =
             single_files.find(|mount| stamp(&self.options.layout.project_directory(replica, mount)).is_none())
         {
-            return Err(copy_failed(format!("{} is no regular file on this node", mount.source)));
+            return Err(FileError::NoRegularFile { path: mount.source.clone() }.into());
         }
         drop(locks);
         if moment == Moment::Start {
@@ -159,7 +153,7 @@ impl Files {
     }
 
     async fn open_blob(&self, blob: &BlobId) -> Result<std::fs::File, UserError> {
-        self.options.blobs.as_ref().ok_or_else(|| copy_failed("this runtime has no blobs"))?.open(blob).await
+        self.options.blobs.as_ref().ok_or(FileError::NoBlobs)?.open(blob).await
     }
 
     /// The ledger of a location, after a restore or a move that was cut off has been dealt with.
@@ -174,7 +168,7 @@ impl Files {
             (Some(ledger), Location::Directory(path)) if path.exists() => ledger,
             (_, Location::Directory(path)) => {
                 Ledger::remove(&self.options.layout, location)?;
-                make_private(path).map_err(copy_failed)?;
+                make_private(path).map_err(FileError::Io)?;
                 Ledger::in_phase(Phase::New)
             }
         };
@@ -185,7 +179,7 @@ impl Files {
         match ledger.phase {
             Phase::New | Phase::InUse => {}
             Phase::Receiving => {
-                return Err(copy_failed(format!("the volume {} has not arrived on this node yet", location.source())));
+                return Err(FileError::NotArrived { volume: location.source() }.into());
             }
             Phase::Moved => {
                 let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
@@ -194,10 +188,7 @@ impl Files {
                     .on_node::<ReplicaDesired>(self.node)
                     .any(|here| here.deployment == replica.deployment && here.service == replica.service)
                 {
-                    return Err(copy_failed(format!(
-                        "the volume {} was moved, and no replica of the service is on this node",
-                        location.source()
-                    )));
+                    return Err(FileError::MovedAway { volume: location.source() }.into());
                 }
             }
         }

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use jaco_archive::Room;
 use jaco_archive::helper::Operation;
-use jaco_types::{ErrorCode, UserError, label, store_key};
+use jaco_types::{UserError, label, store_key};
 
 use super::Files;
 use super::helper::Helper;
 use super::layout::Location;
 use super::ledger::{Ledger, Look, Phase};
 use crate::engine::{NewVolume, Volume};
+use crate::error::VolumeError;
 
 const PREFIX: &str = "jaco-replaced-";
 const KEPT_HOURS: u32 = 7 * 24;
@@ -117,11 +118,7 @@ impl Files {
         let needed = Room::needed_for(room.used_bytes);
         let free = target.measure(0).await?.free_bytes;
         if needed > free {
-            let text =
-                format!("the node has {} MiB free, and a copy needs {} MiB", free >> 20, needed.div_ceil(1 << 20));
-            return Err(UserError::new(ErrorCode::DiskFull, text)
-                .with("needed_bytes", needed)
-                .with("free_bytes", free));
+            return Err(VolumeError::NoRoom { needed_bytes: needed, free_bytes: free }.into());
         }
         target.write(0, Operation::Fill, source.read(0, Operation::Pack).await?).await.map(drop)
     }

@@ -9,13 +9,12 @@ use futures_util::{StreamExt, stream};
 use jaco_archive::helper::Operation;
 use jaco_archive::{Entry, Packer};
 use jaco_state::View;
-use jaco_types::{
-    DeploymentSpec, ErrorCode, OnSecretChange, ReplicaDesired, Secret, SecretMount, SecretSource, UserError,
-};
+use jaco_types::{DeploymentSpec, OnSecretChange, ReplicaDesired, Secret, SecretMount, SecretSource, UserError};
 
+use super::Files;
 use super::layout::{Layout, Location, secret_file};
 use super::ledger::{Ledger, make_private};
-use super::{Files, copy_failed};
+use crate::error::{FileError, SecretError};
 
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
 const MAX_REPLICA_BYTES: u64 = 2 << 20;
@@ -52,32 +51,23 @@ impl Layout {
 }
 
 /// Secrets must not fill `/run`, which the whole host needs.
-fn check_room(needed: u64, free: u64, size: u64) -> Result<(), UserError> {
+fn check_room(needed: u64, free: u64, size: u64) -> Result<(), SecretError> {
     if needed > MAX_REPLICA_BYTES {
-        return Err(copy_failed("the secrets and configs of one replica may have 2 MiB together; mount fewer"));
+        return Err(SecretError::TooLarge);
     }
     // A tmpfs without a limit has the size 0.
     if free.saturating_sub(needed) < size / 4 {
-        return Err(UserError::new(
-            ErrorCode::DiskFull,
-            "secrets are not written while less than a quarter of /run is free",
-        ));
+        return Err(SecretError::NoRoom);
     }
     Ok(())
 }
 
 /// The cluster's secret behind a mount; `None` when the value is in the revision.
-fn external<'a>(view: &'a View, spec: &DeploymentSpec, mount: &SecretMount) -> Result<Option<&'a Secret>, UserError> {
+fn external<'a>(view: &'a View, spec: &DeploymentSpec, mount: &SecretMount) -> Result<Option<&'a Secret>, SecretError> {
     let Some(SecretSource::External(name)) = spec.secrets.get(&mount.source).map(|secret| &secret.source) else {
         return Ok(None);
     };
-    let missing = || {
-        UserError::new(
-            ErrorCode::SecretNotFound,
-            format!("the secret {name} was removed; `jaco secret set {name}` makes it again"),
-        )
-    };
-    view.get(name.as_str()).map(Some).ok_or_else(missing)
+    view.get(name.as_str()).map(Some).ok_or_else(|| SecretError::Removed { name: name.to_string() })
 }
 
 impl Files {
@@ -97,7 +87,7 @@ impl Files {
         let directory = layout.secrets_directory(replica);
         let location = Location::Directory(directory.clone());
         let _writing = self.writing.lock(&location.source()).await;
-        layout.make_secret_folders(&directory, mounts).map_err(copy_failed)?;
+        layout.make_secret_folders(&directory, mounts).map_err(FileError::Io)?;
         let view = self.store.view();
         let own_version = |mount: &SecretMount| spec.secrets.get(&mount.source).map_or(0, |secret| secret.version);
         let versions = mounts
@@ -107,7 +97,7 @@ impl Files {
         let mut ledger = Ledger::read(layout, &location).await?.unwrap_or_default();
         if ledger.versions != versions {
             let archive = self.pack_secrets(&view, replica, mounts)?;
-            let memory = rustix::fs::statvfs(&directory).map_err(copy_failed)?;
+            let memory = rustix::fs::statvfs(&directory).map_err(|errno| FileError::Io(errno.into()))?;
             check_room(archive.len() as u64, memory.f_bavail * memory.f_frsize, memory.f_blocks * memory.f_frsize)?;
             let archive = stream::iter([Ok(archive.into())]).boxed();
             self.start_helper(vec![location.clone()]).await?.write(0, Operation::WriteSecrets, archive).await?;
@@ -129,7 +119,7 @@ impl Files {
         replica: &ReplicaDesired,
         mounts: &[SecretMount],
     ) -> Result<Vec<u8>, UserError> {
-        let spec = self.specs.open(&replica.deployment, replica.revision).map_err(copy_failed)?;
+        let spec = self.specs.open(&replica.deployment, replica.revision).map_err(FileError::Sealed)?;
         let mut packer = Packer::new(Vec::new());
         for mount in mounts {
             let value = match external(view, &spec, mount)? {
@@ -138,7 +128,7 @@ impl Files {
             };
             let value = value
                 .and_then(|value| value.decode())
-                .ok_or_else(|| copy_failed(format!("{} cannot be opened on this node", mount.source)))?;
+                .ok_or_else(|| SecretError::Sealed { name: mount.source.to_string() })?;
             let entry = Entry {
                 path: secret_file(mount).into(),
                 size: value.len() as u64,
@@ -147,9 +137,9 @@ impl Files {
                 gid: mount.gid,
                 ..Entry::default()
             };
-            packer.add(&entry, &value[..]).map_err(copy_failed)?;
+            packer.add(&entry, &value[..]).map_err(FileError::Io)?;
         }
-        packer.finish().map_err(copy_failed)
+        Ok(packer.finish().map_err(FileError::Io)?)
     }
 }
 

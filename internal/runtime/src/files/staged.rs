@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use jaco_archive::helper::Operation;
 use jaco_archive::{Room, Round};
-use jaco_types::{ErrorCode, UserError, label, store_key};
+use jaco_types::{UserError, label, store_key};
 
 use super::Files;
 use super::cached::{CachedCopy, free_at};
@@ -15,6 +15,7 @@ use super::helper::{Helper, Pieces, nothing, root};
 use super::layout::Location;
 use super::ledger::{Ledger, Phase};
 use crate::engine::{NewVolume, Volume};
+use crate::error::VolumeError;
 
 const PREFIX: &str = "jaco-staged-";
 const LABEL: &str = "jaco.staged";
@@ -56,10 +57,7 @@ impl Files {
             Some(left) if is_staged(&left) && is_cached => {}
             // The helper of a daemon that has died may still write to the last copy.
             Some(left) if is_staged(&left) => self.delete_left(&location).await?,
-            Some(_) => {
-                let text = format!("another volume has the name {name}, which the copy of a backup needs; rename it");
-                return Err(UserError::new(ErrorCode::Conflict, text));
-            }
+            Some(_) => return Err(VolumeError::StagedNameTaken { name }.into()),
             None => {}
         }
         Ledger::in_phase(Phase::New).write(&self.options.layout, &location).await?;

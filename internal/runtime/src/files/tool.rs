@@ -6,9 +6,10 @@ use futures_util::StreamExt;
 use jaco_types::{Resources, UserError};
 
 use super::Files;
-use super::helper::{Pieces, ended};
+use super::helper::Pieces;
 use super::layout::bind;
 use crate::engine::{ExecInput, MountSource, NewMount, OutputStream};
+use crate::error::HelperError;
 
 /// A quarter of a container's usual share of the processors.
 const CPU_SHARES: u64 = 256;
@@ -57,7 +58,7 @@ impl Files {
         self.engine.start(&container).await?;
         let output = attached.output.map(|piece| match piece? {
             (OutputStream::Stdout, piece) => Ok(piece),
-            (OutputStream::Stderr, text) => Err(ended(format!("{:.300}", String::from_utf8_lossy(&text).trim()))),
+            (OutputStream::Stderr, text) => Err(HelperError::Complained(text).into()),
         });
         Ok((attached.input, output.boxed()))
     }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use jaco_archive::helper::Operation;
 use jaco_types::{ReplicaState, UserError, label};
 
+use super::Files;
 use super::helper::nothing;
 use super::layout::Location;
 use super::ledger::{Ledger, Phase};
-use super::{Files, copy_failed};
 use crate::engine::{EngineError, ProcessState};
+use crate::error::FileError;
 use crate::plan::Records;
 
 /// A helper that has not been started after this time was left behind by a daemon that died.
@@ -108,7 +109,7 @@ impl Files {
                 Ledger::remove(layout, location)?;
                 if tokio::fs::remove_dir_all(path).await.is_err() {
                     self.start_helper(vec![location.clone()]).await?.write(0, Operation::Clear, nothing()).await?;
-                    std::fs::remove_dir(path).map_err(copy_failed)?;
+                    std::fs::remove_dir(path).map_err(FileError::Io)?;
                 }
                 Ok(())
             }

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use jaco_types::{DataOwner, DeploymentName, ErrorCode, UserError, VolumeCopy, label};
+use jaco_types::{DataOwner, DeploymentName, UserError, VolumeCopy, label};
 
 use super::Runtime;
 use crate::engine::{Container, NewVolume, Volume};
+use crate::error::VolumeError;
 use crate::files::host_paths::COMPOSE_PROJECT;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
@@ -46,10 +47,6 @@ pub enum ComposeUse {
         /// The volume's path in it.
         path: String,
     },
-}
-
-fn conflict(text: String) -> UserError {
-    UserError::new(ErrorCode::Conflict, text)
 }
 
 /// The daemon's sandbox hides some links, such as those in `/home`. And a stranger's folder may be on a mount that hangs.
@@ -131,10 +128,9 @@ impl Runtime {
     async fn last_start(&self, volume: &str) -> Result<Option<u64>, UserError> {
         let containers = self.shared.runner.files.users_of(volume).await?;
         match containers.iter().find(|container| container.is_up()) {
-            Some(running) => Err(conflict(format!(
-                "the container {} runs on {volume}, so a copy would be torn; run `docker compose stop` first",
-                running.name
-            ))),
+            Some(running) => {
+                Err(VolumeError::ComposeRuns { volume: volume.to_owned(), container: running.name.clone() }.into())
+            }
             None => Ok(containers.iter().filter_map(|container| container.started_at_ms).max()),
         }
     }
@@ -153,8 +149,9 @@ impl Runtime {
         let location = Location::Volume(name.to_owned());
         let _command = self.lock_volume(name)?;
         if self.compose_volumes(project).await?.iter().all(|volume| volume.name != source) {
-            let text = format!("the compose project {project} has no volume {source} on this node");
-            return Err(UserError::new(ErrorCode::VolumeNotFound, text));
+            return Err(
+                VolumeError::NotOfComposeProject { project: project.to_owned(), volume: source.to_owned() }.into()
+            );
         }
         let started_at_ms = self.last_start(source).await?;
         let writing = files.writing.lock(name).await;
@@ -163,9 +160,7 @@ impl Runtime {
         if has_own_data {
             let view = self.shared.store.view();
             let name = view.copy_on(name, self.shared.node).map_or_else(|| name.to_owned(), VolumeCopy::name);
-            return Err(conflict(format!(
-                "the volume {name} has data of its own; `jaco volume remove {name}` deletes that"
-            )));
+            return Err(VolumeError::OwnData { volume: name }.into());
         }
         Ledger::in_phase(Phase::Receiving).write(&files.options.layout, &location).await?;
         let labels =
@@ -177,7 +172,7 @@ impl Runtime {
         let room = reader.measure(0).await?;
         files.copy_into(&location, &mut reader, room).await?;
         if self.last_start(source).await? > started_at_ms {
-            return Err(conflict(format!("a container has run on {source} during the copy; try again")));
+            return Err(VolumeError::ComposeHasRun { volume: source.to_owned() }.into());
         }
         let _writing = files.writing.lock(name).await;
         Ledger { is_from_compose: true, ..Ledger::default() }.write(&files.options.layout, &location).await?;

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jaco_archive::{Room, Round};
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 use tokio::time::timeout;
 
 use super::interventions::{Intervention, Way};
 use super::volumes::OpenVolume;
 use super::{Runtime, Shared};
 use crate::engine::{Engine, ProcessState};
-use crate::files::copy_failed;
+use crate::error::FreezeError;
 use crate::files::freezer::{Freezer, Said};
 use crate::files::helper::Pieces;
 use crate::files::staged::Staged;
@@ -206,20 +206,9 @@ enum Failure {
 impl Failure {
     fn into_error(self, limit: Duration) -> UserError {
         match self {
-            Failure::Late => {
-                let text = format!(
-                    "the last changes were not copied within the freeze of {}, so the copy was given up. Raise `--freeze-limit`, choose \
-                     a quieter time, or leave `--freeze` out and dump with `pre_backup`",
-                    humantime::format_duration(limit)
-                );
-                UserError::new(ErrorCode::CopyFailed, text).with("freeze_limit_ms", limit.as_millis())
-            }
-            Failure::NotFrozen(reason) => {
-                copy_failed(format!("the containers on the volume were not frozen, so the copy was given up: {reason}"))
-            }
-            Failure::FreezerLost => copy_failed(
-                "the helper container that freezes the services has ended, so the copy was given up; try again",
-            ),
+            Failure::Late => FreezeError::Late { limit }.into(),
+            Failure::NotFrozen(reason) => FreezeError::NotFrozen(reason).into(),
+            Failure::FreezerLost => FreezeError::FreezerLost.into(),
             Failure::OfWork(error) => error,
         }
     }

@@ -4,26 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, ErrorCode, Hostname, ReplaceOrder, ReplicaDesired, ReplicaId,
-    ReplicaIndex, ReplicaRole, ServiceName, UserError,
+    Deployment, DeploymentName, DeploymentRevision, Hostname, ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex,
+    ReplicaRole, ServiceName, UserError,
 };
 
 use super::Runtime;
 use super::interventions::{Intervention, Interventions};
-use crate::act::{Job, StepError, Target};
+use crate::act::{Job, Target};
 use crate::engine::{ExecCommand, StartedExec};
+use crate::error::OneOffError;
 use crate::plan::Step;
-
-fn user_error(error: StepError) -> UserError {
-    match error {
-        StepError::Problem(problem) => UserError::new(problem.code, problem.message),
-        StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
-        StepError::PortClosed(port) => UserError::new(ErrorCode::DockerError, format!("its port {port} is closed")),
-        StepError::ImageGone => {
-            UserError::new(ErrorCode::ImagePullFailed, "the image was removed meanwhile; try again")
-        }
-    }
-}
 
 impl Runtime {
     /// Starts the container. It is stopped and removed when the intervention is dropped. `revision` is the one for which the operator's
@@ -38,13 +28,12 @@ impl Runtime {
         let shared = &self.shared;
         let view = self.shared.store.view();
         let terminal = command.terminal;
-        let changed = || UserError::new(ErrorCode::Conflict, "the deployment has changed meanwhile; try again");
+        let changed = || OneOffError::DeploymentChanged;
         let stored =
             view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision)).ok_or_else(changed)?;
         let (cluster, spec) = view.cluster().zip(stored.spec.services.get(service)).ok_or_else(changed)?;
         let name = Hostname::new(format!("run-{:08x}", rand::random::<u32>())).map_err(|_| changed())?;
-        let id = ReplicaId::global(deployment, service, &name)
-            .map_err(|problem| UserError::new(ErrorCode::ValidationFailed, problem.to_string()))?;
+        let id = ReplicaId::global(deployment, service, &name).map_err(OneOffError::Name)?;
         let desired = ReplicaDesired {
             id: id.clone(),
             deployment: deployment.clone(),
@@ -89,21 +78,13 @@ impl Runtime {
         let intervention =
             Intervention::begin(&shared.interventions, Interventions { one_offs: [id].into(), ..Default::default() });
         let mut created = shared.runner.perform(job.clone()).await;
-        created.result.map_err(user_error)?;
+        created.result?;
         let container = created.inspections.pop().ok_or_else(changed)?.id;
         if shared.interventions.borrow().holds.keys().flatten().any(|volume| stored.spec.mounts_volume(spec, volume)) {
-            return Err(UserError::new(
-                ErrorCode::Conflict,
-                "a volume of the service is being copied; try again afterwards",
-            ));
+            return Err(OneOffError::VolumeHeld.into());
         }
         let attached = shared.runner.engine.attach(&container, terminal.is_some()).await?;
-        shared
-            .runner
-            .perform(Job { step: Step::Start { container, again: false }, ..job })
-            .await
-            .result
-            .map_err(user_error)?;
+        shared.runner.perform(Job { step: Step::Start { container, again: false }, ..job }).await.result?;
         Ok((attached, intervention))
     }
 }

@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 
 use super::Runtime;
 use crate::container::sandbox::{self, SandboxContainer};
 use crate::container::selinux;
 use crate::engine::Container;
+use crate::error::SandboxError;
 
 impl Runtime {
     /// The image must be on this node. A container that does not start is removed.
     pub async fn start_sandbox(&self, sandbox: &SandboxContainer<'_>) -> Result<Container, UserError> {
         let engine = self.engine();
-        let gone = |what: &str| UserError::new(ErrorCode::DockerError, format!("its {what} was removed meanwhile"));
-        let image = engine.image(&sandbox.service.engine_image()).await?.ok_or_else(|| gone("image"))?;
+
+        let image = engine.image(&sandbox.service.engine_image()).await?.ok_or(SandboxError::ImageGone)?;
         let mut body = sandbox::body(sandbox, &image.volumes);
         if engine.has_selinux().await? {
             let own = Vec::from_iter(sandbox.files.iter().map(|(source, _)| source.display().to_string()));
@@ -25,6 +26,6 @@ impl Runtime {
             drop(engine.remove(&id, &BTreeSet::new()).await);
             return Err(error.into());
         }
-        engine.inspect(&id).await?.ok_or_else(|| gone("container"))
+        Ok(engine.inspect(&id).await?.ok_or(SandboxError::ContainerGone)?)
     }
 }

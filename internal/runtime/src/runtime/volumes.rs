@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use jaco_archive::Room;
 use jaco_archive::helper::Operation;
-use jaco_types::{DeploymentSpec, ErrorCode, Node, UserError, VolumeCopy, label};
+use jaco_types::{DeploymentSpec, Node, UserError, VolumeCopy, label};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout_at};
 
 use super::interventions::{Held, Hold, Intervention, Interventions, Way};
 use super::{Runtime, Shared};
 use crate::engine::{NewVolume, Volume};
-use crate::files::copy_failed;
+use crate::error::{FileError, VolumeError};
 use crate::files::helper::{Helper, Pieces, nothing};
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase, make_private};
@@ -49,28 +49,13 @@ pub struct ListedVolume {
     pub bytes: Option<u64>,
 }
 
-fn conflict(text: String) -> UserError {
-    UserError::new(ErrorCode::Conflict, text)
-}
-
 /// The error for a hold that has got no further in time.
-fn not_held(hold: &Hold) -> UserError {
-    let hours = JOB_LIMIT.as_secs() / 3600;
-    let seconds = STOP_LIMIT.as_secs();
-    conflict(match hold {
-        Hold::Awaiting(task) => format!(
-            "{task} has not ended within {hours} hours, so nothing was stopped or copied; \
-             try again when that job or `jaco run` is over"
-        ),
-        Hold::Settling | Hold::Settled(_) => {
-            format!(
-                "a container on the volume has been starting or stopping for {seconds} s; `jaco status` shows its state"
-            )
-        }
-        Hold::Requested | Hold::Stopping | Hold::Idle => {
-            format!("a container on the volume did not stop within {seconds} s; `jaco status` shows its state")
-        }
-    })
+fn not_held(hold: &Hold) -> VolumeError {
+    match hold {
+        Hold::Awaiting(task) => VolumeError::TaskGoesOn { task: task.to_string(), limit: JOB_LIMIT },
+        Hold::Settling | Hold::Settled(_) => VolumeError::NotSettled { limit: STOP_LIMIT },
+        Hold::Requested | Hold::Stopping | Hold::Idle => VolumeError::NotStopped { limit: STOP_LIMIT },
+    }
 }
 
 impl Runtime {
@@ -117,9 +102,9 @@ impl Runtime {
         Ok(listed)
     }
 
-    pub(super) fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, UserError> {
+    pub(super) fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, VolumeError> {
         let lock = self.shared.runner.files.volume_commands.try_lock(name);
-        lock.ok_or_else(|| conflict(format!("another command works on {name}; wait until it ends")))
+        lock.ok_or_else(|| VolumeError::Busy { volume: name.to_owned() })
     }
 
     /// Errors: `volume_not_found` unless the node has it, and it is the cluster's.
@@ -128,12 +113,7 @@ impl Runtime {
         let found = self.shared.runner.files.find(name).await?;
         let has_our_label = |volume: &Volume| volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id());
         let found = found.filter(|found| is_recorded || has_our_label(&found.volume));
-        found.map(|found| found.location).ok_or_else(|| {
-            UserError::new(
-                ErrorCode::VolumeNotFound,
-                format!("the node has no volume {name} of this cluster; see `jaco volume list`"),
-            )
-        })
+        found.map(|found| found.location).ok_or_else(|| VolumeError::NotFound { volume: name.to_owned() }.into())
     }
 
     /// Makes an empty volume, or the directory of a file, unless the node has it. No container starts on it.
@@ -142,7 +122,7 @@ impl Runtime {
         let view = self.shared.store.view();
         let Some(copy) = view.unnamed_copy(name) else {
             let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name);
-            let key = key.ok_or_else(|| conflict(format!("no service mounts {name}")))?;
+            let key = key.ok_or_else(|| VolumeError::NotInSpec { volume: name.to_owned() })?;
             return self.shared.runner.ensure_volume(&self.cluster_id(), spec, key).await?;
         };
         let _writing = files.writing.lock(name).await;
@@ -153,7 +133,7 @@ impl Runtime {
         if copy.is_file() {
             let ledger = Ledger { name: Some(name.to_owned()), ..Ledger::in_phase(Phase::Receiving) };
             ledger.write(layout, &Location::Directory(layout.parked_file(name))).await?;
-            make_private(&layout.parked_file(name)).map_err(copy_failed)
+            Ok(make_private(&layout.parked_file(name)).map_err(FileError::Io)?)
         } else {
             Ledger::in_phase(Phase::New).write(layout, &Location::Volume(name.to_owned())).await?;
             Ok(self.engine().create_volume(NewVolume { name: name.to_owned(), ..Default::default() }).await?)
@@ -205,9 +185,7 @@ impl Runtime {
                 let shown = view.copies_of(name).next().map_or_else(|| name.to_owned(), VolumeCopy::name);
                 let node = view.get::<Node>(&self.shared.node.to_string());
                 let host = node.map_or("NODE", |node| node.hostname.as_str());
-                return Err(conflict(format!(
-                    "the new node has earlier data in {shown}; `jaco volume remove {shown} --node {host}` deletes it"
-                )));
+                return Err(VolumeError::EarlierData { volume: shown, host: host.to_owned() }.into());
             }
         }
         drop(writing);
@@ -239,10 +217,10 @@ impl Runtime {
         Ok(volume)
     }
 
-    fn refuse_mounted(&self, volume: &str) -> Result<(), UserError> {
+    fn refuse_mounted(&self, volume: &str) -> Result<(), VolumeError> {
         let view = self.shared.store.view();
         let Some(wanted) = Records::read(&view, self.shared.node).mounting(volume).pop() else { return Ok(()) };
-        Err(conflict(format!("{} mounts {volume}; stop or delete its service first", wanted.desired.id)))
+        Err(VolumeError::Mounted { volume: volume.to_owned(), replica: wanted.desired.id.clone() })
     }
 
     /// Deletes a volume that no replica mounts.
@@ -326,7 +304,7 @@ impl Runtime {
                 .runner
                 .specs
                 .open(&wanted.desired.deployment, wanted.desired.revision)
-                .map_err(copy_failed)?;
+                .map_err(FileError::Sealed)?;
             let commands = spec
                 .services
                 .get(&wanted.desired.service)
@@ -343,7 +321,7 @@ impl Runtime {
                 .pre_backups
                 .run(self.engine(), container, commands, PRE_BACKUP_LIMIT)
                 .await
-                .map_err(with_replica)?;
+                .map_err(|error| with_replica(error.into()))?;
             has_run |= !commands.is_empty();
         }
         Ok(has_run)
@@ -444,11 +422,11 @@ impl OpenVolume {
             ledger.phase = Phase::Moved;
         }
         self.record(ledger.clone()).await?;
-        serde_json::to_vec(&ledger).map_err(copy_failed)
+        Ok(serde_json::to_vec(&ledger).map_err(FileError::Ledger)?)
     }
 
     /// Ends a move on the new node.
     pub async fn take_over(&mut self, ledger: &[u8]) -> Result<(), UserError> {
-        self.record(serde_json::from_slice(ledger).map_err(copy_failed)?).await
+        self.record(serde_json::from_slice(ledger).map_err(FileError::Ledger)?).await
     }
 }

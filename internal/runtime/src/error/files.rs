@@ -1,0 +1,119 @@
+//! Defines why project files, secrets or ledgers cannot be put in place, and why a helper container fails.
+
+use std::io;
+use std::num::TryFromIntError;
+
+use jaco_types::{ErrorCode, PERMANENT_DETAIL, UserError};
+
+/// Why the files of a replica, or a ledger, cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FileError {
+    #[error(transparent)]
+    Io(io::Error),
+    /// The task that reads or writes a ledger has not come to its end.
+    #[error(transparent)]
+    Task(tokio::task::JoinError),
+    /// A ledger that goes to another node, or comes from one, cannot be converted.
+    #[error(transparent)]
+    Ledger(serde_json::Error),
+    /// The sealed parts of a revision cannot be opened, for the reason that the [`crate::SpecOpener`] gives.
+    #[error("{0}")]
+    Sealed(String),
+    #[error("this runtime has no blobs")]
+    NoBlobs,
+    #[error("{path} is no regular file on this node")]
+    NoRegularFile { path: String },
+    #[error(
+        "the volume of {path} has earlier data, which --copy-data does not replace; apply with \
+         `--empty-data {path}` to go on with that data, or run `jaco delete` and `jaco volume remove` first"
+    )]
+    EarlierData { path: String },
+    #[error("the volume {volume} has not arrived on this node yet")]
+    NotArrived { volume: String },
+    #[error("the volume {volume} was moved, and no replica of the service is on this node")]
+    MovedAway { volume: String },
+}
+
+impl From<FileError> for UserError {
+    fn from(error: FileError) -> Self {
+        let shown = UserError::new(ErrorCode::CopyFailed, error.to_string());
+        let is_permanent = matches!(error, FileError::EarlierData { .. });
+        if is_permanent { shown.with(PERMANENT_DETAIL, true) } else { shown }
+    }
+}
+
+/// Why the secrets of a replica are not written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError {
+    #[error("the secrets and configs of one replica may have 2 MiB together; mount fewer")]
+    TooLarge,
+    #[error("secrets are not written while less than a quarter of /run is free")]
+    NoRoom,
+    #[error("the secret {name} was removed; `jaco secret set {name}` makes it again")]
+    Removed { name: String },
+    #[error("{name} cannot be opened on this node")]
+    Sealed { name: String },
+}
+
+impl From<SecretError> for UserError {
+    fn from(error: SecretError) -> Self {
+        let code = match error {
+            SecretError::TooLarge | SecretError::Sealed { .. } => ErrorCode::CopyFailed,
+            SecretError::NoRoom => ErrorCode::DiskFull,
+            SecretError::Removed { .. } => ErrorCode::SecretNotFound,
+        };
+        UserError::new(code, error.to_string())
+    }
+}
+
+/// Why a helper container has not carried out a request. Its own texts are cut short.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HelperError {
+    #[error("the helper container has ended: {0}")]
+    InputClosed(io::Error),
+    /// It has written to its standard error.
+    #[error("the helper container has ended: {:.300}", String::from_utf8_lossy(.0).trim())]
+    Complained(bytes::Bytes),
+    #[error("the helper container has ended: it was killed, or ran out of memory")]
+    Killed,
+    /// A request cannot be encoded, or a reply cannot be decoded.
+    #[error(transparent)]
+    Encoding(serde_json::Error),
+    #[error(transparent)]
+    RequestTooLong(TryFromIntError),
+    #[error("the directory has too many files; exclude some in .jacoignore")]
+    ReplyTooLong,
+    /// It has replied that the operation failed.
+    #[error("{message:.500}")]
+    Failed { message: String, is_disk_full: bool },
+}
+
+impl From<HelperError> for UserError {
+    fn from(error: HelperError) -> Self {
+        let is_disk_full = matches!(error, HelperError::Failed { is_disk_full: true, .. });
+        UserError::new(if is_disk_full { ErrorCode::DiskFull } else { ErrorCode::CopyFailed }, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_earlier_data_needs_an_operator() {
+        let is_permanent = |error: FileError| UserError::from(error).details.contains_key(PERMANENT_DETAIL);
+        assert!(is_permanent(FileError::EarlierData { path: "./db".to_owned() }));
+        assert!(!is_permanent(FileError::NotArrived { volume: "db".to_owned() }));
+    }
+
+    #[test]
+    fn the_texts_of_a_helper_are_cut_short_and_a_full_disk_has_its_own_code() {
+        let long = "x".repeat(1000);
+        let complaint = UserError::from(HelperError::Complained(format!("\n{long}").into()));
+        assert_eq!(complaint.message, format!("the helper container has ended: {}", &long[..300]));
+        for (is_disk_full, code) in [(true, ErrorCode::DiskFull), (false, ErrorCode::CopyFailed)] {
+            let failure = UserError::from(HelperError::Failed { message: long.clone(), is_disk_full });
+            assert_eq!((failure.code, failure.message.len()), (code, 500));
+        }
+    }
+}
