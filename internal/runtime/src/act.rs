@@ -67,7 +67,8 @@ pub(crate) struct Target {
     /// Epoch of its slot, for an exclusive replica.
     pub(crate) epoch: Option<u64>,
     pub(crate) spec: Arc<DeploymentSpec>,
-    pub(crate) peers: BTreeMap<ServiceName, String>,
+    /// Engine ids of the containers whose namespaces or volumes it shares, by their service.
+    pub(crate) siblings: BTreeMap<ServiceName, String>,
     /// Whether it may bind only the paths that this node allows to every deployment.
     pub(crate) limited_binds: bool,
     /// Anonymous volumes that its container takes over, by their path in the container.
@@ -447,7 +448,7 @@ fn network_error(job: &Job, error: NetworkError) -> StepError {
 
 fn create_error(error: &CreateError) -> StepError {
     match error {
-        CreateError::PeerMissing { service } => {
+        CreateError::SiblingMissing { service } => {
             let mut waiting =
                 Problem { state: ReplicaState::Pending, ..problem(ErrorCode::DependsOnUnmet, error.to_string()) };
             waiting.details.insert("waiting_on".to_owned(), service.to_string());

@@ -84,7 +84,7 @@ pub struct CreateRequest {
 pub enum CreateError {
     /// A service whose namespace or volumes are shared has no container on this node yet.
     #[error("service \"{service}\", which it shares a namespace or volumes with, has no container on this node yet")]
-    PeerMissing {
+    SiblingMissing {
         /// The service.
         service: ServiceName,
     },
@@ -118,18 +118,18 @@ pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String
 }
 
 /// The services whose containers must exist on this node before this one can be made.
-pub fn peer_services(spec: &ContainerSpec) -> Vec<ServiceName> {
-    let mut peers: Vec<ServiceName> = spec.volumes_from.iter().map(|from| from.service.clone()).collect();
+pub fn sibling_services(spec: &ContainerSpec) -> Vec<ServiceName> {
+    let mut siblings: Vec<ServiceName> = spec.volumes_from.iter().map(|from| from.service.clone()).collect();
     if let NetworkMode::Service(service) = &spec.network_mode {
-        peers.push(service.clone());
+        siblings.push(service.clone());
     }
     for mode in [&spec.pid, &spec.ipc] {
         let name = mode.as_deref().and_then(|mode| mode.strip_prefix("service:"));
-        peers.extend(name.and_then(|name| ServiceName::new(name).ok()));
+        siblings.extend(name.and_then(|name| ServiceName::new(name).ok()));
     }
-    peers.sort();
-    peers.dedup();
-    peers
+    siblings.sort();
+    siblings.dedup();
+    siblings
 }
 
 /// The create request of a replica's container.
@@ -257,13 +257,13 @@ fn network_mode(input: CreateInput<'_>, first: Option<&str>) -> Result<String, C
         NetworkMode::Networks => Ok(first.unwrap_or("none").to_owned()),
         NetworkMode::None => Ok("none".to_owned()),
         NetworkMode::Host => Ok("host".to_owned()),
-        NetworkMode::Service(service) => peer(input, service).map(|id| format!("container:{id}")),
+        NetworkMode::Service(service) => sibling(input, service).map(|id| format!("container:{id}")),
     }
 }
 
-fn peer<'a>(input: CreateInput<'a>, service: &ServiceName) -> Result<&'a str, CreateError> {
+fn sibling<'a>(input: CreateInput<'a>, service: &ServiceName) -> Result<&'a str, CreateError> {
     let found = input.peers.get(service).map(String::as_str);
-    found.ok_or_else(|| CreateError::PeerMissing { service: service.clone() })
+    found.ok_or_else(|| CreateError::SiblingMissing { service: service.clone() })
 }
 
 type NamedEndpoint = (String, Endpoint);

@@ -220,11 +220,11 @@ fn maintain(
             if must_restart(world, current) {
                 return take_down(world, id, memory, current, false);
             }
-            let verdict = trial::judge(world, wanted, memory, Some(current));
-            if let Some(left_ms) = verdict.and_then(|verdict| verdict.changes_in_ms) {
+            let progress = trial::judge(world, wanted, memory, Some(current));
+            if let Some(left_ms) = progress.and_then(|progress| progress.changes_in_ms) {
                 return Next::At(world.facts.now.mono_ms.saturating_add(left_ms));
             }
-            if verdict.is_some_and(|verdict| verdict.needs_examination) {
+            if progress.is_some_and(|progress| progress.needs_examination) {
                 return examine(world, wanted, memory, current);
             }
             if !is_serving(current, world.facts.now) {

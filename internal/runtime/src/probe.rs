@@ -84,7 +84,7 @@ impl Prober {
     }
 
     /// The health that the probe gives the container, and why it is not healthy. `None` while there is only an `alive` that passes.
-    pub(crate) fn verdict(&self) -> Option<(Health, &str)> {
+    pub(crate) fn health(&self) -> Option<(Health, &str)> {
         if self.probe.alive.as_ref().is_some_and(|check| self.alive.failures >= check.retries) {
             return Some((Health::Unhealthy, &self.alive.reason));
         }
@@ -100,7 +100,7 @@ impl Prober {
 
     /// Makes the container's health the worse of the engine's and the probe's.
     pub(crate) fn judge(&self, container: &mut Container) {
-        let Some((health, reason)) = self.verdict() else { return };
+        let Some((health, reason)) = self.health() else { return };
         if container.health.is_none_or(|of_engine| health > of_engine) {
             container.health = Some(health);
             reason.clone_into(&mut container.health_output);

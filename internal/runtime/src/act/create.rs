@@ -21,7 +21,7 @@ impl StepRunner {
             deployment: &spec,
             service,
             epoch: target.epoch,
-            peers: &target.peers,
+            peers: &target.siblings,
             addressing: &addressing,
             api: job.api,
         })

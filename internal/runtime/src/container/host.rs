@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jaco_types::{ContainerSpec, Logging, Mount, NetworkMode, ServiceName, VolumeName, volume_name};
 
-use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, peer};
+use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, sibling};
 use crate::engine::{CgroupNamespace, HostSettings, LogSettings, MountSource, NewMount, Propagation};
 use crate::network::RESOLV_CONF;
 
@@ -95,7 +95,7 @@ fn namespace(input: CreateInput<'_>, mode: Option<&str>) -> Result<Option<String
     let Some(name) = mode.strip_prefix("service:") else { return Ok(Some(mode.to_owned())) };
     let service =
         ServiceName::new(name).map_err(|_| CreateError::UnknownWord { field: "ipc or pid", value: mode.to_owned() })?;
-    peer(input, &service).map(|id| Some(format!("container:{id}")))
+    sibling(input, &service).map(|id| Some(format!("container:{id}")))
 }
 
 fn cgroup_namespace(mode: &str) -> Result<CgroupNamespace, CreateError> {
@@ -124,7 +124,7 @@ fn volumes_from(input: CreateInput<'_>) -> Result<Vec<String>, CreateError> {
         .iter()
         .map(|from| {
             let access = if from.read_only { "ro" } else { "rw" };
-            peer(input, &from.service).map(|id| format!("{id}:{access}"))
+            sibling(input, &from.service).map(|id| format!("{id}:{access}"))
         })
         .collect()
 }

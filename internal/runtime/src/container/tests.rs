@@ -8,7 +8,7 @@ use jaco_types::{NetworkAttachment, NetworkName};
 fn request(service: &ServiceSpec, api: ApiVersion) -> Result<CreateRequest, CreateError> {
     let deployment = testing::deployment("shop", [("web", service.clone())]);
     let desired = testing::desired("shop", "web", service);
-    let peers = BTreeMap::from([(ServiceName::new("db").unwrap(), "cafe".to_owned())]);
+    let siblings = BTreeMap::from([(ServiceName::new("db").unwrap(), "cafe".to_owned())]);
     config(CreateInput {
         addressing: &Addressing::default(),
         cluster_id: "c1",
@@ -17,7 +17,7 @@ fn request(service: &ServiceSpec, api: ApiVersion) -> Result<CreateRequest, Crea
         deployment: &deployment,
         service,
         epoch: None,
-        peers: &peers,
+        peers: &siblings,
         api,
     })
 }
@@ -102,7 +102,7 @@ fn a_shared_namespace_needs_the_container_that_it_belongs_to() {
     let host = request(&follows("db"), OLD).unwrap().body.host;
     assert_eq!(host.network_mode.as_deref(), Some("container:cafe"));
     let missing = request(&follows("cache"), OLD).unwrap_err();
-    assert_eq!(missing, CreateError::PeerMissing { service: ServiceName::new("cache").unwrap() });
+    assert_eq!(missing, CreateError::SiblingMissing { service: ServiceName::new("cache").unwrap() });
 }
 
 #[test]

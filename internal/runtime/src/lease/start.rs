@@ -3,8 +3,8 @@
 //! This node's own view may be behind: a slot that it shows as this node's may belong to another node by now. So the slot is read from
 //! the whole cluster, and the lease must cover both that read and the start.
 //!
-//! After the read no other node gets the slot until this node's lease and the time to stop after it are over, or until this node releases
-//! the slot. It never releases a slot while a step for its replica is under way.
+//! After the read no other node gets the slot until this node's lease and the time to stop after it are over, or until this node gives back
+//! the slot. It never gives back a slot while a step for its replica is under way.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -69,7 +69,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
             Some(_) | None => Default::default(),
         },
         outgoing,
-        trial: trial::judge(world, wanted, memory, split.current).map(|verdict| verdict.state),
+        trial: trial::judge(world, wanted, memory, split.current).map(|progress| progress.state),
         starting_endpoints: split
             .current
             .filter(|current| current.is_up() && !serves)

@@ -7,7 +7,7 @@ use jaco_types::ReplicaId;
 use super::World;
 use crate::engine::Container;
 
-/// Longest wait for dependents. A provider may cut the power soon, and a database must have had its turn by then.
+/// Longest wait for dependents. A provider may cut the power soon, and a database must have been stopped by then.
 const ORDER_LIMIT_MS: u64 = 30_000;
 
 /// A container of the replica that is up.
@@ -15,7 +15,7 @@ pub(super) fn to_stop<'a>(world: &World<'a>, id: &ReplicaId) -> Option<&'a Conta
     world.by_replica.get(id)?.iter().copied().find(|container| container.is_up())
 }
 
-/// The monotonic time until which the replica waits for its dependents; `None` when it is its turn.
+/// The monotonic time until which the replica waits for its dependents; `None` when it may be stopped.
 pub(super) fn waits_until(world: &World<'_>, id: &ReplicaId, since_ms: u64) -> Option<u64> {
     let own = world.records.wanted.get(id)?.desired;
     let is_needed = world.records.wanted.iter().any(|(other, wanted)| {

@@ -19,7 +19,7 @@ use crate::testing::{self, Bench, NODE, TokioClock};
 
 const NETWORK: &str = "jaco_shop__default";
 
-/// One replica on a simulated engine: steps are carried out at once, observations committed after every round.
+/// One replica on a simulated engine: steps are carried out at once, observations committed after every pass.
 struct Sim {
     now: Now,
     wanted: Option<(ReplicaDesired, ServiceSpec)>,
@@ -151,9 +151,9 @@ impl Sim {
         work(&World::new(&Records::read(&view, NODE), facts, &mut self.memory))
     }
 
-    /// Makes a plan, commits the observation and carries out the step. Returns the monotonic time of the next round, `None` when nothing is
+    /// Makes a plan, commits the observation and carries out the step. Returns the monotonic time of the next pass, `None` when nothing is
     /// left to do.
-    fn round(&mut self) -> Option<u64> {
+    fn pass(&mut self) -> Option<u64> {
         let (plan, observed) = self.with_world(|world| (plan(world), observe(world, &id())));
         self.committed = observed;
         let now = self.now.mono_ms;
@@ -169,7 +169,7 @@ impl Sim {
 
     fn settle(&mut self) {
         for _ in 0..500 {
-            match self.round() {
+            match self.pass() {
                 Some(at) => self.advance(at.saturating_sub(self.now.mono_ms)),
                 None => return,
             }

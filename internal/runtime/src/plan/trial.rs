@@ -24,17 +24,17 @@ const DEFAULT_RETRIES: u32 = 3;
 
 /// A trial that has not passed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Verdict {
+pub(super) struct TrialProgress {
     pub(super) state: TrialState,
-    /// Milliseconds until time alone changes the verdict.
+    /// Milliseconds until time alone changes the state.
     pub(super) changes_in_ms: Option<u64>,
     /// Its time is over, and only a [`super::Step::Examine`] is missing.
     pub(super) needs_examination: bool,
 }
 
-impl Verdict {
+impl TrialProgress {
     fn new(state: TrialState, changes_in_ms: Option<u64>) -> Self {
-        Verdict { state, changes_in_ms, needs_examination: false }
+        TrialProgress { state, changes_in_ms, needs_examination: false }
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn judge(
     wanted: &Wanted<'_>,
     memory: &Memory,
     current: Option<&Container>,
-) -> Option<Verdict> {
+) -> Option<TrialProgress> {
     let trial = wanted.desired.trial?;
     if memory.final_state == Some(FinalState::Completed) {
         return None;
@@ -57,11 +57,11 @@ pub(super) fn judge(
     let has_failed = memory.failures > 0 || (is_own_problem && memory.failed_steps >= FAILED_STEPS);
     let state = if has_failed { TrialState::Failed } else { TrialState::Open };
     let Some(current) = current.filter(|current| current.is_up()) else {
-        return Some(Verdict::new(state, None));
+        return Some(TrialProgress::new(state, None));
     };
     // However long it has run, it may still fail.
     if wanted.deployment.awaits_end_of(&wanted.desired.service) {
-        return Some(Verdict::new(state, None));
+        return Some(TrialProgress::new(state, None));
     }
     if is_serving(current, now) {
         let default = if current.health.is_some() { Duration::ZERO } else { world.facts.default_monitor };
@@ -69,18 +69,18 @@ pub(super) fn judge(
         let served_ms = if memory.running_since.is_some() { memory.serving_for.elapsed_ms(now) } else { 0 };
         let left_ms = monitor_ms.saturating_sub(served_ms);
         if left_ms > 0 {
-            return Some(Verdict::new(state, Some(left_ms)));
+            return Some(TrialProgress::new(state, Some(left_ms)));
         }
         let closed_ms = memory.closed_port(current).map_or(0, |closed| now.mono_ms.saturating_sub(closed.since_ms));
         let state = if closed_ms >= PORT_TIMEOUT_MS { TrialState::Failed } else { state };
         let has_passed = memory.passed.as_ref() == Some(&Run::of(current));
-        return (!has_passed).then_some(Verdict { needs_examination: true, ..Verdict::new(state, None) });
+        return (!has_passed).then_some(TrialProgress { needs_examination: true, ..TrialProgress::new(state, None) });
     }
     let up_for = memory.up_for.as_ref().filter(|(run, _)| *run == Run::of(current));
     let up_ms = up_for.map_or(0, |(_, stopwatch)| stopwatch.elapsed_ms(now));
     Some(match step_timeout(wanted.service).map(|timeout| milliseconds(timeout).saturating_sub(up_ms)) {
-        Some(0) => Verdict::new(TrialState::Failed, None),
-        changes_in_ms => Verdict::new(state, changes_in_ms),
+        Some(0) => TrialProgress::new(TrialState::Failed, None),
+        changes_in_ms => TrialProgress::new(state, changes_in_ms),
     })
 }
 
@@ -103,7 +103,7 @@ fn step_timeout(service: &ServiceSpec) -> Option<Duration> {
     probe.map(|probe| probe.start_period()).max(health_timeout(service))
 }
 
-/// `None` for a health check of the image, whose times the spec does not have. The engine's own verdict ends that trial.
+/// `None` for a health check of the image, whose times the spec does not have. The engine's own result ends that trial.
 fn health_timeout(service: &ServiceSpec) -> Option<Duration> {
     let check = service
         .container

@@ -135,7 +135,7 @@ pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> Split<'a> {
 fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let hash: &SpecHash = &wanted.desired.spec_hash;
     // A shared namespace is gone for good when the container that it belongs to is removed.
-    let has_its_namespaces = container.shares.iter().all(|peer| world.facts.containers.contains_key(peer));
+    let has_its_namespaces = container.shares.iter().all(|sibling| world.facts.containers.contains_key(sibling));
     container.label(label::SPEC_HASH) == hash.as_str()
         && container.state != ProcessState::Dead
         && !world.facts.retiring.contains(&container.id)
@@ -175,6 +175,6 @@ fn shares_stale(world: &World<'_>, container: &Container) -> bool {
     container
         .shares
         .iter()
-        .filter_map(|peer| world.facts.containers.get(peer))
-        .any(|peer| peer.is_up() && peer.started_at_ms > container.started_at_ms)
+        .filter_map(|sibling| world.facts.containers.get(sibling))
+        .any(|sibling| sibling.is_up() && sibling.started_at_ms > container.started_at_ms)
 }

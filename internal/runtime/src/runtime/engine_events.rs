@@ -61,7 +61,7 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                 if followed_since.elapsed() >= STEADY {
                     failures = 0;
                 }
-                // One broken event stream is no outage if the engine still answers: the next round connects again, and a full listing
+                // One broken event stream is no outage if the engine still answers: the next attempt connects again, and a full listing
                 // follows. If the stream breaks again soon, before an event has arrived, the engine counts as away.
                 match engine.ping().await {
                     Ok(()) if failures == 0 => None,

@@ -10,7 +10,7 @@ use jaco_types::{
 };
 
 use crate::act::{Job, Target};
-use crate::container::peer_services;
+use crate::container::sibling_services;
 use crate::engine::{ApiVersion, Container};
 use crate::files::holding::Holding;
 use crate::labels::replica_of;
@@ -30,10 +30,10 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         limited_binds: wanted.limited_binds,
         one_off: None,
         volumes: if step == Step::Create { volumes_to_take_over(world, wanted) } else { BTreeMap::new() },
-        peers: peer_services(&wanted.service.container)
+        siblings: sibling_services(&wanted.service.container)
             .into_iter()
             .filter_map(|service| {
-                let found = peer(world, wanted, &service)?.id.clone();
+                let found = sibling(world, wanted, &service)?.id.clone();
                 Some((service, found))
             })
             .collect(),
@@ -119,7 +119,7 @@ fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<St
 /// The container of a service on this node whose namespaces or volumes the wanted replica shares. It is up and not outgoing, and belongs to
 /// the replica that the scheduler pairs with this one: place `i` is paired with place `i mod count` of the other service. A global service
 /// has only one replica on the node.
-fn peer<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Option<&'a Container> {
+fn sibling<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Option<&'a Container> {
     let count = wanted.deployment.services.get(service).filter(|spec| spec.placement != Placement::Global);
     let number = match wanted.desired.index {
         ReplicaIndex::Index(number) => count.and_then(|spec| number.checked_rem(spec.replicas)),
@@ -149,8 +149,8 @@ fn peer<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Op
 /// Whether one revision has both the replica and the container as they are. A replica that shares with a container gets that container's
 /// access to the node. A container from an earlier revision may have more access than the present revision may give to the replica.
 fn are_of_one_revision(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
-    let peer = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
-    [Some(wanted.deployment), peer.map(|peer| peer.deployment)].into_iter().flatten().any(|revision| {
+    let sibling = replica_of(container).and_then(|replica| world.records.wanted.get(&replica));
+    [Some(wanted.deployment), sibling.map(|sibling| sibling.deployment)].into_iter().flatten().any(|revision| {
         let own = revision.services.get(&wanted.desired.service);
         own.is_some_and(|own| own.hash() == wanted.desired.spec_hash) && is_as_given(world, revision, container)
     })

@@ -56,7 +56,7 @@ impl Runtime {
             raft_index: view.index(),
             epoch: None,
             spec: Arc::clone(&stored.spec),
-            peers: BTreeMap::new(),
+            siblings: BTreeMap::new(),
             limited_binds: stored.limited_binds,
             volumes: BTreeMap::new(),
             one_off: Some(command),

@@ -103,9 +103,9 @@ fn check(transaction: &mut Transaction, view: &View, id: &ReplicaId) {
     transaction.check_unchanged::<ReplicaObserved>(id.as_str(), view.version::<ReplicaObserved>(id.as_str()));
 }
 
-/// Releases this node's exclusive slots whose replica does not run here any more. `runs` must know every container on this node, also those
+/// Gives back this node's exclusive slots whose replica does not run here any more. `runs` must know every container on this node, also those
 /// that are being made.
-pub(super) fn release_slots(
+pub(super) fn give_back_slots(
     transaction: &mut Transaction,
     view: &View,
     node: NodeId,

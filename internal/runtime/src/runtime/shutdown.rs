@@ -1,4 +1,4 @@
-//! Stops all containers before the machine shuts down, while they still have names, the mesh and their turn in the routing.
+//! Stops all containers before the machine shuts down, while they still have names, the mesh and their place in the routing.
 
 use std::time::Duration;
 

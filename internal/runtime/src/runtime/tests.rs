@@ -485,7 +485,7 @@ async fn replicas_that_share_a_network_are_paired_by_number() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_slot_of_an_exclusive_replica_is_released_when_its_container_is_gone() {
+async fn the_slot_of_an_exclusive_replica_is_given_back_when_its_container_is_gone() {
     let fixture = Fixture::new();
     fixture.want("image", 1);
     fixture.running().await;

@@ -17,8 +17,8 @@ fn pairs(list: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 /// The service whose namespaces and volumes the specs share.
-pub(crate) fn peer() -> ServiceName {
-    ServiceName::new("peer").unwrap()
+pub(crate) fn sibling() -> ServiceName {
+    ServiceName::new("sibling").unwrap()
 }
 
 fn network(name: &str) -> NetworkName {
@@ -87,13 +87,13 @@ pub(crate) fn everything(image: &str, deployment: &str) -> ContainerSpec {
             }),
         ],
         tmpfs: pairs(&[("/run", "size=64k")]),
-        volumes_from: vec![VolumesFrom { service: peer(), read_only: true }],
+        volumes_from: vec![VolumesFrom { service: sibling(), read_only: true }],
         network_mode: NetworkMode::Networks,
         networks: BTreeMap::from([
             (network("back"), attachment(&["other"], 0)),
             (network("front"), attachment(&["www"], 5)),
         ]),
-        links: vec![(peer(), "friend".to_owned())],
+        links: vec![(sibling(), "friend".to_owned())],
         expose: texts(&["80", "90-91/udp"]),
         cap_add: texts(&["NET_ADMIN"]),
         cap_drop: texts(&["MKNOD"]),
@@ -164,9 +164,9 @@ pub(crate) fn the_rest(image: &str) -> ContainerSpec {
     ContainerSpec {
         image: image.to_owned(),
         command: Some(texts(&["sleep", "1000"])),
-        network_mode: NetworkMode::Service(peer()),
-        pid: Some("service:peer".to_owned()),
-        ipc: Some("service:peer".to_owned()),
+        network_mode: NetworkMode::Service(sibling()),
+        pid: Some("service:sibling".to_owned()),
+        ipc: Some("service:sibling".to_owned()),
         uts: Some("host".to_owned()),
         privileged: true,
         resources: Resources { nano_cpus: Some(500_000_000), ..Default::default() },

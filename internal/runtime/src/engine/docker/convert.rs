@@ -108,7 +108,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
     })?;
     let health = state.health.unwrap_or_default();
     let is_up = matches!(process_state(state.status), ProcessState::Running | ProcessState::Paused);
-    let verdict = match health_verdict(health.status) {
+    let present_health = match reported_health(health.status) {
         Some(Health::Unhealthy) if is_up => {
             let started_at_ms = time_ms(state.started_at.as_deref()).unwrap_or(0);
             Some(health_by_checks(&health, &config.healthcheck.clone().unwrap_or_default(), started_at_ms))
@@ -124,7 +124,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         image: config.image.unwrap_or_default(),
         created_at_ms: time_ms(answer.created.as_deref()).unwrap_or_default(),
         state: process_state(state.status),
-        health: verdict,
+        health: present_health,
         last_health_at_ms: time_ms(last_check.end.as_deref()),
         exit_code: state.exit_code.unwrap_or_default(),
         oom_killed: state.oom_killed.unwrap_or_default(),
@@ -194,7 +194,7 @@ fn health_by_checks(health: &bollard::models::Health, settings: &HealthConfig, s
     if has_failed && is_start_over { Health::Unhealthy } else { Health::Starting }
 }
 
-fn health_verdict(status: Option<HealthStatusEnum>) -> Option<Health> {
+fn reported_health(status: Option<HealthStatusEnum>) -> Option<Health> {
     match status? {
         HealthStatusEnum::STARTING => Some(Health::Starting),
         HealthStatusEnum::HEALTHY => Some(Health::Healthy),

@@ -31,7 +31,7 @@ fn a_running_replica_reports_its_old_container_until_that_is_removed() {
     let reports_it = |sim: &Sim| sim.committed.as_ref().unwrap().details.contains_key(jaco_types::OLD_CONTAINER_DETAIL);
     sim.log.clear();
     while sim.steps().last() != Some(&"Retire") {
-        let at = sim.round().unwrap();
+        let at = sim.pass().unwrap();
         sim.advance(at.saturating_sub(sim.now.mono_ms));
     }
     assert!(reports_it(&sim) && sim.committed.as_ref().unwrap().outgoing.is_none(), "it is stopped out of routing");
@@ -47,7 +47,7 @@ fn an_old_container_that_cannot_be_removed_is_reported_only_while_it_runs() {
     sim.change_spec("image:2", ReplaceOrder::StartFirst);
     sim.log.clear();
     while sim.steps().last() != Some(&"Withdraw") {
-        let at = sim.round().unwrap();
+        let at = sim.pass().unwrap();
         sim.advance(at.saturating_sub(sim.now.mono_ms));
     }
     let (code, message, now) = (ErrorCode::Internal, "busy".to_owned(), sim.now);
@@ -80,7 +80,7 @@ fn a_container_keeps_serving_while_the_image_of_its_replacement_is_missing() {
         sim.pulls_fail = true;
         sim.change_spec("image:2", order);
         for _ in 0..20 {
-            if let Some(at) = sim.round() {
+            if let Some(at) = sim.pass() {
                 sim.advance(at - sim.now.mono_ms);
             }
         }
@@ -97,7 +97,7 @@ fn going_back_to_the_old_spec_in_the_middle_keeps_the_old_container() {
     let first = sim.running()[0].id.clone();
     sim.change_spec("image:2", ReplaceOrder::StartFirst);
     while sim.containers.len() < 2 {
-        sim.round();
+        sim.pass();
     }
     sim.change_spec("image:1", ReplaceOrder::StartFirst);
     sim.settle();
@@ -178,7 +178,7 @@ fn until_the_store_has_caught_up_only_containers_that_ran_are_started_and_none_i
 fn a_new_container_without_all_its_networks_is_replaced() {
     let mut sim = Sim::new();
     while sim.containers.is_empty() {
-        sim.round();
+        sim.pass();
     }
     let half = sim.containers.keys().next().unwrap().clone();
     sim.containers.get_mut(&half).unwrap().networks.clear();

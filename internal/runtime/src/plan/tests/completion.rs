@@ -43,7 +43,7 @@ fn attempts_end_however_long_each_run_is_and_begin_again_with_an_apply() {
         for _ in 0..runs {
             assert_eq!(sim.running().len(), 1);
             sim.advance(3_600_000);
-            sim.round();
+            sim.pass();
             sim.exit(3);
             sim.settle();
             sim.memory.clear();

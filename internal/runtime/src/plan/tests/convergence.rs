@@ -15,7 +15,7 @@ enum Happening {
     DaemonRestart,
     PullsFail(bool),
     Time(u16),
-    Rounds(u8),
+    Passes(u8),
 }
 
 fn happening() -> impl Strategy<Value = Happening> {
@@ -29,7 +29,7 @@ fn happening() -> impl Strategy<Value = Happening> {
         Just(Happening::DaemonRestart),
         any::<bool>().prop_map(Happening::PullsFail),
         (0..20_000_u16).prop_map(Happening::Time),
-        (0..6_u8).prop_map(Happening::Rounds),
+        (0..6_u8).prop_map(Happening::Passes),
     ]
 }
 
@@ -62,7 +62,7 @@ proptest! {
                 }
                 Happening::PullsFail(fail) => sim.pulls_fail = fail,
                 Happening::Time(ms) => sim.advance(u64::from(ms)),
-                Happening::Rounds(rounds) => (0..rounds).for_each(|_| { sim.round(); }),
+                Happening::Passes(passes) => (0..passes).for_each(|_| { sim.pass(); }),
                 Happening::Spec(..) | Happening::Want => {}
             }
             sim.check();

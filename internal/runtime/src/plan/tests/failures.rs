@@ -12,13 +12,13 @@ fn fail(sim: &mut Sim, times: u32) {
 fn end_with(sim: &mut Sim, exit_code: i64, times: u32) {
     for _ in 0..times {
         while sim.running().is_empty() {
-            let at = sim.round().unwrap();
+            let at = sim.pass().unwrap();
             sim.advance(at - sim.now.mono_ms);
         }
         sim.advance(1_500);
-        sim.round();
+        sim.pass();
         sim.exit(exit_code);
-        sim.round();
+        sim.pass();
     }
 }
 
@@ -35,8 +35,8 @@ fn a_container_that_ends_again_and_again_is_started_after_growing_pauses_for_eve
         let next_attempt = observed.details.get("next_attempt").map(|at| humantime::parse_rfc3339(at).unwrap());
         let expected = std::time::UNIX_EPOCH + Duration::from_secs(sim.now.wall_ms / 1_000 + pause);
         assert_eq!(next_attempt, (failures >= MAX_FAILURES).then_some(expected));
-        // Another round does not count the same failure again.
-        assert_eq!(sim.round(), Some(sim.now.mono_ms + pause * 1_000));
+        // Another pass does not count the same failure again.
+        assert_eq!(sim.pass(), Some(sim.now.mono_ms + pause * 1_000));
         assert_eq!(sim.memory[&id()].failures, failures);
     }
     sim.settle();
@@ -51,7 +51,7 @@ fn a_new_attempt_and_a_dependency_that_comes_up_end_the_pause() {
     fail(&mut sim, 9);
     sim.wanted.as_mut().unwrap().0.attempt += 1;
     sim.log.clear();
-    sim.round();
+    sim.pass();
     assert_eq!((sim.steps(), sim.memory[&id()].failures), (vec!["Start"], 0));
 
     let needed = Dependency::on(DependencyCondition::Started);
@@ -61,11 +61,11 @@ fn a_new_attempt_and_a_dependency_that_comes_up_end_the_pause() {
     sim.log.clear();
     for runs in [true, false, false] {
         sim.db_runs = runs;
-        sim.round();
+        sim.pass();
         assert!(sim.log.is_empty());
     }
     sim.db_runs = true;
-    sim.round();
+    sim.pass();
     assert_eq!((sim.steps(), sim.memory[&id()].failures), (vec!["Start"], 9));
 }
 
@@ -102,7 +102,7 @@ fn an_unhealthy_container_leaves_routing_before_it_is_restarted() {
     for container in sim.containers.values_mut() {
         container.health = Some(Health::Unhealthy);
     }
-    sim.round();
+    sim.pass();
     assert_eq!(sim.state(), (ReplicaState::Degraded, None));
     assert!(sim.committed.as_ref().unwrap().endpoints.is_empty());
     sim.settle();
@@ -119,7 +119,7 @@ fn a_restarted_daemon_tries_at_once_and_remembers_the_failures() {
     sim.memory.clear();
     sim.watched = false;
     sim.log.clear();
-    sim.round();
+    sim.pass();
     assert_eq!(sim.steps(), ["Start"]);
     fail(&mut sim, 1);
     assert_eq!(sim.committed.as_ref().unwrap().failures, 6);
@@ -131,7 +131,7 @@ fn a_failure_just_before_the_engine_went_away_is_taken_back() {
     let mut sim = Sim::new();
     sim.settle();
     sim.exit(0);
-    sim.round();
+    sim.pass();
     assert_eq!(sim.memory[&id()].failures, 1);
     let now = sim.now;
     sim.memory().engine_lost(now);
@@ -154,7 +154,7 @@ fn an_unhealthy_container_that_recovers_in_a_pause_keeps_running_and_its_failure
     sim.settle();
     sim.memory().failures = MAX_FAILURES;
     sim.containers.values_mut().for_each(|container| container.health = Some(Health::Unhealthy));
-    sim.round();
+    sim.pass();
     assert_eq!(sim.state(), (ReplicaState::Failed, Some(ErrorCode::RestartExhausted)));
     sim.containers.values_mut().for_each(|container| container.health = Some(Health::Healthy));
     sim.log.clear();
@@ -172,8 +172,8 @@ fn a_run_fails_each_time_that_it_becomes_unhealthy() {
     for failures in [1, 2] {
         for health in [Health::Unhealthy, Health::Healthy] {
             sim.containers.values_mut().for_each(|container| container.health = Some(health));
-            sim.round();
-            sim.round();
+            sim.pass();
+            sim.pass();
             assert_eq!(sim.memory[&id()].failures, failures);
         }
     }

@@ -1,4 +1,4 @@
-//! Runs the probes of the containers. Each has a task that ends only when its verdict changes, so a healthy one does not wake the loop.
+//! Runs the probes of the containers. Each has a task that ends only when its health changes, so a healthy one does not wake the loop.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::runtime::Shared;
 pub(super) struct Probed {
     run: Run,
     address: Option<IpAddr>,
-    /// As of its last change of verdict.
+    /// As of its last change of health.
     prober: Prober,
     /// Ends its task.
     stop: CancellationToken,
@@ -87,7 +87,7 @@ impl Reconciler {
 async fn until_change(shared: &Shared, address: IpAddr, mut prober: Prober) -> Prober {
     let now_ms = || u64::try_from(shared.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
     let before = prober.clone();
-    while prober.verdict() == before.verdict() {
+    while prober.health() == before.health() {
         let Some((kind, check, due_ms)) = prober.next() else { return std::future::pending().await };
         tokio::time::sleep(Duration::from_millis(due_ms.saturating_sub(now_ms()))).await;
         let result = (shared.attempt)(address, check.clone()).await;

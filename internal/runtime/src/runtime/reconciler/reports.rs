@@ -58,7 +58,7 @@ impl Reconciler {
         up.map(|(id, _)| id).chain(&self.busy).any(|id| !records.is_desired(id))
     }
 
-    /// Reports the replicas, and releases the slots of exclusive replicas that are gone. `present` are the replicas with a container here.
+    /// Reports the replicas, and gives back the slots of exclusive replicas that are gone. `present` are the replicas with a container here.
     pub(super) fn report(
         &mut self,
         records: &Records<'_>,
@@ -72,7 +72,7 @@ impl Reconciler {
         let mut transaction = report::difference(records.view, observed);
         if self.knows_all_containers() {
             let runs = |id: &ReplicaId| records.is_desired(id) || present.contains(id) || self.busy.contains(id);
-            report::release_slots(&mut transaction, records.view, records.node, runs);
+            report::give_back_slots(&mut transaction, records.view, records.node, runs);
         }
         if !transaction.is_empty() {
             self.reporting.begin();

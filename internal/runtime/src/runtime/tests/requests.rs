@@ -18,7 +18,7 @@ use super::*;
 use crate::container::{CreateInput, config};
 use crate::engine::{ApiVersion, DockerEngine};
 use crate::files::layout::Location;
-use crate::testing::full_specs::{everything, peer, the_rest};
+use crate::testing::full_specs::{everything, sibling, the_rest};
 use crate::{Addressing, Layout, SandboxContainer, Tool, anonymous_volumes};
 
 const OLD: ApiVersion = ApiVersion(1, 41);
@@ -76,7 +76,7 @@ impl Recorder {
             deployment: &testing::deployment("shop", [("web", service.clone())]),
             service: &service,
             epoch: None,
-            peers: &BTreeMap::from([(peer(), "cafe".to_owned())]),
+            peers: &BTreeMap::from([(sibling(), "cafe".to_owned())]),
             addressing,
             api,
         })

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::container::{CreateInput, config};
 use crate::engine::{ApiVersion, EngineNetworks, HostSettings, NewVolume};
-use crate::testing::full_specs::{everything, peer, the_rest};
+use crate::testing::full_specs::{everything, sibling, the_rest};
 
 type Row = (&'static str, &'static str, Value);
 
@@ -75,7 +75,7 @@ fn table(lab: &Lab) -> Vec<Row> {
 }
 
 /// Checks of fields whose order or names the engine chooses.
-fn loose(found: &Value, lab: &Lab, peer: &str) -> Vec<(&'static str, bool)> {
+fn loose(found: &Value, lab: &Lab, sibling: &str) -> Vec<(&'static str, bool)> {
     let has = |place: &str, value: Value| {
         found.pointer(place).and_then(Value::as_array).is_some_and(|list| list.contains(&value))
     };
@@ -120,7 +120,7 @@ fn loose(found: &Value, lab: &Lab, peer: &str) -> Vec<(&'static str, bool)> {
             spec("/memory", "/TmpfsOptions/SizeBytes", json!(1 << 20))
                 && spec("/memory", "/TmpfsOptions/Mode", json!(0o1777)),
         ),
-        ("volumes_from", has("/HostConfig/VolumesFrom", json!(format!("{peer}:ro")))),
+        ("volumes_from", has("/HostConfig/VolumesFrom", json!(format!("{sibling}:ro")))),
         ("networks", alias("back", "other") && alias("front", "www")),
         ("networks service name", alias("back", "web")),
         ("networks priority", found["HostConfig"]["NetworkMode"] == json!(format!("jaco_{}_front", lab.deployment))),
@@ -137,7 +137,7 @@ async fn every_field_reaches_the_engine() {
         host: HostSettings { ipc_mode: Some("shareable".to_owned()), ..Default::default() },
         ..Default::default()
     };
-    let other = lab.engine.create_container(&format!("{}-peer", lab.deployment), None, body).await.unwrap();
+    let other = lab.engine.create_container(&format!("{}-sibling", lab.deployment), None, body).await.unwrap();
     lab.engine.start(&other).await.unwrap();
 
     let make = async |spec: ContainerSpec, start: bool| {
@@ -145,7 +145,7 @@ async fn every_field_reaches_the_engine() {
         let mut deployment = testing::deployment(&lab.deployment, [("web", service.clone())]);
         deployment.volumes.insert(VolumeName::new("data").unwrap(), Default::default());
         let desired = testing::desired(&lab.deployment, "web", &service);
-        let peers = BTreeMap::from([(peer(), other.clone())]);
+        let siblings = BTreeMap::from([(sibling(), other.clone())]);
         let api = ApiVersion(1, 41);
         let request = config(CreateInput {
             addressing: &Default::default(),
@@ -155,7 +155,7 @@ async fn every_field_reaches_the_engine() {
             raft_index: 5,
             deployment: &deployment,
             service: &service,
-            peers: &peers,
+            peers: &siblings,
             api,
         })
         .unwrap();
