@@ -3,127 +3,40 @@
 //! Every step ends in bounded time. Whether it succeeds, fails or is cut short, the next plan can continue from what it leaves behind.
 
 mod create;
+mod error;
 mod examine;
+mod job;
 mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use jaco_types::{
-    ClusterMeta, DeploymentSpec, ErrorCode, Hook, HostAccess, PERMANENT_DETAIL, ReplicaDesired, ReplicaId,
-    ReplicaState, ServiceName, ServiceSpec, UserError, label,
-};
+use jaco_types::{ReplicaId, UserError};
 use tokio::sync::Semaphore;
 
-use crate::anonymous_volumes;
-use crate::container::{self, CreateError, CreateInput, CreateRequest};
-use crate::engine::{ApiVersion, Container, Engine, EngineError, ExecCommand, Image, NewContainer};
-use crate::files::holding::Holding;
+use crate::engine::{Container, Engine, EngineError};
 use crate::files::{Files, Moment};
 use crate::hooks::{self, HOOKS_LIMIT};
 use crate::last_output;
 use crate::lease::{StartDenied, StartRight};
-use crate::network::{NetworkError, Networks};
-use crate::plan::{Problem, Step};
+use crate::network::Networks;
+use crate::plan::Step;
 use crate::port_probe::PortProbe;
 use crate::progress::{ProgressTable, Stats, count};
 use crate::specs::SpecOpener;
 use crate::stored_logs::StoredLogs;
 use crate::traffic::Traffic;
+pub(crate) use error::StepError;
+use error::{denied_step, docker_problem, step_error};
+pub(crate) use job::{Job, Target};
 
 /// Longest time of a whole step, without a container's stop grace. The limits of its single calls add up to far more than a user waits.
 const STEP_LIMIT: Duration = Duration::from_secs(180);
 
 /// Longest time for fetching and unpacking the files of a replica, which may include the data of `--copy-data`.
 const FILES_LIMIT: Duration = Duration::from_hours(1);
-
-/// A step with everything that it needs. A copy, because the store and the containers change while the step runs.
-#[derive(Debug, Clone)]
-pub(crate) struct Job {
-    pub(crate) id: ReplicaId,
-    pub(crate) step: Step,
-    pub(crate) cluster: ClusterMeta,
-    pub(crate) api: ApiVersion,
-    /// The wanted replica; `None` when the replica is to be removed.
-    pub(crate) target: Option<Target>,
-    /// Addresses of the container that the step stops; empty when it is down.
-    pub(crate) addresses: Vec<IpAddr>,
-    /// Anonymous volumes that stay when the step removes its container.
-    pub(crate) kept_volumes: BTreeSet<String>,
-    /// The anonymous volumes and files of the container that the step starts or removes.
-    pub(crate) holding: Option<Holding>,
-    /// The hooks of the container that the step stops.
-    pub(crate) pre_stop: Vec<Hook>,
-}
-
-/// The wanted replica of a job.
-#[derive(Debug, Clone)]
-pub(crate) struct Target {
-    pub(crate) desired: ReplicaDesired,
-    pub(crate) raft_index: u64,
-    /// Epoch of its slot, for an exclusive replica.
-    pub(crate) epoch: Option<u64>,
-    pub(crate) spec: Arc<DeploymentSpec>,
-    /// Engine ids of the containers whose namespaces or volumes it shares, by their service.
-    pub(crate) siblings: BTreeMap<ServiceName, String>,
-    /// Whether it may bind only the paths that this node allows to every deployment.
-    pub(crate) limited_binds: bool,
-    /// Anonymous volumes that its container takes over, by their path in the container.
-    pub(crate) volumes: BTreeMap<String, String>,
-    /// The command of `jaco run`.
-    pub(crate) one_off: Option<ExecCommand>,
-}
-
-impl Target {
-    /// Its service as the revision has it, without filled placeholders. The target's own stands in for a revision that has just gone.
-    pub(crate) fn stored_service<'a>(&'a self, view: &'a jaco_state::View) -> Option<&'a ServiceSpec> {
-        let ReplicaDesired { deployment, revision, service, .. } = &self.desired;
-        view.spec(deployment, *revision).unwrap_or(&self.spec).services.get(service)
-    }
-
-    /// The spec with its placeholders filled. For `jaco run` it has the command, and nothing that only one container can have.
-    pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
-        if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {
-            let first = (self.one_off.is_some() || self.desired.is_run()).then(|| spec.first_replica(&self.desired));
-            Arc::make_mut(&mut spec).fill_templates(&self.desired.service, first.as_ref().unwrap_or(&self.desired));
-        }
-        let Some(run) = &self.one_off else { return spec };
-        if let Some(ServiceSpec { container, .. }) = Arc::make_mut(&mut spec).services.get_mut(&self.desired.service) {
-            if !run.command.is_empty() {
-                container.command = Some(run.command.clone());
-            }
-            if !run.user.is_empty() {
-                container.user = Some(run.user.clone());
-            }
-            if !run.working_dir.is_empty() {
-                container.working_dir = Some(run.working_dir.clone());
-            }
-            container.environment.extend(
-                run.environment
-                    .iter()
-                    .filter_map(|text| text.split_once('='))
-                    .map(|(name, value)| (name.into(), value.into())),
-            );
-            container.tty = run.terminal.is_some();
-            container.stdin_open = run.stdin;
-            container.container_name = None;
-            container.hooks = Default::default();
-            container.labels.insert(label::ONE_OFF.to_owned(), "true".to_owned());
-            container.networks.values_mut().for_each(|network| network.ipv4_address = None);
-        }
-        spec
-    }
-}
-
-impl Job {
-    fn service(&self) -> Option<&ServiceSpec> {
-        let target = self.target.as_ref()?;
-        target.spec.services.get(&target.desired.service)
-    }
-}
 
 /// The result of inspecting a container. Of two results, the one with the higher `sequence` is newer.
 #[derive(Debug)]
@@ -142,42 +55,6 @@ pub(crate) struct Outcome {
     pub(crate) generation: Option<u64>,
     pub(crate) result: Result<(), StepError>,
     pub(crate) inspections: Vec<Inspection>,
-}
-
-/// Why a step failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum StepError {
-    /// The engine is away, or behind the facts: no failure of the replica, and tried again when the engine is back.
-    EngineAway(String),
-    /// The image was removed between its pull and the creation.
-    ImageGone,
-    /// The cluster does not let this node run the replica now, or its spec cannot be opened yet: no failure, and tried again.
-    Denied(String),
-    /// A container on trial accepts no connection on this port yet.
-    PortClosed(u16),
-    /// A problem that users must see.
-    Problem(Problem),
-}
-
-impl From<UserError> for StepError {
-    fn from(error: UserError) -> Self {
-        let is_permanent = error.details.contains_key(PERMANENT_DETAIL);
-        StepError::Problem(problem(error.code, error.message).permanent_if(is_permanent))
-    }
-}
-
-/// For a step that is carried out for `jaco run`, where no plan tries it again.
-impl From<StepError> for UserError {
-    fn from(error: StepError) -> Self {
-        match error {
-            StepError::Problem(problem) => UserError::new(problem.code, problem.message),
-            StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
-            StepError::PortClosed(port) => UserError::new(ErrorCode::DockerError, format!("its port {port} is closed")),
-            StepError::ImageGone => {
-                UserError::new(ErrorCode::ImagePullFailed, "the image was removed meanwhile; try again")
-            }
-        }
-    }
 }
 
 pub(crate) struct StepRunner {
@@ -391,69 +268,5 @@ impl StepRunner {
         if tokio::time::timeout(self.withdraw_limit, drained).await.is_err() {
             tracing::warn!(replica = %job.id, "requests were still in flight at the stop");
         }
-    }
-}
-
-pub(crate) fn docker_problem(message: String) -> StepError {
-    StepError::Problem(problem(ErrorCode::DockerError, message))
-}
-
-fn permanent_problem(message: String) -> StepError {
-    StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(true))
-}
-
-pub(crate) fn problem(code: ErrorCode, message: String) -> Problem {
-    Problem { state: ReplicaState::Failed, code, message, details: BTreeMap::new() }
-}
-
-fn denied_step(job: &Job, denied: &StartDenied) -> StepError {
-    tracing::debug!(replica = %job.id, error = denied as &dyn std::error::Error, "an exclusive replica is not started now");
-    StepError::Denied(denied.to_string())
-}
-
-fn step_error(job: &Job, error: &EngineError) -> StepError {
-    let message = error.to_string();
-    match error {
-        EngineError::Unreachable { .. } => StepError::EngineAway(message),
-        EngineError::Refused { .. } | EngineError::NotFound { .. }
-            if message.contains("bind source path does not exist") =>
-        {
-            let source = message.rsplit(": ").next().unwrap_or_default().trim().to_owned();
-            let text =
-                format!("the bind's source {source:?} does not exist on this node; mount its disk, or create it");
-            let mut problem = problem(ErrorCode::BindSourceMissing, text);
-            problem.details.insert("source".to_owned(), source);
-            StepError::Problem(problem)
-        }
-        EngineError::Refused { .. }
-        | EngineError::NotFound { .. }
-        | EngineError::Conflict { .. }
-        | EngineError::Timeout { .. }
-        | EngineError::Invalid { .. } => {
-            tracing::debug!(replica = %job.id, step = ?job.step, %error, "the engine refused a step");
-            StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(error.is_container_invalid()))
-        }
-    }
-}
-
-fn network_error(job: &Job, error: NetworkError) -> StepError {
-    match error {
-        NetworkError::Engine(error) => step_error(job, &error),
-        NetworkError::NotReady(error) => {
-            StepError::Problem(Problem { state: ReplicaState::Pending, ..problem(error.code, error.message) })
-        }
-        NetworkError::Failed(error) => StepError::Problem(problem(error.code, error.message)),
-    }
-}
-
-fn create_error(error: &CreateError) -> StepError {
-    match error {
-        CreateError::SiblingMissing { service } => {
-            let mut waiting =
-                Problem { state: ReplicaState::Pending, ..problem(ErrorCode::DependsOnUnmet, error.to_string()) };
-            waiting.details.insert("waiting_on".to_owned(), service.to_string());
-            StepError::Problem(waiting)
-        }
-        CreateError::UnknownWord { .. } | CreateError::EngineTooOld { .. } => permanent_problem(error.to_string()),
     }
 }

@@ -5,10 +5,13 @@ mod engine_events;
 mod exec;
 mod freeze;
 mod hang_up;
+mod holds;
 mod interventions;
 mod job;
 mod late_pins;
 mod one_off;
+mod open_volume;
+mod pre_backup;
 mod reconciler;
 mod relevance;
 mod report;
@@ -50,7 +53,8 @@ pub use exec::{ExecHandle, Execution};
 pub use freeze::{Settled, StagedVolume};
 pub use hang_up::HangUp;
 pub use interventions::Intervention;
-pub use volumes::{ListedVolume, OpenVolume};
+pub use open_volume::OpenVolume;
+pub use volumes::ListedVolume;
 
 /// The parts and settings of a runtime.
 pub struct Options {

@@ -1,6 +1,15 @@
 //! Creates the container of a replica, with its networks and volumes.
 
-use super::*;
+use std::sync::Arc;
+
+use jaco_types::{DeploymentSpec, ErrorCode, HostAccess, ServiceSpec, label};
+
+use super::error::{create_error, network_error, permanent_problem, problem, step_error};
+use super::{Job, StepError, StepRunner, Target};
+use crate::anonymous_volumes;
+use crate::container::{self, CreateInput, CreateRequest};
+use crate::engine::{EngineError, Image, NewContainer};
+use crate::progress::count;
 
 impl StepRunner {
     pub(super) async fn create(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {

@@ -2,17 +2,21 @@
 //!
 //! After a restart of the daemon the memory begins with the committed observation, so that no failure is forgotten or invented.
 
+mod ending;
+mod steps;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{
-    CUT_OFF_DETAIL, ErrorCode, LastEnding, Mishaps, PERMANENT_DETAIL, ReplicaDesired, ReplicaObserved, ReplicaState,
-    ServiceName, StateChange,
+    ErrorCode, LastEnding, Mishaps, PERMANENT_DETAIL, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName,
+    StateChange,
 };
 
 use super::interruption::Interruption;
-use super::{EndCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, backoff, is_serving};
+use super::{EndCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::now::{Now, Stopwatch};
+pub use ending::Ending;
 
 /// Window in which restarts are counted as flapping, milliseconds.
 const FLAP_WINDOW_MS: u64 = 60_000;
@@ -21,9 +25,6 @@ const FLAPS: usize = 3;
 /// A failure in this time before the engine went away does not count: an engine that shuts down first stops its containers, and gives each
 /// up to 15 s.
 const ENGINE_STOP_MS: u64 = 20_000;
-/// Pause between two tries of a port that is closed.
-const PORT_PAUSE_MS: u64 = 500;
-
 /// One run of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
@@ -92,56 +93,6 @@ impl Problem {
             self.details.insert(PERMANENT_DETAIL.to_owned(), "true".to_owned());
         }
         self
-    }
-}
-
-/// How the last failed run ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Ending {
-    /// Exit code; `None` when the health check failed and the process did not end.
-    pub exit_code: Option<i64>,
-    /// Whether memory ran out.
-    pub oom_killed: bool,
-    /// Whether a signal has ended a task before its time.
-    pub is_cut_off: bool,
-    /// The last lines of its output.
-    pub last_log: String,
-    /// What the failing health check printed.
-    pub health_output: String,
-}
-
-impl Ending {
-    /// The ending of a container that has exited or is unhealthy.
-    fn of(container: &Container, cause: EndCause) -> Self {
-        let ended = container.state == ProcessState::Exited;
-        Ending {
-            exit_code: ended.then_some(container.exit_code),
-            oom_killed: ended && container.oom_killed,
-            is_cut_off: ended && cause == EndCause::Signal,
-            last_log: container.last_log.clone(),
-            health_output: if ended { String::new() } else { container.health_output.clone() },
-        }
-    }
-
-    /// Reads back what [`Ending::details`] wrote.
-    fn read(details: &BTreeMap<String, String>) -> Self {
-        Ending {
-            exit_code: details.get("exit_code").and_then(|code| code.parse().ok()),
-            oom_killed: details.contains_key("oom_killed"),
-            is_cut_off: details.contains_key(CUT_OFF_DETAIL),
-            last_log: details.get("last_log").cloned().unwrap_or_default(),
-            health_output: details.get("health_output").cloned().unwrap_or_default(),
-        }
-    }
-
-    /// The facts as users see them.
-    pub fn details(&self) -> BTreeMap<String, String> {
-        let texts = [("last_log", &self.last_log), ("health_output", &self.health_output)];
-        let texts = texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.clone()));
-        let code = self.exit_code.map(|code| ("exit_code", code.to_string()));
-        let oom_killed = self.oom_killed.then(|| ("oom_killed", "true".to_owned()));
-        let cut_off = self.is_cut_off.then(|| (CUT_OFF_DETAIL, "true".to_owned()));
-        texts.chain(code).chain(oom_killed).chain(cut_off).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }
 
@@ -402,84 +353,5 @@ impl Memory {
     /// Whether the replica fails so often that its state should not change to running with each short run.
     pub fn flapping(&self, now: Now) -> bool {
         self.recent.iter().filter(|&&at| at + FLAP_WINDOW_MS > now.mono_ms).count() >= FLAPS
-    }
-
-    /// A step begins.
-    pub fn step_begins(&mut self, step: &Step, now: Now) {
-        match step {
-            Step::Pull => self.image = ImageState::Pulling,
-            Step::Withdraw { container } => {
-                self.withdrawing.insert(container.clone(), now.mono_ms);
-            }
-            Step::Halt { container, .. } | Step::Fence { container, .. } => {
-                self.halted.insert(container.clone());
-            }
-            Step::Start { container, .. } => {
-                self.halted.remove(container);
-            }
-            Step::Create | Step::Rename { .. } | Step::Examine { .. } | Step::Retire { .. } => {}
-        }
-    }
-
-    /// A step failed: remembers why, and waits longer after each failure.
-    pub fn step_failed(&mut self, problem: Problem, now: Now) {
-        self.failed_steps = self.failed_steps.saturating_add(1);
-        self.retry_at = Some(now.mono_ms + backoff(self.failed_steps));
-        self.next_attempt_ms = None;
-        self.problem = Some(problem);
-    }
-
-    /// A step could not be carried out for a reason outside the replica: it is tried again after a second.
-    pub fn step_postponed(&mut self, now: Now) {
-        self.retry_at = Some(now.mono_ms + backoff(1));
-        self.next_attempt_ms = None;
-    }
-
-    /// A [`Step::Examine`] found a port closed. It is tried again soon, as the old container waits for it.
-    pub fn port_refused(&mut self, step: &Step, port: u16, now: Now) {
-        if let Step::Examine { run, .. } = step {
-            let earlier = self.closed.take().filter(|closed| closed.run == *run);
-            let since_ms = earlier.map_or(now.mono_ms, |closed| closed.since_ms);
-            self.closed = Some(ClosedPort { run: run.clone(), port, since_ms });
-            self.retry_at = Some(now.mono_ms + PORT_PAUSE_MS);
-        }
-    }
-
-    /// The port of a route on which this container does not accept connections yet.
-    pub(super) fn closed_port(&self, container: &Container) -> Option<&ClosedPort> {
-        self.closed.as_ref().filter(|closed| closed.run == Run::of(container))
-    }
-
-    /// A pull failed.
-    pub fn pull_failed(&mut self, problem: Problem, now: Now) {
-        self.image = ImageState::Failed;
-        self.failed_pulls = self.failed_pulls.saturating_add(1);
-        self.step_failed(problem, now);
-    }
-
-    /// A step succeeded.
-    pub fn step_done(&mut self, step: &Step) {
-        self.problem = None;
-        self.attempt_now();
-        match step {
-            Step::Pull => {
-                self.image = ImageState::Ready;
-                self.failed_steps = 0;
-            }
-            Step::Start { container, again } => {
-                self.withdrawing.remove(container);
-                self.restart_count = self.restart_count.saturating_add(u32::from(*again));
-            }
-            Step::Examine { run, .. } => {
-                self.passed = Some(run.clone());
-                self.closed = None;
-            }
-            Step::Create
-            | Step::Rename { .. }
-            | Step::Withdraw { .. }
-            | Step::Halt { .. }
-            | Step::Fence { .. }
-            | Step::Retire { .. } => {}
-        }
     }
 }

@@ -16,7 +16,7 @@ use jaco_types::UserError;
 use tokio::time::timeout;
 
 use super::interventions::{Intervention, Way};
-use super::volumes::OpenVolume;
+use super::open_volume::OpenVolume;
 use super::{Runtime, Shared};
 use crate::engine::{Engine, ProcessState};
 use crate::error::FreezeError;

@@ -1,0 +1,112 @@
+//! Tells apart the failures of a step: those that users must see as a problem of the replica, and those that are only tried again.
+
+use std::collections::BTreeMap;
+
+use jaco_types::{ErrorCode, PERMANENT_DETAIL, ReplicaState, UserError};
+
+use super::job::Job;
+use crate::container::CreateError;
+use crate::engine::EngineError;
+use crate::lease::StartDenied;
+use crate::network::NetworkError;
+use crate::plan::Problem;
+
+/// Why a step failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum StepError {
+    /// The engine is away, or behind the facts: no failure of the replica, and tried again when the engine is back.
+    EngineAway(String),
+    /// The image was removed between its pull and the creation.
+    ImageGone,
+    /// The cluster does not let this node run the replica now, or its spec cannot be opened yet: no failure, and tried again.
+    Denied(String),
+    /// A container on trial accepts no connection on this port yet.
+    PortClosed(u16),
+    /// A problem that users must see.
+    Problem(Problem),
+}
+
+impl From<UserError> for StepError {
+    fn from(error: UserError) -> Self {
+        let is_permanent = error.details.contains_key(PERMANENT_DETAIL);
+        StepError::Problem(problem(error.code, error.message).permanent_if(is_permanent))
+    }
+}
+
+/// For a step that is carried out for `jaco run`, where no plan tries it again.
+impl From<StepError> for UserError {
+    fn from(error: StepError) -> Self {
+        match error {
+            StepError::Problem(problem) => UserError::new(problem.code, problem.message),
+            StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
+            StepError::PortClosed(port) => UserError::new(ErrorCode::DockerError, format!("its port {port} is closed")),
+            StepError::ImageGone => {
+                UserError::new(ErrorCode::ImagePullFailed, "the image was removed meanwhile; try again")
+            }
+        }
+    }
+}
+
+pub(super) fn docker_problem(message: String) -> StepError {
+    StepError::Problem(problem(ErrorCode::DockerError, message))
+}
+
+pub(super) fn permanent_problem(message: String) -> StepError {
+    StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(true))
+}
+
+pub(super) fn problem(code: ErrorCode, message: String) -> Problem {
+    Problem { state: ReplicaState::Failed, code, message, details: BTreeMap::new() }
+}
+
+pub(super) fn denied_step(job: &Job, denied: &StartDenied) -> StepError {
+    tracing::debug!(replica = %job.id, error = denied as &dyn std::error::Error, "an exclusive replica is not started now");
+    StepError::Denied(denied.to_string())
+}
+
+pub(super) fn step_error(job: &Job, error: &EngineError) -> StepError {
+    let message = error.to_string();
+    match error {
+        EngineError::Unreachable { .. } => StepError::EngineAway(message),
+        EngineError::Refused { .. } | EngineError::NotFound { .. }
+            if message.contains("bind source path does not exist") =>
+        {
+            let source = message.rsplit(": ").next().unwrap_or_default().trim().to_owned();
+            let text =
+                format!("the bind's source {source:?} does not exist on this node; mount its disk, or create it");
+            let mut problem = problem(ErrorCode::BindSourceMissing, text);
+            problem.details.insert("source".to_owned(), source);
+            StepError::Problem(problem)
+        }
+        EngineError::Refused { .. }
+        | EngineError::NotFound { .. }
+        | EngineError::Conflict { .. }
+        | EngineError::Timeout { .. }
+        | EngineError::Invalid { .. } => {
+            tracing::debug!(replica = %job.id, step = ?job.step, %error, "the engine refused a step");
+            StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(error.is_container_invalid()))
+        }
+    }
+}
+
+pub(super) fn network_error(job: &Job, error: NetworkError) -> StepError {
+    match error {
+        NetworkError::Engine(error) => step_error(job, &error),
+        NetworkError::NotReady(error) => {
+            StepError::Problem(Problem { state: ReplicaState::Pending, ..problem(error.code, error.message) })
+        }
+        NetworkError::Failed(error) => StepError::Problem(problem(error.code, error.message)),
+    }
+}
+
+pub(super) fn create_error(error: &CreateError) -> StepError {
+    match error {
+        CreateError::SiblingMissing { service } => {
+            let mut waiting =
+                Problem { state: ReplicaState::Pending, ..problem(ErrorCode::DependsOnUnmet, error.to_string()) };
+            waiting.details.insert("waiting_on".to_owned(), service.to_string());
+            StepError::Problem(waiting)
+        }
+        CreateError::UnknownWord { .. } | CreateError::EngineTooOld { .. } => permanent_problem(error.to_string()),
+    }
+}

@@ -1,0 +1,96 @@
+//! Describes a step of a plan with copies of everything that it needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use jaco_types::{ClusterMeta, DeploymentSpec, Hook, ReplicaDesired, ReplicaId, ServiceName, ServiceSpec, label};
+
+use crate::engine::{ApiVersion, ExecCommand};
+use crate::files::holding::Holding;
+use crate::plan::Step;
+
+/// A step with everything that it needs. A copy, because the store and the containers change while the step runs.
+#[derive(Debug, Clone)]
+pub(crate) struct Job {
+    pub(crate) id: ReplicaId,
+    pub(crate) step: Step,
+    pub(crate) cluster: ClusterMeta,
+    pub(crate) api: ApiVersion,
+    /// The wanted replica; `None` when the replica is to be removed.
+    pub(crate) target: Option<Target>,
+    /// Addresses of the container that the step stops; empty when it is down.
+    pub(crate) addresses: Vec<IpAddr>,
+    /// Anonymous volumes that stay when the step removes its container.
+    pub(crate) kept_volumes: BTreeSet<String>,
+    /// The anonymous volumes and files of the container that the step starts or removes.
+    pub(crate) holding: Option<Holding>,
+    /// The hooks of the container that the step stops.
+    pub(crate) pre_stop: Vec<Hook>,
+}
+
+/// The wanted replica of a job.
+#[derive(Debug, Clone)]
+pub(crate) struct Target {
+    pub(crate) desired: ReplicaDesired,
+    pub(crate) raft_index: u64,
+    /// Epoch of its slot, for an exclusive replica.
+    pub(crate) epoch: Option<u64>,
+    pub(crate) spec: Arc<DeploymentSpec>,
+    /// Engine ids of the containers whose namespaces or volumes it shares, by their service.
+    pub(crate) siblings: BTreeMap<ServiceName, String>,
+    /// Whether it may bind only the paths that this node allows to every deployment.
+    pub(crate) limited_binds: bool,
+    /// Anonymous volumes that its container takes over, by their path in the container.
+    pub(crate) volumes: BTreeMap<String, String>,
+    /// The command of `jaco run`.
+    pub(crate) one_off: Option<ExecCommand>,
+}
+
+impl Target {
+    /// Its service as the revision has it, without filled placeholders. The target's own stands in for a revision that has just gone.
+    pub(crate) fn stored_service<'a>(&'a self, view: &'a jaco_state::View) -> Option<&'a ServiceSpec> {
+        let ReplicaDesired { deployment, revision, service, .. } = &self.desired;
+        view.spec(deployment, *revision).unwrap_or(&self.spec).services.get(service)
+    }
+
+    /// The spec with its placeholders filled. For `jaco run` it has the command, and nothing that only one container can have.
+    pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
+        if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {
+            let first = (self.one_off.is_some() || self.desired.is_run()).then(|| spec.first_replica(&self.desired));
+            Arc::make_mut(&mut spec).fill_templates(&self.desired.service, first.as_ref().unwrap_or(&self.desired));
+        }
+        let Some(run) = &self.one_off else { return spec };
+        if let Some(ServiceSpec { container, .. }) = Arc::make_mut(&mut spec).services.get_mut(&self.desired.service) {
+            if !run.command.is_empty() {
+                container.command = Some(run.command.clone());
+            }
+            if !run.user.is_empty() {
+                container.user = Some(run.user.clone());
+            }
+            if !run.working_dir.is_empty() {
+                container.working_dir = Some(run.working_dir.clone());
+            }
+            container.environment.extend(
+                run.environment
+                    .iter()
+                    .filter_map(|text| text.split_once('='))
+                    .map(|(name, value)| (name.into(), value.into())),
+            );
+            container.tty = run.terminal.is_some();
+            container.stdin_open = run.stdin;
+            container.container_name = None;
+            container.hooks = Default::default();
+            container.labels.insert(label::ONE_OFF.to_owned(), "true".to_owned());
+            container.networks.values_mut().for_each(|network| network.ipv4_address = None);
+        }
+        spec
+    }
+}
+
+impl Job {
+    pub(super) fn service(&self) -> Option<&ServiceSpec> {
+        let target = self.target.as_ref()?;
+        target.spec.services.get(&target.desired.service)
+    }
+}

@@ -1,0 +1,56 @@
+//! Has the running replicas on a volume prepare it for a backup, with their `pre_backup` commands.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jaco_types::UserError;
+
+use super::Runtime;
+use crate::error::FileError;
+use crate::plan::Records;
+
+/// A dump of a large database takes long.
+const PRE_BACKUP_LIMIT: Duration = Duration::from_hours(6);
+
+impl Runtime {
+    /// Runs the `pre_backup` commands of the running replicas on these volumes, each once. Returns whether there was one.
+    pub async fn run_pre_backup(&self, volumes: &[String]) -> Result<bool, UserError> {
+        let view = self.shared.store.view();
+        let records = Records::read(&view, self.shared.node);
+        let mut has_run = false;
+        let mounting = volumes.iter().flat_map(|volume| records.mounting(volume));
+        let replicas = BTreeMap::from_iter(mounting.map(|wanted| (&wanted.desired.id, wanted)));
+        for wanted in replicas.into_values() {
+            let running = records
+                .committed
+                .get(&wanted.desired.id)
+                .filter(|observed| observed.state == jaco_types::ReplicaState::Running);
+            let Some(container) = running.and_then(|observed| observed.container_id.as_ref()) else { continue };
+            let spec = self
+                .shared
+                .runner
+                .specs
+                .open(&wanted.desired.deployment, wanted.desired.revision)
+                .map_err(FileError::Sealed)?;
+            let commands = spec
+                .services
+                .get(&wanted.desired.service)
+                .map_or(&[][..], |service| &service.container.hooks.pre_backup);
+            // The command's output is not quoted, as that of a dump may be anything.
+            let id = &wanted.desired.id;
+            let with_replica = |error: UserError| UserError {
+                message: format!("{} in {id}; try it with `jaco exec {id}`", error.message),
+                ..error
+            };
+            self.shared
+                .runner
+                .files
+                .pre_backups
+                .run(self.engine(), container, commands, PRE_BACKUP_LIMIT)
+                .await
+                .map_err(|error| with_replica(error.into()))?;
+            has_run |= !commands.is_empty();
+        }
+        Ok(has_run)
+    }
+}
