@@ -1,5 +1,6 @@
 //! Tests the runtime on the fake engine with paused time, and on a real engine.
 
+mod cleanup;
 mod copies;
 mod cut_off;
 mod data;

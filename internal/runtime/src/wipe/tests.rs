@@ -1,3 +1,5 @@
+//! Tests the removal and the stop of all containers of a cluster, on the fake engine.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,4 +58,16 @@ async fn only_the_clusters_own_containers_are_stopped_and_they_stay() {
     stops.sort();
     assert_eq!(stops, ["stop c-ours-0 10", "stop c-ours-1 45"]);
     assert_eq!(engine.list(label::CLUSTER_ID, "ours").await.unwrap().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_container_that_cannot_be_described_stays_and_the_rest_is_removed() {
+    let engine = FakeEngine::new(crate::testing::TokioClock::start());
+    engine.state().images.push("img".to_owned());
+    fill(&engine, "ours").await;
+    engine.state().unreadable.push("c-ours-0".to_owned());
+    assert!(matches!(wipe(&*engine, "ours").await, Err(EngineError::Invalid { .. })));
+    let left = Vec::from_iter(engine.state().containers.values().map(|container| container.name.clone()));
+    assert_eq!(left, ["c-ours-0"], "its anonymous volumes are unknown, and would go with it");
+    assert!(engine.state().networks.is_empty());
 }
