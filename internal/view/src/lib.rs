@@ -50,6 +50,7 @@ pub mod token;
 pub mod usage;
 pub mod usage_history;
 pub mod volume;
+pub mod wrap;
 
 use jaco_proto::{Unknown, v1};
 use jaco_types::{DeploymentStatus, ErrorCode, NodeState, ReplicaState, UserError};

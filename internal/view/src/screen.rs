@@ -1,4 +1,9 @@
-//! Describes a terminal, and colours text for it. Pure.
+//! Describes a terminal, and colours and wraps text for it. Pure.
+
+use crate::wrap::wrap;
+
+/// Longer lines of text are hard to read, also on a terminal that has room for them.
+const WIDEST_TEXT: usize = 80;
 
 /// The properties of a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,10 +79,30 @@ impl Screen {
         format!("\x1b[{code}m{text}\x1b[0m")
     }
 
+    /// The columns that text may fill. Tables take all columns of the terminal.
+    pub fn text_width(&self) -> usize {
+        self.columns.min(WIDEST_TEXT)
+    }
+
+    /// The text with its long lines broken between words.
+    pub fn wrap(&self, text: &str) -> String {
+        wrap(text, self.text_width())
+    }
+
+    /// The number of rows that a text takes, with those of the lines that the terminal folds.
+    pub fn rows_of(&self, text: &str) -> usize {
+        text.split('\n').map(|line| console::measure_text_width(line).div_ceil(self.columns.max(1)).max(1)).sum()
+    }
+
     /// A terminal without colours, at a fixed time, for tests.
     pub fn plain(columns: usize, rows: usize) -> Screen {
         Screen { columns, rows, colours: false, replaces: true, now_ms: 1_700_000_060_000 }
     }
+}
+
+/// The text wrapped for a terminal, or as it is for a pipe.
+pub fn wrapped(text: &str, screen: Option<&Screen>) -> String {
+    screen.map_or_else(|| text.to_owned(), |screen| screen.wrap(text))
 }
 
 #[cfg(test)]
@@ -96,6 +121,21 @@ mod tests {
         assert_eq!(screen(Some("xterm"), Some("1")), (false, true));
         assert_eq!(screen(Some("dumb"), None), (false, false));
         assert_eq!(screen(None, None), (false, false));
+    }
+
+    #[test]
+    fn text_breaks_at_80_columns_or_those_of_a_narrower_terminal_and_not_in_a_pipe() {
+        let text = "12345678 ".repeat(12) + "end";
+        let widths = |screen: Option<Screen>| Vec::from_iter(wrapped(&text, screen.as_ref()).lines().map(str::len));
+        assert_eq!(widths(Some(Screen::plain(200, 24))), [80, 30]);
+        assert_eq!(widths(Some(Screen::plain(79, 24))), [71, 39]);
+        assert_eq!(widths(None), [111]);
+    }
+
+    #[test]
+    fn a_line_that_the_terminal_folds_takes_several_rows() {
+        let screen = Screen::plain(4, 24);
+        assert_eq!(["", "abcd", "abcde", "a\n\n日本語"].map(|text| screen.rows_of(text)), [1, 1, 2, 4]);
     }
 
     #[test]
