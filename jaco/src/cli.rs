@@ -18,6 +18,7 @@ use crate::command::{
 };
 use crate::global::Global;
 use crate::names;
+use crate::terminal::{Screen, stderr_screen, stdout_screen};
 
 /// Runs containers on a cluster of machines, as compose files say.
 #[derive(Debug, Parser)]
@@ -187,15 +188,18 @@ pub fn write_manual(directory: &std::path::Path) -> std::io::Result<()> {
 pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
     let words = backup::destination_as_file(&brief_help(arguments));
     let parsed = definition().try_get_matches_from(&words).or_else(|error| {
-        let other_reading = logs::purge_as_deployment(&words).filter(|_| error.kind() != ErrorKind::DisplayHelp);
+        if error.kind() == ErrorKind::DisplayHelp {
+            return Err(error);
+        }
+        let other_reading = logs::purge_as_deployment(&words);
         other_reading.and_then(|words| definition().try_get_matches_from(words).ok()).ok_or(error)
     });
     parsed.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| match error.kind() {
-        ErrorKind::DisplayHelp => ParseEnd::Print(error.render().to_string()),
+        ErrorKind::DisplayHelp => ParseEnd::Print(help(&error, &words, stdout_screen())),
         ErrorKind::DisplayVersion => ParseEnd::Print(format!("{VERSION}\n")),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => ParseEnd::Usage {
             error: UserError::new(ErrorCode::Usage, "a command is missing; `jaco help` lists them"),
-            help: (!asks_for_json(arguments)).then(|| error.render().to_string()),
+            help: (!asks_for_json(arguments)).then(|| help(&error, &words, stderr_screen())),
         },
         _ => ParseEnd::Usage {
             error: UserError::new(
@@ -205,6 +209,14 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
             help: None,
         },
     })
+}
+
+/// The help with which the parser has answered `words`. The parser breaks lines also inside commands, so for a terminal it writes the
+/// help again without breaks, and that is wrapped as all other text is.
+fn help(answer: &clap::Error, words: &[OsString], screen: Option<Screen>) -> String {
+    let Some(screen) = screen else { return answer.render().to_string() };
+    let unbroken = definition().term_width(0).try_get_matches_from(words).err();
+    screen.wrap(&unbroken.as_ref().unwrap_or(answer).render().to_string())
 }
 
 /// Turns `jaco help apply` into `jaco apply -h`.

@@ -137,7 +137,7 @@ fn print_remarks(invocation: &Invocation<'_>, remarks: &[Remark]) {
     }
     for remark in remarks {
         if remark.severity == "warning" {
-            crate::failure::write_stderr(&remark.line());
+            crate::terminal::write_stderr(&remark.line());
         } else {
             invocation.note(&remark.line());
         }
@@ -153,7 +153,7 @@ async fn wait_and_show<V: Printable>(
     invocation: &Invocation<'_>,
     view: impl FnOnce(Outcome) -> Result<V, UserError>,
 ) -> Result<(), Failure> {
-    let mut progress = Progress::new(!invocation.is_quiet() && invocation.speaks_text());
+    let mut progress = Progress::new(invocation.shows_notes());
     let waited = until_running(client, target, deadline, &mut progress).await;
     if let Some(outcome) = outcome(&waited) {
         invocation.printer().show(&view(outcome)?)?;

@@ -1,11 +1,13 @@
 //! Turns the end of a command into text on standard error and an exit code.
 
-use std::io::{self, Write};
+use std::io;
 use std::process::ExitCode;
 
 use jaco_types::UserError;
 use jaco_view::report::json_error;
 
+pub use crate::terminal::write_stderr;
+use crate::terminal::write_stderr_verbatim;
 use crate::text::one_line;
 
 /// How a command ends when it does not simply succeed.
@@ -54,7 +56,8 @@ impl Reporting {
     pub fn exit(self, result: &Result<(), Failure>) -> ExitCode {
         let code = self.exit_code(result);
         if let Err(Failure::Errors(errors)) = result {
-            write_stderr(&self.render(errors));
+            let text = self.render(errors);
+            if self.json { write_stderr_verbatim(&text) } else { write_stderr(&text) }
         }
         ExitCode::from(code)
     }
@@ -86,13 +89,6 @@ impl Reporting {
         }
         json_error(&error, self.fold(first.code.exit_code()))
     }
-}
-
-/// Writes lines to standard error. If that fails, the error cannot be reported anywhere and is ignored.
-pub fn write_stderr(text: &str) {
-    let mut line = text.trim_end().to_owned();
-    line.push('\n');
-    io::stderr().write_all(line.as_bytes()).ok();
 }
 
 #[cfg(test)]

@@ -16,10 +16,11 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::failure::{Failure, write_stderr};
+use crate::failure::Failure;
 use crate::global::{Environment, Global};
 use crate::printer::{Format, Printer, StdoutPrinter};
 use crate::secret::Secret;
+use crate::terminal::{write_stderr, write_stderr_verbatim};
 use crate::text::{duration, timestamp_seconds};
 use crate::{terminal, transport};
 
@@ -215,7 +216,7 @@ impl<'a> Invocation<'a> {
         if self.speaks_text() {
             write_stderr(&format!("Warning: {text}"));
         } else {
-            write_stderr(&json_warning(None, text));
+            write_stderr_verbatim(&json_warning(None, text));
         }
     }
 
@@ -224,9 +225,14 @@ impl<'a> Invocation<'a> {
         self.global.verbose
     }
 
-    /// A line on standard error for people, left out with `--quiet` and in JSON, where standard error carries objects only.
+    /// Whether notes and progress are shown: not with `--quiet`, and not in JSON, where standard error carries objects only.
+    pub fn shows_notes(&self) -> bool {
+        self.speaks_text() && !self.global.quiet
+    }
+
+    /// A line on standard error for people, if notes are shown.
     pub fn note(&self, text: &str) {
-        if self.speaks_text() && !self.global.quiet {
+        if self.shows_notes() {
             write_stderr(text);
         }
     }

@@ -3,7 +3,6 @@
 use console::{measure_text_width, truncate_str};
 
 use crate::terminal::Screen;
-use crate::text::wrap;
 
 /// A key that was pressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,7 +161,35 @@ fn fitting(line: &str, columns: usize) -> Vec<String> {
     if line.contains('\x1b') {
         return vec![truncate_str(line, columns, "…").into_owned()];
     }
-    wrap(line, columns)
+    fold(line, columns)
+}
+
+/// Breaks a line into lines that are no longer than `width`, between words where that is possible. A longer word is broken
+/// too, as the full screen does not fold lines by itself.
+fn fold(line: &str, width: usize) -> Vec<String> {
+    let width = width.max(1);
+    let mut lines = vec![String::new()];
+    let mut used = 0;
+    for word in line.split_inclusive(' ') {
+        let length = measure_text_width(word.trim_end());
+        if used > 0 && used + length > width {
+            lines.push(String::new());
+            used = 0;
+        }
+        for c in word.chars() {
+            let length = measure_text_width(c.encode_utf8(&mut [0; 4]));
+            // A blank at the end of a line needs no room.
+            if used + length > width && c != ' ' {
+                lines.push(String::new());
+                used = 0;
+            }
+            used += length;
+            if let Some(last) = lines.last_mut() {
+                last.push(c);
+            }
+        }
+    }
+    lines.iter().map(|line| line.trim_end().to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -234,6 +261,15 @@ mod tests {
             pager.press(Key::Letter('x'), 24);
         }
         assert_eq!(pager.filter().len(), LONGEST_FILTER);
+    }
+
+    #[test]
+    fn long_lines_break_between_words_and_lose_nothing() {
+        assert_eq!(fold("one two three", 7), ["one two", "three"]);
+        assert_eq!(fold("one", 7), ["one"]);
+        assert_eq!(fold("", 7), [""]);
+        assert_eq!(fold("a 0123456789 b", 4), ["a", "0123", "4567", "89 b"]);
+        assert_eq!(fold("ab", 0), ["a", "b"]);
     }
 
     #[test]

@@ -8,8 +8,8 @@ use jaco_view::printable::Marked;
 pub use jaco_view::printable::Printable;
 use jaco_view::report::json_warning;
 
-use crate::failure::{Failure, write_stderr};
-use crate::terminal::Screen;
+use crate::failure::Failure;
+use crate::terminal::{Screen, write_stderr, write_stderr_verbatim};
 use crate::text::duration;
 
 /// The form of the output.
@@ -63,10 +63,10 @@ impl<W: Write> Printer<W> {
                 "stale: the node that answers has been without a majority of its cluster for {}, so this may be old",
                 duration(since)
             );
-            write_stderr(&match self.format {
-                Format::Table | Format::Yaml => format!("Warning: {text}"),
-                Format::Json => json_warning(Some("stale"), &text),
-            });
+            match self.format {
+                Format::Table | Format::Yaml => write_stderr(&format!("Warning: {text}")),
+                Format::Json => write_stderr_verbatim(&json_warning(Some("stale"), &text)),
+            }
         }
         self.warned = since.is_some();
         self.warned
@@ -168,7 +168,7 @@ fn unprintable(error: &dyn std::fmt::Display) -> Failure {
     jaco_types::UserError::internal("the result cannot be printed in this format", error).into()
 }
 
-/// Prints help or a version.
+/// Prints help or a version, which `cli` has laid out.
 pub fn print_plain(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout();
     out.write_all(text.as_bytes())?;

@@ -1,14 +1,16 @@
-//! Shows the progress of replicas on standard error.
+//! Shows progress on standard error: that of replicas here, and that of a copy in `meter`.
 //!
 //! On a terminal each replica has a line, which is redrawn in place. In a pipe each change is a new line.
 
+mod meter;
+
 use std::collections::BTreeMap;
 
-use console::truncate_str;
+use jaco_view::screen::wrapped;
 use tokio::time::Instant;
 
-use crate::failure::write_stderr;
-use crate::terminal::{Screen, Tone, stderr_screen};
+pub use self::meter::Meter;
+use crate::terminal::{Redrawn, Screen, Tone, stderr_screen, write_stderr, write_stderr_verbatim};
 use crate::text::{age, natural, one_line};
 
 /// How far a replica is. The lines are sorted in this order.
@@ -43,6 +45,15 @@ impl Step {
             None => self.doing.clone(),
         }
     }
+
+    fn on_screen(&self, screen: &Screen) -> String {
+        let (mark, tone) = match self.standing {
+            Standing::Failed => ("✗", Tone::Bad),
+            Standing::Working => ("…", Tone::Waiting),
+            Standing::Done => ("✓", Tone::Good),
+        };
+        screen.wrap(&format!("{} {}", screen.paint(tone, mark), one_line(&format!("{} {}", self.id, self.text()))))
+    }
 }
 
 /// Shows the progress of the replicas that a change concerns.
@@ -55,10 +66,8 @@ enum Output {
     Nowhere,
     /// The last text that was written about each replica, by replica id.
     Pipe(BTreeMap<String, String>),
-    /// The number of lines that the next update replaces.
-    Terminal {
-        lines: usize,
-    },
+    /// The rows that the next update replaces.
+    Terminal(Redrawn),
 }
 
 impl Progress {
@@ -66,7 +75,7 @@ impl Progress {
     pub fn new(wanted: bool) -> Self {
         let output = match stderr_screen() {
             _ if !wanted => Output::Nowhere,
-            Some(screen) if screen.replaces => Output::Terminal { lines: 0 },
+            Some(screen) if screen.replaces => Output::Terminal(Redrawn::default()),
             Some(_) | None => Output::Pipe(BTreeMap::new()),
         };
         Progress { output, begun: Instant::now() }
@@ -74,7 +83,7 @@ impl Progress {
 
     /// Whether it shows the elapsed time, and so needs updates also without a change.
     pub fn is_live(&self) -> bool {
-        matches!(self.output, Output::Terminal { .. })
+        matches!(self.output, Output::Terminal(_))
     }
 
     /// Shows the steps as they are now.
@@ -82,37 +91,44 @@ impl Progress {
         match &mut self.output {
             Output::Nowhere => {}
             Output::Pipe(written) => changes(written, steps).iter().for_each(|line| write_stderr(line)),
-            Output::Terminal { lines } => {
+            Output::Terminal(drawn) => {
                 let Some(screen) = stderr_screen() else { return };
-                let block = block(steps, &age(self.begun.elapsed()), &screen);
-                let up = if *lines > 0 { format!("\x1b[{lines}A\x1b[J") } else { String::new() };
-                *lines = block.len();
-                write_stderr(&(up + &block.join("\n")));
+                drawn.draw(&block(steps, &age(self.begun.elapsed()), &screen).join("\n"), &screen);
             }
         }
     }
 
-    /// Writes a text that later updates do not replace.
+    /// Writes a message that later updates do not replace.
     pub fn say(&mut self, text: &str) {
+        self.explain(&wrapped(text, stderr_screen().as_ref()));
+    }
+
+    /// The same for an explanation, which is laid out already and has the output of containers in it.
+    pub fn explain(&mut self, text: &str) {
         if !matches!(self.output, Output::Nowhere) && !text.is_empty() {
-            write_stderr(text.trim_end());
+            write_stderr_verbatim(text);
             self.keep_lines();
         }
     }
 
-    /// Writes a line above the steps. The next update draws them again.
-    pub fn print_above(&mut self, line: &str) {
+    /// Writes a message above the steps. The next update draws them again.
+    pub fn say_above(&mut self, text: &str) {
+        self.output_above(&wrapped(text, stderr_screen().as_ref()));
+    }
+
+    /// The same for a line of a container, which is not wrapped.
+    pub fn output_above(&mut self, line: &str) {
         match &mut self.output {
             Output::Nowhere => {}
-            Output::Pipe(_) | Output::Terminal { lines: 0 } => write_stderr(line),
-            Output::Terminal { lines } => write_stderr(&format!("\x1b[{}A\x1b[J{line}", std::mem::take(lines))),
+            Output::Pipe(_) => write_stderr_verbatim(line),
+            Output::Terminal(drawn) => drawn.replace_for_good(line),
         }
     }
 
     /// Keeps the present lines: another text was written below them, so the next update must not replace them.
     pub fn keep_lines(&mut self) {
-        if let Output::Terminal { lines } = &mut self.output {
-            *lines = 0;
+        if let Output::Terminal(drawn) = &mut self.output {
+            drawn.keep();
         }
     }
 }
@@ -136,29 +152,28 @@ fn changes(written: &mut BTreeMap<String, String>, steps: &[Step]) -> Vec<String
     lines
 }
 
-/// The lines for a terminal: failures first, and cut to the terminal's width and height.
+/// The lines for a terminal: failures first, and no more than its height, as rows that have scrolled away cannot be replaced.
 fn block(steps: &[Step], elapsed: &str, screen: &Screen) -> Vec<String> {
     let mut steps: Vec<&Step> = steps.iter().collect();
     steps.sort_by(|a, b| a.standing.cmp(&b.standing).then_with(|| natural(&a.id, &b.id)));
     let done = steps.iter().filter(|step| step.standing == Standing::Done).count();
-    // Two lines are left for the summary and the cursor.
-    let room = screen.rows.saturating_sub(2).max(1);
-    let line = |step: &&Step| {
-        let (mark, tone) = match step.standing {
-            Standing::Failed => ("✗", Tone::Bad),
-            Standing::Working => ("…", Tone::Waiting),
-            Standing::Done => ("✓", Tone::Good),
-        };
-        let text = one_line(&format!("{} {}", step.id, step.text()));
-        format!("{} {}", screen.paint(tone, mark), truncate_str(&text, screen.columns.saturating_sub(2), "…"))
+    let summary = |hidden: usize| {
+        let hidden = if hidden > 0 { format!(", {hidden} not shown") } else { String::new() };
+        screen.wrap(&format!("{done} of {} steps done after {elapsed}{hidden}", steps.len()))
     };
-    let mut lines: Vec<String> = steps.iter().take(room).map(line).collect();
-    let hidden = match steps.len().saturating_sub(room) {
-        0 => String::new(),
-        hidden => format!(", {hidden} not shown"),
-    };
-    let summary = format!("{done} of {} steps done after {elapsed}{hidden}", steps.len());
-    lines.push(truncate_str(&summary, screen.columns, "…").into_owned());
+    // The cursor takes one row.
+    let mut room = screen.rows.saturating_sub(1 + screen.rows_of(&summary(steps.len()))).max(1);
+    let mut lines = Vec::new();
+    let mut shown = 0;
+    'steps: for step in &steps {
+        for (position, line) in step.on_screen(screen).lines().enumerate() {
+            let Some(left) = room.checked_sub(screen.rows_of(line)) else { break 'steps };
+            room = left;
+            lines.push(line.to_owned());
+            shown += usize::from(position == 0);
+        }
+    }
+    lines.push(summary(steps.len() - shown));
     lines
 }
 
@@ -192,10 +207,11 @@ mod tests {
         steps.push(step("web-41", "starting", Standing::Working));
         let lines = block(&steps, "12s", &Screen::plain(80, 24));
         assert_eq!(lines.len(), 23);
+        assert_eq!(lines[..4].join(" ").matches("image").count(), 20, "the reason is whole");
         assert!(lines.iter().all(|line| console::measure_text_width(line) <= 80), "{lines:?}");
         assert!(lines[0].starts_with("✗ web-40 no such image"), "{lines:?}");
-        assert_eq!(lines[1..4], ["… web-41 starting", "✓ web-0 running", "✓ web-1 running"]);
-        assert_eq!(lines[22], "40 of 42 steps done after 12s, 20 not shown");
+        assert_eq!(lines[4..7], ["… web-41 starting", "✓ web-0 running", "✓ web-1 running"]);
+        assert_eq!(lines[22], "40 of 42 steps done after 12s, 23 not shown");
         assert_eq!(block(&steps[..1], "1s", &Screen::plain(80, 1)).len(), 2);
     }
 }

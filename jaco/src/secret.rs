@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::str::FromStr;
 
@@ -80,7 +80,7 @@ impl HiddenInput {
         hidden.local_modes = (hidden.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
         tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
         let guard = HiddenInput(before);
-        write!(io::stderr(), "{prompt}: ").map(|()| guard)
+        crate::terminal::prompt(&format!("{prompt}:")).map(|()| guard)
     }
 }
 

@@ -3,19 +3,17 @@
 mod session;
 
 use std::io::{self, BufWriter, Cursor, Read, Write};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jaco_client::Client;
 use jaco_proto::v1::Volume;
 use jaco_proto::v1::exec_start::Action;
-use jaco_types::{ErrorCode, UserError, size_text};
+use jaco_types::{ErrorCode, UserError};
 use tokio::sync::mpsc;
 
 use crate::blocking::in_thread;
-use crate::failure::write_stderr;
 use crate::invocation::Invocation;
-use crate::terminal::stderr_screen;
-use crate::text::one_line;
+pub use crate::progress::Meter;
 use session::{Answer, Answers, Input};
 
 pub use session::{Place, VolumeCommand};
@@ -26,55 +24,6 @@ const START: Duration = Duration::from_secs(30);
 /// The error for a file of this machine.
 pub fn local(error: impl std::fmt::Display) -> UserError {
     UserError::new(ErrorCode::CopyFailed, error.to_string())
-}
-
-/// One line of progress. A pipe gets a new line for each stage, and every ten seconds.
-pub struct Meter {
-    /// `None`: nothing is shown.
-    subject: Option<String>,
-    doing: String,
-    bytes: u64,
-    shown_at: Option<Instant>,
-}
-
-impl Meter {
-    pub fn new(subject: &str, invocation: &Invocation<'_>) -> Self {
-        let subject =
-            (!subject.is_empty() && !invocation.is_quiet() && invocation.speaks_text()).then(|| subject.to_owned());
-        Meter { subject, doing: "copying".to_owned(), bytes: 0, shown_at: None }
-    }
-
-    pub fn show(&mut self, doing: &str, bytes: u64) {
-        self.bytes = bytes;
-        if std::mem::replace(&mut self.doing, doing.to_owned()) == doing { self.add(0) } else { self.print() }
-    }
-
-    pub fn add(&mut self, count: usize) {
-        self.bytes += count as u64;
-        let waited = self.shown_at.map_or(Duration::MAX, |at| at.elapsed());
-        if waited >= Duration::from_secs(10)
-            || (waited >= Duration::from_millis(200) && stderr_screen().is_some_and(|screen| screen.replaces))
-        {
-            self.print();
-        }
-    }
-
-    pub fn finish(&mut self) {
-        if self.shown_at.is_some() {
-            self.show("done", self.bytes);
-        }
-    }
-
-    fn print(&mut self) {
-        let Some(subject) = &self.subject else { return };
-        let amount = if self.bytes > 0 { format!(", {}", size_text(self.bytes)) } else { String::new() };
-        let line = one_line(&format!("{subject}: {}{amount}", self.doing));
-        let up = if self.shown_at.replace(Instant::now()).is_some() { "\x1b[1A\x1b[J" } else { "" };
-        match stderr_screen().filter(|screen| screen.replaces) {
-            Some(screen) => write_stderr(&format!("{up}{}", console::truncate_str(&line, screen.columns, "…"))),
-            None => write_stderr(&line),
-        }
-    }
 }
 
 /// An action on a container, or a command on a volume.

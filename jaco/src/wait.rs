@@ -207,7 +207,7 @@ pub async fn until_running(
     let mut patience = Patience::default();
     loop {
         let Some(snapshot) = deadline.limit(statuses.next(tick)).await else {
-            progress.say(&explanation(&last)?);
+            progress.explain(&explanation(&last)?);
             return Err(timed_out(target, deadline, &steps(&last, target)?));
         };
         last = snapshot?;
@@ -230,9 +230,8 @@ pub async fn until_running(
             }
             WaitState::Aborted(error) => {
                 // The failed container of an aborted rollout is gone, but its last output was kept.
-                let kept = rollout::failed(&last, target)
-                    .map(|rollout| explain::outputs(&rollout.details, "  ", stderr_screen().as_ref()));
-                progress.say(&kept.map_or_else(|| explanation(&last), Ok)?);
+                let kept = rollout::failed(&last, target).map(|rollout| explain::outputs(&rollout.details, "  "));
+                progress.explain(&kept.map_or_else(|| explanation(&last), Ok)?);
                 return Err(error);
             }
             WaitState::Leaving(left) if leaving::is_held_by_dead_nodes(client, &left, progress).await => return Ok(()),
@@ -252,11 +251,11 @@ async fn show_job_logs(
 ) -> bool {
     for (job, run) in rollout::runs(status, target) {
         let print = |line: jaco_proto::v1::LogLine| {
-            progress.print_above(&format!("{} | {}", job.name, crate::text::only_colours(&line.line)));
+            progress.output_above(&format!("{} | {}", job.name, crate::text::only_colours(&line.line)));
             Ok::<(), std::convert::Infallible>(())
         };
         if let Ok(Some(warning)) = logs.read(client, job, run, print).await {
-            progress.print_above(&format!("Warning: {warning}"));
+            progress.say_above(&format!("Warning: {warning}"));
         }
     }
     rollout::runs(status, target).next().is_some()

@@ -116,7 +116,9 @@ impl AlertList {
             table.row([name.as_str(), kind, host, state].map(str::to_owned));
         }
         let mut text = match screen {
-            Some(_) if self.targets.is_empty() => "Alerts have no target yet: jaco alert add --help\n".to_owned(),
+            Some(screen) if self.targets.is_empty() => {
+                screen.wrap("Alerts have no target yet: jaco alert add --help\n")
+            }
             Some(screen) => table.fit(screen),
             None => table.render(),
         };

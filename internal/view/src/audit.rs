@@ -10,6 +10,7 @@ use crate::printable::Printable;
 use crate::screen::Screen;
 use crate::table::{Table, or_dash};
 use crate::text::{one_line, timestamp, timestamp_seconds};
+use crate::wrap::wrap;
 
 /// An event of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -58,6 +59,11 @@ impl Printable for Event {
         format!("{}\n", format!("{time}   {kind:<28}   {identity:<10}   {index:<10}   {payload}").trim_end())
     }
 
+    /// As the row of a table, it may fill the whole width.
+    fn on_screen(&self, screen: &Screen) -> String {
+        wrap(&self.table(), screen.columns)
+    }
+
     fn quiet(&self) -> String {
         format!("{}\n", one_line(&self.kind))
     }
@@ -84,7 +90,7 @@ impl Printable for List {
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
+        self.layout().fit_and_wrap(screen)
     }
 
     fn quiet(&self) -> String {

@@ -122,7 +122,7 @@ impl Printable for List {
 
     fn on_screen(&self, screen: &Screen) -> String {
         if self.is_empty() {
-            return "No route has `tls: auto` or `tls: internal`, and no certificate was added.\n".to_owned();
+            return screen.wrap("No route has `tls: auto` or `tls: internal`, and no certificate was added.\n");
         }
         let mut table = Table::new(&["DOMAIN", "RESULT", "EXPIRES", "NEXT", "ISSUER"]);
         let time = |time: Option<Time>| or_dash(time.map(|time| time.relative_to(screen.now_ms)));
@@ -197,6 +197,11 @@ impl Root {
 impl Printable for Root {
     fn table(&self) -> String {
         self.root.clone()
+    }
+
+    /// PEM is copied as a whole.
+    fn on_screen(&self, _screen: &Screen) -> String {
+        self.table()
     }
 
     fn quiet(&self) -> String {

@@ -10,7 +10,7 @@ use super::autoscaling::Autoscaling;
 use super::{deployment_status, pairs, upper};
 use crate::preview::Preview;
 use crate::printable::Printable;
-use crate::screen::{Screen, Tone};
+use crate::screen::{Screen, Tone, wrapped};
 use crate::table::{Table, or_dash};
 use crate::text::natural;
 
@@ -250,8 +250,8 @@ impl TryFrom<v1::GetDeploymentResponse> for Detail {
 }
 
 impl Detail {
-    /// The whole text; `table` has the services.
-    fn text(&self, heading: &str, table: &str) -> String {
+    /// The whole text; `table` has the services. The files are the user's own, and are never wrapped.
+    fn text(&self, heading: &str, table: &str, screen: Option<&Screen>) -> String {
         let mut text = format!(
             "Deployment:  {}\nRevision:    {}{}\nPrevious:    {}\nStatus:      {}\n",
             self.name,
@@ -270,7 +270,7 @@ impl Detail {
         if let Some(email) = &self.acme_email {
             text += &format!("ACME email:  {email}\n");
         }
-        text += &format!("\n{heading}\n{table}");
+        text = format!("{}\n{heading}\n{table}", wrapped(&text, screen));
         let pinned = self.services.iter().filter(|service| !service.digest.is_empty());
         let pins = String::from_iter(pinned.map(|service| format!("{}  {:.19}\n", service.name, service.digest)));
         if !pins.is_empty() {
@@ -300,11 +300,11 @@ impl Detail {
 
 impl Printable for Detail {
     fn table(&self) -> String {
-        self.text("Services:", &self.services().render())
+        self.text("Services:", &self.services().render(), None)
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.text(&screen.paint(Tone::Heading, "Services:"), &self.services().fit(screen))
+        self.text(&screen.paint(Tone::Heading, "Services:"), &self.services().fit(screen), Some(screen))
     }
 
     fn quiet(&self) -> String {

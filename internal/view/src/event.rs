@@ -12,6 +12,7 @@ use crate::printable::Printable;
 use crate::screen::Screen;
 use crate::table::Table;
 use crate::text::{age, one_line, timestamp, timestamp_seconds};
+use crate::wrap::wrap;
 
 /// Something that happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -76,6 +77,11 @@ impl Printable for Event {
         format!("{}\n", format!("{time}   {object:<24}   {event:<14}   {details}").trim_end())
     }
 
+    /// As the row of a table, it may fill the whole width.
+    fn on_screen(&self, screen: &Screen) -> String {
+        wrap(&self.table(), screen.columns)
+    }
+
     fn quiet(&self) -> String {
         format!("{}\n", one_line(&self.event))
     }
@@ -110,7 +116,7 @@ impl Printable for List {
             let passed = age(now.saturating_sub(Duration::from_millis(event.ts_ms)));
             table.row([passed, event.object.clone(), upper(&event.event), event.details.clone()]);
         }
-        table.fit(screen)
+        table.fit_and_wrap(screen)
     }
 
     fn quiet(&self) -> String {

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use jaco_types::{ErrorCode, ReplicaState, Urgency};
 
 use super::replica::Summary;
-use crate::screen::{Screen, Tone};
-use crate::text::{one_line, wrap};
+use crate::screen::{Screen, Tone, wrapped};
+use crate::text::one_line;
+use crate::wrap::wrap_with_indent;
 
 /// Details that hold the output of a program, and the heading for each.
 const OUTPUTS: [(&str, &str); 2] =
@@ -34,10 +35,13 @@ pub fn explain<'r>(replicas: impl IntoIterator<Item = &'r Summary>, screen: Opti
     }
     let explanation = |((urgency, _, _, reason), replicas): (&(Urgency, &str, &str, String), &Vec<&Summary>)| {
         let text = format!("{}: {reason}", names(replicas));
-        let Some(first) = replicas.first().filter(|_| *urgency == Urgency::Failing) else {
-            return marked(false, &text, screen);
-        };
-        marked(true, &text, screen) + &outputs(&first.details, "  ", screen) + &format!("  more: {}\n", more(first))
+        if *urgency == Urgency::Failing
+            && let Some(first) = replicas.first()
+        {
+            let next_command = wrapped(&format!("  more: {}\n", more(first)), screen);
+            return marked(true, &text, screen) + &outputs(&first.details, "  ") + &next_command;
+        }
+        marked(false, &text, screen)
     };
     groups.iter().map(explanation).collect()
 }
@@ -54,18 +58,18 @@ fn names(replicas: &[&Summary]) -> String {
 pub fn marked(failed: bool, text: &str, screen: Option<&Screen>) -> String {
     let (mark, tone) = if failed { ("✗", Tone::Bad) } else { ("…", Tone::Waiting) };
     let mark = screen.map_or_else(|| mark.to_owned(), |screen| screen.paint(tone, mark));
-    format!("{mark} {}\n", lines(&one_line(text), "  ", screen).trim())
+    hanging(&format!("{mark} {}", one_line(text).trim()), 2, screen)
 }
 
-/// The last output of the health check and of the container, if the details have it.
-pub fn outputs(details: &BTreeMap<String, String>, indent: &str, screen: Option<&Screen>) -> String {
+/// The last output of the health check and of the container, if the details have it. It is never wrapped.
+pub fn outputs(details: &BTreeMap<String, String>, indent: &str) -> String {
     let mut text = String::new();
     for (name, heading) in OUTPUTS {
         let Some(output) = details.get(name).filter(|output| !output.trim().is_empty()) else { continue };
         text += &format!("{indent}{heading}\n");
         let printed: Vec<&str> = output.trim_end().lines().collect();
         for line in printed.iter().skip(printed.len().saturating_sub(MAX_LINES)) {
-            text += &lines(&one_line(line), &format!("{indent}  "), screen);
+            text += &format!("{indent}  {}\n", one_line(line));
         }
     }
     text
@@ -77,11 +81,9 @@ pub fn without_outputs(details: &BTreeMap<String, String>) -> BTreeMap<String, S
     details.iter().filter(|(name, _)| !is_output(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// The indented text, wrapped to the width of the terminal. In a pipe it is one line.
-pub(super) fn lines(text: &str, indent: &str, screen: Option<&Screen>) -> String {
-    let Some(screen) = screen else { return format!("{indent}{text}\n") };
-    let width = screen.columns.saturating_sub(indent.len());
-    wrap(text, width).iter().map(|line| format!("{indent}{line}\n")).collect()
+/// A line with its line break. On a terminal it is wrapped, and its further lines are indented by `indent` columns.
+pub(super) fn hanging(line: &str, indent: usize, screen: Option<&Screen>) -> String {
+    screen.map_or_else(|| line.to_owned(), |screen| wrap_with_indent(line, indent, screen.text_width())) + "\n"
 }
 
 /// The command that shows more: the log if the container has run, or else the replica's history.
@@ -129,9 +131,17 @@ mod tests {
     }
 
     #[test]
+    fn the_output_of_a_container_is_not_wrapped() {
+        let log = "a line that is much wider than this terminal";
+        let failed = summary(v1::Replica { details: map(&[("last_log", log)]), ..failing("shop-web-1") });
+        let text = explain([&failed], Some(&Screen::plain(30, 24)));
+        assert!(text.contains(&format!("\n    {log}\n")), "{text}");
+    }
+
+    #[test]
     fn a_long_log_is_shown_from_its_end() {
         let log: String = (0..50).map(|line| format!("line {line}\n")).collect();
-        let text = outputs(&map(&[("last_log", &log)]), "", None);
+        let text = outputs(&map(&[("last_log", &log)]), "");
         assert!(text.lines().count() == MAX_LINES + 1 && text.ends_with("  line 49\n"), "{text}");
     }
 

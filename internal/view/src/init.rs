@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use crate::printable::Printable;
+use crate::screen::Screen;
 
 /// A new cluster, with the secrets that are shown only once.
 #[derive(Clone, PartialEq, Eq, Serialize)]
@@ -22,17 +23,31 @@ pub struct Initialized {
     pub unit: String,
 }
 
-impl Printable for Initialized {
-    fn table(&self) -> String {
+impl Initialized {
+    /// `in_advice` stands where the advice has a line break in a pipe.
+    fn text(&self, in_advice: &str) -> String {
         let mut text = format!(
             "cluster_id: {}\noperator_token: {}\nrecovery_key: {}\ncluster_name: {}\nca_fingerprint: {}\n",
             self.cluster_id, self.operator_token, self.recovery_key, self.cluster_name, self.ca_fingerprint
         );
-        text += "\nSave the operator token and the recovery key now: neither is shown again. The token lets an operator in\nfrom elsewhere (identity bootstrap); without the recovery key no backup can be restored.\n";
+        text += &format!(
+            "\nSave the operator token and the recovery key now: neither is shown again. The token lets an operator \
+             in{in_advice}from elsewhere (identity bootstrap); without the recovery key no backup can be restored.\n"
+        );
         if let Some(path) = &self.context_file {
             text += &format!("Context for remote use: {} (jaco context import)\n", path.display());
         }
         text + &self.unit + "\n"
+    }
+}
+
+impl Printable for Initialized {
+    fn table(&self) -> String {
+        self.text("\n")
+    }
+
+    fn on_screen(&self, screen: &Screen) -> String {
+        screen.wrap(&self.text(" "))
     }
 
     fn quiet(&self) -> String {

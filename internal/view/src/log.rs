@@ -4,6 +4,7 @@ use jaco_proto::v1;
 use serde::Serialize;
 
 use crate::printable::Printable;
+use crate::screen::Screen;
 use crate::text::timestamp;
 
 /// A line of a container's output.
@@ -53,6 +54,11 @@ impl Printable for Line {
             Some(colour) => format!("\x1b[0;{colour}m{origin}\x1b[0m {}\n", self.line),
             None => format!("{origin} {}\n", self.line),
         }
+    }
+
+    /// A container's output is never wrapped.
+    fn on_screen(&self, _screen: &Screen) -> String {
+        self.table()
     }
 
     fn quiet(&self) -> String {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::remark::{Remark, remarks};
 use super::simple::listed;
 use crate::printable::Printable;
-use crate::screen::Screen;
+use crate::screen::{Screen, wrapped};
 use crate::table::Table;
 
 #[derive(Debug, Serialize)]
@@ -82,29 +82,24 @@ impl Network {
 }
 
 impl List {
-    fn text(&self, render: impl Fn(&Table) -> String) -> String {
+    fn text(&self, screen: Option<&Screen>) -> String {
         let mut table = Table::new(&["NETWORK", "KIND", "SERVICES", "HOSTS"]);
         for network in &self.networks {
             let hosts = listed(network.subnets.iter().map(|subnet| &subnet.host));
             table.row([network.name.clone(), network.kind().to_owned(), network.services.len().to_string(), hosts]);
         }
-        format!(
-            "{}\nPool {}: {} of {} blocks in use.\n",
-            render(&table),
-            self.pool,
-            self.used_blocks,
-            self.total_blocks
-        )
+        let pool = format!("\nPool {}: {} of {} blocks in use.\n", self.pool, self.used_blocks, self.total_blocks);
+        table.text(screen) + &wrapped(&pool, screen)
     }
 }
 
 impl Printable for List {
     fn table(&self) -> String {
-        self.text(Table::render)
+        self.text(None)
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.text(|table| table.fit(screen))
+        self.text(Some(screen))
     }
 
     fn quiet(&self) -> String {
@@ -112,8 +107,8 @@ impl Printable for List {
     }
 }
 
-impl Printable for Network {
-    fn table(&self) -> String {
+impl Network {
+    fn text(&self, screen: Option<&Screen>) -> String {
         let mut subnets = Table::new(&["HOST", "SUBNET", "GATEWAY"]);
         let mut replicas = Table::new(&["REPLICA", "HOST", "ADDRESS"]);
         for subnet in &self.subnets {
@@ -123,12 +118,21 @@ impl Printable for Network {
                 .iter()
                 .for_each(|(id, address)| replicas.row([id, &subnet.host, address].map(String::clone)));
         }
-        let (name, kind, bridge, services) = (&self.name, self.kind(), &self.bridge, listed(&self.services));
-        format!(
-            "Network:   {name}\nKind:      {kind}\nBridge:    {bridge}\nServices:  {services}\n\n{}\n{}",
-            subnets.render(),
-            replicas.render()
-        )
+        let Network { name, bridge, .. } = self;
+        let kind = self.kind();
+        let services = listed(&self.services);
+        let facts = format!("Network:   {name}\nKind:      {kind}\nBridge:    {bridge}\nServices:  {services}\n");
+        [wrapped(&facts, screen), subnets.text(screen), replicas.text(screen)].join("\n")
+    }
+}
+
+impl Printable for Network {
+    fn table(&self) -> String {
+        self.text(None)
+    }
+
+    fn on_screen(&self, screen: &Screen) -> String {
+        self.text(Some(screen))
     }
 
     fn quiet(&self) -> String {

@@ -106,7 +106,12 @@ impl Printable for Node {
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        format!("{}\n{}\n{}", self.facts(), screen.paint(Tone::Heading, "Loops:"), self.loops().fit(screen))
+        format!(
+            "{}\n{}\n{}",
+            screen.wrap(&self.facts()),
+            screen.paint(Tone::Heading, "Loops:"),
+            self.loops().fit(screen)
+        )
     }
 
     fn quiet(&self) -> String {

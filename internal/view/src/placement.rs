@@ -3,27 +3,23 @@
 use jaco_proto::v1::{ExplainResponse, NodeVerdict};
 
 use super::autoscaling::Autoscaling;
-use super::explain::lines;
 use super::facts::{NodeFit, Placement};
 use super::simple::Sentence;
-use crate::screen::Screen;
 use crate::text::one_line;
 
-pub fn explanation(answer: ExplainResponse, screen: Option<&Screen>) -> Sentence {
+pub fn explanation(answer: ExplainResponse) -> Sentence {
     let ExplainResponse { replica_id, host, reasons, others, autoscaling } = answer;
     let autoscaling = autoscaling.map(Autoscaling::from);
     let head = host.as_ref().map_or_else(
         || format!("{replica_id} has no node."),
         |host| format!("{replica_id} is on {host}. {}", reasons.join(" ")),
     );
-    let mut text = lines(&one_line(&head), "", screen);
-    text.extend(
-        autoscaling.as_ref().map(|scaled| lines(&one_line(&format!("Its service {}.", scaled.text())), "", screen)),
-    );
+    let mut text = one_line(&head) + "\n";
+    text.extend(autoscaling.as_ref().map(|scaled| one_line(&format!("Its service {}.", scaled.text())) + "\n"));
     text += "\n";
     for NodeVerdict { hostname, reason, remedy } in &others {
-        text += &lines(&one_line(&format!("{hostname}: {}", reason.as_deref().unwrap_or("could take it"))), "", screen);
-        // A remedy may be a command, which must stay on one line.
+        text += &one_line(&format!("{hostname}: {}", reason.as_deref().unwrap_or("could take it")));
+        text += "\n";
         text.extend(remedy.as_ref().map(|remedy| format!("  to make it fit: {}\n", one_line(remedy))));
     }
     let fit = |NodeVerdict { hostname, reason, remedy }| NodeFit { hostname, fits: reason.is_none(), reason, remedy };

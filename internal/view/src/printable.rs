@@ -10,9 +10,10 @@ pub trait Printable: Serialize {
     /// The text for a pipe or a file. Every line ends with a line break, and nothing is cut.
     fn table(&self) -> String;
 
-    /// The text for a terminal. Only cells of tables may be cut: users copy commands, tokens and fingerprints.
-    fn on_screen(&self, _screen: &Screen) -> String {
-        self.table()
+    /// The text for a terminal: by default that for a pipe, wrapped. A view with tables fits those and wraps the rest itself, and one with
+    /// the user's own text leaves that as it is. Only cells of tables may be cut: users copy commands, tokens and fingerprints.
+    fn on_screen(&self, screen: &Screen) -> String {
+        screen.wrap(&self.table())
     }
 
     /// Only the essential value, for `--quiet`. Every line ends with a line break.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jaco_proto::v1;
 use serde::Serialize;
 
-use super::explain::{lines, marked};
+use super::explain::{hanging, marked};
 use crate::screen::Screen;
 use crate::text::{age, one_line, timestamp_seconds};
 
@@ -60,12 +60,12 @@ pub fn text(problems: &[Problem], screen: Option<&Screen>) -> String {
         let effects = Vec::from_iter(problems.iter().filter(|problem| problem.cause == root_id));
         let named = if screen.is_some() { MAX_EFFECTS.min(effects.len()) } else { effects.len() };
         for effect in effects.iter().take(named) {
-            text += &lines(&one_line(&format!("so {}", effect.what)), "  ", screen);
+            text += &hanging(&one_line(&format!("  so {}", effect.what)), 4, screen);
         }
         if effects.len() > named {
             text += &format!("  and {} more\n", effects.len() - named);
         }
-        text += &lines(&one_line(&format!("to do: {}", root.advice)), "  ", screen);
+        text += &hanging(&one_line(&format!("  to do: {}", root.advice)), 4, screen);
     }
     text
 }

@@ -14,6 +14,9 @@ use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
 use crate::text::{natural, timestamp};
 
+/// The width of the names of the facts, up to where their values begin.
+const NAME_COLUMNS: usize = 17;
+
 /// A replica's index: a number, or the host for a global service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
@@ -139,7 +142,7 @@ impl Detail {
     }
 
     /// The text before the tables.
-    fn facts(&self) -> String {
+    fn facts(&self, screen: Option<&Screen>) -> String {
         let lines = [
             ("Replica", self.id.clone()),
             ("Deployment", self.deployment.clone()),
@@ -162,25 +165,25 @@ impl Detail {
             ("Last health at", self.last_health_at.clone().unwrap_or_default()),
             ("Last attempt at", self.last_attempt_at.clone().unwrap_or_default()),
         ];
-        let facts = lines
-            .iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(name, value)| format!("{:<17}{}\n", format!("{name}:"), crate::text::one_line(value)));
-        facts.chain([explain::outputs(&self.details, "", None)]).collect()
+        let facts = lines.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| {
+            let line = format!("{:<NAME_COLUMNS$}{}", format!("{name}:"), crate::text::one_line(value));
+            explain::hanging(&line, NAME_COLUMNS, screen)
+        });
+        facts.chain([explain::outputs(&self.details, "")]).collect()
     }
 }
 
 impl Printable for Detail {
     fn table(&self) -> String {
         let tables = self.tables().map(|(heading, table)| format!("\n{heading}:\n{}", table.render()));
-        std::iter::once(self.facts()).chain(tables).collect()
+        std::iter::once(self.facts(None)).chain(tables).collect()
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
         let tables = self.tables().map(|(heading, table)| {
             format!("\n{}\n{}", screen.paint(Tone::Heading, &format!("{heading}:")), table.fit(screen))
         });
-        std::iter::once(self.facts()).chain(tables).collect()
+        std::iter::once(self.facts(Some(screen))).chain(tables).collect()
     }
 
     fn quiet(&self) -> String {

@@ -9,24 +9,18 @@ use serde::{Deserialize, Serialize};
 use super::backup::Restored;
 use super::explain::marked;
 use crate::printable::Printable;
-use crate::screen::Screen;
+use crate::screen::{Screen, wrapped};
 use crate::table::{Table, or_dash};
-use crate::text::{age, one_line, timestamp_seconds, wrap};
+use crate::text::{age, one_line, timestamp_seconds};
 
 /// The time from `then_ms` until now.
 pub(super) fn since(then_ms: u64, now_ms: u64) -> String {
     age(Duration::from_millis(now_ms.saturating_sub(then_ms)))
 }
 
-pub(super) fn rendered(table: &Table, screen: Option<&Screen>) -> String {
-    screen.map_or_else(|| table.render(), |screen| table.fit(screen))
-}
-
 /// Each text as a paragraph that fits the screen.
 fn paragraphs<'a>(texts: impl IntoIterator<Item = &'a String>, screen: Option<&Screen>) -> String {
-    let lines =
-        |text: &String| screen.map_or_else(|| vec![one_line(text)], |screen| wrap(&one_line(text), screen.columns));
-    texts.into_iter().flat_map(lines).map(|line| line + "\n").collect()
+    texts.into_iter().map(|text| wrapped(&one_line(text), screen) + "\n").collect()
 }
 
 /// What the cluster has done on its repository.
@@ -114,7 +108,7 @@ impl Printable for Backups {
 
     fn on_screen(&self, screen: &Screen) -> String {
         if self.backups.is_empty() {
-            return "There is no backup yet: jaco backup now\n".to_owned();
+            return screen.wrap("There is no backup yet: jaco backup now\n");
         }
         self.rows(screen.now_ms).fit(screen)
     }
@@ -213,7 +207,7 @@ impl RestorePlan {
         if self.volumes.is_empty() && self.unmet.is_empty() && self.second.is_empty() {
             texts.push("No volume is missing.".to_owned());
         }
-        let table = if self.volumes.is_empty() { String::new() } else { rendered(&table, screen) };
+        let table = if self.volumes.is_empty() { String::new() } else { table.text(screen) };
         let unmet = String::from_iter(self.unmet.iter().map(|text| marked(true, text, screen)));
         table + &paragraphs(texts.iter().chain(&self.notes), screen) + &unmet
     }
@@ -222,7 +216,7 @@ impl RestorePlan {
         if self.dry_run || self.lines.is_empty() {
             return self.text(screen, now_ms);
         }
-        paragraphs(&self.lines, None) + "`jaco status` shows the services as they start.\n"
+        paragraphs(&self.lines, screen) + &wrapped("`jaco status` shows the services as they start.\n", screen)
     }
 }
 
@@ -283,7 +277,7 @@ impl ClusterPlan {
         if !self.is_whole {
             texts.push("The backup lacks an image or project files; apply their project again afterwards.".to_owned());
         }
-        rendered(&table, screen) + &paragraphs(&texts, screen)
+        table.text(screen) + &paragraphs(&texts, screen)
     }
 }
 

@@ -7,9 +7,9 @@ use jaco_types::size_text;
 use serde::Serialize;
 
 use super::explain::marked;
-use super::repository::{rendered, since};
+use super::repository::since;
 use crate::printable::Printable;
-use crate::screen::Screen;
+use crate::screen::{Screen, wrapped};
 use crate::table::{Table, or_dash};
 use crate::text::{age, duration, one_line, timestamp_seconds};
 
@@ -174,13 +174,13 @@ impl RepositoryStatus {
                 or_dash(volume.saved_at_ms.map(|_| size_text(volume.bytes))),
             ]);
         }
-        let table = if self.volumes.is_empty() { String::new() } else { rendered(&table, screen) };
+        let table = if self.volumes.is_empty() { String::new() } else { table.text(screen) };
         table + &String::from_iter(self.warnings.iter().map(|text| marked(true, text, screen)))
     }
 
     fn text(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         if self.tasks.is_empty() && self.volumes.is_empty() {
-            return "There are no backups in a repository. `jaco backup init` begins them.\n".to_owned();
+            return wrapped("There are no backups in a repository. `jaco backup init` begins them.\n", screen);
         }
         let mut head = Vec::new();
         if let Some(repository) = &self.repository {
@@ -197,7 +197,7 @@ impl RepositoryStatus {
             }
         }
         let head = String::from_iter(head.iter().map(|line| one_line(line) + "\n"));
-        let sections = [head, rendered(&tasks, screen), self.volumes(screen, now_ms)];
+        let sections = [wrapped(&head, screen), tasks.text(screen), self.volumes(screen, now_ms)];
         Vec::from_iter(sections.into_iter().filter(|section| !section.is_empty())).join("\n")
     }
 }

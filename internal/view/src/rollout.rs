@@ -55,7 +55,7 @@ impl Rollouts {
                     &format!("{name}, revision {}: {}", row.target_revision, row.reason),
                     screen,
                 );
-                reasons += &explain::outputs(&row.details, "  ", screen);
+                reasons += &explain::outputs(&row.details, "  ");
             }
             if !row.warning.is_empty() {
                 let text = format!("{name}, revision {}: {}", row.target_revision, row.warning);
@@ -68,7 +68,7 @@ impl Rollouts {
                 format!("{}/{}", row.step, row.total),
             ]);
         }
-        screen.map_or_else(|| table.render(), |screen| table.fit(screen)) + &reasons
+        table.text(screen) + &reasons
     }
 
     /// The rollouts that have not completed, or have a warning; `None` when there are none.
@@ -90,7 +90,7 @@ impl Printable for Rollouts {
 
     fn on_screen(&self, screen: &Screen) -> String {
         if self.rollouts.is_empty() {
-            "No rollouts: no container has been replaced yet.\n".to_owned()
+            screen.wrap("No rollouts: no container has been replaced yet.\n")
         } else {
             self.text(Some(screen))
         }

@@ -192,7 +192,7 @@ impl Printable for Domain {
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen) + &self.options()
+        self.layout().fit(screen) + &screen.wrap(&self.options())
     }
 
     fn quiet(&self) -> String {

@@ -8,7 +8,7 @@ use jaco_proto::v1::sandbox::State;
 use serde::Serialize;
 
 use crate::printable::Printable;
-use crate::screen::Screen;
+use crate::screen::{Screen, wrapped};
 use crate::table::Table;
 use crate::text::{age, now_ms, one_line, timestamp, timestamp_seconds};
 
@@ -124,7 +124,7 @@ impl Printable for Sandbox {
 }
 
 impl SandboxList {
-    fn text(&self, render: impl Fn(&Table) -> String) -> String {
+    fn text(&self, screen: Option<&Screen>) -> String {
         let mut sandboxes = Table::new(&["ID", "TEMPLATE", "OWNER", "HOST", "STATE", "ENDS IN"]);
         for one in &self.sandboxes {
             let left = Duration::from_millis(one.expires_at_ms.saturating_sub(now_ms()));
@@ -148,24 +148,29 @@ impl SandboxList {
         }
         let stopped = self.sandboxes.iter().filter(|one| !one.reason.is_empty());
         let reasons = String::from_iter(stopped.map(|one| format!("{}: {}\n", one.id, one_line(&one.reason))));
-        let sandboxes =
-            if reasons.is_empty() { render(&sandboxes) } else { format!("{}\n{reasons}", render(&sandboxes)) };
+        let mut sandboxes = sandboxes.text(screen);
+        if !reasons.is_empty() {
+            sandboxes += &format!("\n{}", wrapped(&reasons, screen));
+        }
+        let templates = templates.text(screen);
         match (self.sandboxes.is_empty(), self.templates.is_empty()) {
-            (true, true) => "No templates that you may see. `sandboxes.templates` in jaco.yaml has them.\n".to_owned(),
-            (true, false) => format!("No sandboxes. `jaco sandbox create` starts one.\n\n{}", render(&templates)),
+            (true, true) => {
+                wrapped("No templates that you may see. `sandboxes.templates` in jaco.yaml has them.\n", screen)
+            }
+            (true, false) => wrapped("No sandboxes. `jaco sandbox create` starts one.\n\n", screen) + &templates,
             (false, true) => sandboxes,
-            (false, false) => format!("{sandboxes}\n{}", render(&templates)),
+            (false, false) => format!("{sandboxes}\n{templates}"),
         }
     }
 }
 
 impl Printable for SandboxList {
     fn table(&self) -> String {
-        self.text(Table::render)
+        self.text(None)
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.text(|table| table.fit(screen))
+        self.text(Some(screen))
     }
 
     fn quiet(&self) -> String {

@@ -108,7 +108,7 @@ impl Status {
         for deployment in &self.deployments {
             for scaled in &deployment.autoscaling {
                 let sentence = format!("{}/{} {}", deployment.name, scaled.service, scaled.text());
-                text += explain::lines(&one_line(&sentence), "  ", screen).trim_start();
+                text += &explain::hanging(&one_line(&sentence), 2, screen);
             }
         }
         Some(text).filter(|text| !text.is_empty())
@@ -116,8 +116,7 @@ impl Status {
 
     fn previews(&self, screen: Option<&Screen>) -> Option<String> {
         let sentences = self.deployments.iter().filter_map(|one| Some(one.preview.as_ref()?.sentence(&one.name)));
-        let lines =
-            sentences.map(|sentence| explain::lines(&one_line(&sentence), "  ", screen).trim_start().to_owned());
+        let lines = sentences.map(|sentence| explain::hanging(&one_line(&sentence), 2, screen));
         Some(String::from_iter(lines)).filter(|text| !text.is_empty())
     }
 
@@ -214,7 +213,7 @@ impl Status {
 
     fn sections(&self, screen: &Screen) -> String {
         if self.is_empty() {
-            return "Nothing is deployed yet: jaco apply compose.yml\n".to_owned();
+            return screen.wrap("Nothing is deployed yet: jaco apply compose.yml\n");
         }
         let mut deployments = Table::new(&["DEPLOYMENT", "STATUS", "READY", "REVISION"]);
         for row in self.deployments_by_urgency() {

@@ -1,12 +1,13 @@
 //! Formats plain tables: a header line, and columns that are separated by blanks.
 //!
 //! There are no borders and no trailing blanks. In a pipe a table is as wide as it needs to be;
-//! on a terminal its cells are cut until it fits.
+//! on a terminal its cells are cut until it fits, or its last column is wrapped.
 
 use console::{measure_text_width, truncate_str};
 
 use crate::screen::{Screen, Tone};
 use crate::text::one_line;
+use crate::wrap::wrap;
 
 /// Blanks between two columns in a pipe.
 const GAP: usize = 3;
@@ -31,6 +32,11 @@ impl Table {
         self.rows.push(cells.map(|cell| one_line(&cell)).into());
     }
 
+    /// The text for a terminal, or without one for a pipe.
+    pub fn text(&self, screen: Option<&Screen>) -> String {
+        screen.map_or_else(|| self.render(), |screen| self.fit(screen))
+    }
+
     /// The text for a pipe. Every line ends with a line break.
     pub fn render(&self) -> String {
         let widths = self.widths();
@@ -39,8 +45,27 @@ impl Table {
 
     /// The text for a terminal: bold headings, coloured states, and no line longer than the screen is wide.
     pub fn fit(&self, screen: &Screen) -> String {
+        self.painted(&self.fit_widths(&self.widths(), screen), screen)
+    }
+
+    /// The same for a table whose last column must be read whole: a long cell there goes on in the next lines.
+    pub fn fit_and_wrap(&self, screen: &Screen) -> String {
+        let mut wanted = self.widths();
+        let whole = wanted.pop();
+        wanted.extend(self.headings.last().map(|heading| measure_text_width(heading)));
+        let mut widths = self.fit_widths(&wanted, screen);
+        widths.pop();
+        widths.extend(whole);
+        wrap(&self.painted(&widths, screen), screen.columns)
+    }
+
+    fn fit_widths(&self, wanted: &[usize], screen: &Screen) -> Vec<usize> {
         let gaps = NARROW_GAP * self.headings.len().saturating_sub(1);
-        let widths = fitted(&self.widths(), screen.columns.saturating_sub(gaps));
+        fitted(wanted, screen.columns.saturating_sub(gaps))
+    }
+
+    /// The lines for a terminal, with the cells cut to these widths.
+    fn painted(&self, widths: &[usize], screen: &Screen) -> String {
         let tones = |row: usize, column: usize, cell: &str| {
             let is_state =
                 self.headings.get(column).is_some_and(|heading| matches!(heading.as_str(), "STATE" | "STATUS"));
@@ -51,9 +76,9 @@ impl Table {
             }
         };
         let line = |(row, cells): (usize, &Vec<String>)| {
-            let cells = cells.iter().zip(&widths).enumerate();
+            let cells = cells.iter().zip(widths).enumerate();
             let cells = cells.map(|(column, (cell, width))| (clipped(cell, *width), tones(row, column, cell)));
-            line(cells, &widths, NARROW_GAP, Some(screen))
+            line(cells, widths, NARROW_GAP, Some(screen))
         };
         self.lines().enumerate().map(line).collect()
     }
@@ -167,6 +192,18 @@ mod tests {
         for columns in 0..12 {
             table.fit(&Screen::plain(columns, 1));
         }
+    }
+
+    #[test]
+    fn a_wrapped_last_column_loses_nothing() {
+        let mut table = Table::new(&["NAME", "DETAILS"]);
+        table.row(["web".into(), "image=registry.example/web:1 by=ann".into()]);
+        table.row(["db".into(), String::new()]);
+        assert_eq!(
+            table.fit_and_wrap(&Screen::plain(36, 24)),
+            "NAME  DETAILS\nweb   image=registry.example/web:1\n      by=ann\ndb\n"
+        );
+        assert_eq!(table.fit_and_wrap(&Screen::plain(80, 24)), table.fit(&Screen::plain(80, 24)));
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Makes texts fit for a terminal, and has the texts that the dashboard shares.
 
-use console::measure_text_width;
 pub use jaco_text::{age, duration, natural, now_ms, parse_duration, parse_time, timestamp, timestamp_seconds};
 
 /// A digest in lower-case hexadecimal.
@@ -41,45 +40,9 @@ fn colour_length(text: &str) -> Option<usize> {
     codes.get(end..)?.starts_with('m').then_some("\x1b[".len() + end + 1)
 }
 
-/// Breaks a line into lines that are no longer than `width`, between words where that is possible.
-pub fn wrap(line: &str, width: usize) -> Vec<String> {
-    let width = width.max(1);
-    let mut lines = vec![String::new()];
-    let mut used = 0;
-    for word in line.split_inclusive(' ') {
-        let length = measure_text_width(word.trim_end());
-        if used > 0 && used + length > width {
-            lines.push(String::new());
-            used = 0;
-        }
-        for c in word.chars() {
-            let length = measure_text_width(c.encode_utf8(&mut [0; 4]));
-            // A blank at the end of a line needs no room.
-            if used + length > width && c != ' ' {
-                lines.push(String::new());
-                used = 0;
-            }
-            used += length;
-            if let Some(last) = lines.last_mut() {
-                last.push(c);
-            }
-        }
-    }
-    lines.iter().map(|line| line.trim_end().to_owned()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn long_lines_break_between_words_and_lose_nothing() {
-        assert_eq!(wrap("one two three", 7), ["one two", "three"]);
-        assert_eq!(wrap("one", 7), ["one"]);
-        assert_eq!(wrap("", 7), [""]);
-        assert_eq!(wrap("a 0123456789 b", 4), ["a", "0123", "4567", "89 b"]);
-        assert_eq!(wrap("ab", 0), ["a", "b"]);
-    }
 
     #[test]
     fn a_containers_output_may_colour_the_terminal_but_not_control_it() {

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::printable::Printable;
 use crate::quantity::QUANTITIES;
-use crate::screen::{Screen, Tone};
+use crate::screen::{Screen, Tone, wrapped};
 use crate::text::{duration, one_line, timestamp, timestamp_seconds};
 
 const LABEL_COLUMNS: usize = 10;
@@ -90,7 +90,8 @@ impl UsageHistory {
             .chunk_by(|one, next| (&one.kind, &one.deployment, &one.name) == (&next.kind, &next.deployment, &next.name))
     }
 
-    fn draw(&self, paint: impl Fn(Tone, &str) -> String) -> String {
+    fn draw(&self, screen: Option<&Screen>) -> String {
+        let paint = |tone, text: &str| screen.map_or_else(|| text.to_owned(), |screen| screen.paint(tone, text));
         if self.curves.is_empty() {
             return String::new();
         }
@@ -101,7 +102,8 @@ impl UsageHistory {
         };
         let end_ms = self.start_ms + self.step_seconds * 1000 * self.points as u64;
         let [start, end] = [self.start_ms, end_ms].map(timestamp_seconds);
-        let mut text = format!("{start} to {end}, in steps of {}\n", duration(Duration::from_secs(self.step_seconds)));
+        let step = duration(Duration::from_secs(self.step_seconds));
+        let mut text = wrapped(&format!("{start} to {end}, in steps of {step}\n"), screen);
         let axis = chart::axis(self.start_ms, self.step_seconds * 1000, self.points);
         text += &(paint(Tone::Faint, line("UTC", &axis, ["MEAN", "PEAK"]).trim_end()) + "\n");
         for curves in self.subjects() {
@@ -125,11 +127,11 @@ impl UsageHistory {
 
 impl Printable for UsageHistory {
     fn table(&self) -> String {
-        self.draw(|_, text| text.to_owned())
+        self.draw(None)
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.draw(|tone, text| screen.paint(tone, text))
+        self.draw(Some(screen))
     }
 
     fn quiet(&self) -> String {

@@ -197,6 +197,27 @@ fn every_help_fits_80_columns_and_can_be_requested_in_three_ways() {
 }
 
 #[test]
+fn on_a_terminal_every_help_fits_and_keeps_its_words_and_commands_whole() {
+    let paths = commands().into_iter().map(|(path, _)| path).chain(["jaco".to_owned()]);
+    for line in paths.flat_map(|path| [format!("{path} -h"), format!("{path} --help")]) {
+        let words: Vec<OsString> = line.split(' ').map(Into::into).collect();
+        let answer = definition().try_get_matches_from(&words).unwrap_err();
+        let piped = help(&answer, &words, None);
+        for columns in [200, 60] {
+            let screen = Screen::plain(columns, 24);
+            let text = help(&answer, &words, Some(screen));
+            assert!(text.split_whitespace().eq(piped.split_whitespace()), "{line}:\n{text}");
+            for row in text.lines() {
+                let is_command = row.trim_start_matches("Usage:").trim_start().starts_with("jaco ");
+                let limit = if is_command { 80 } else { screen.text_width() };
+                assert!(console::measure_text_width(row) <= limit, "{line} at {columns}: {row}");
+                assert_eq!(row.matches('`').count() % 2, 0, "{line} at {columns}: {row}");
+            }
+        }
+    }
+}
+
+#[test]
 fn the_overview_has_every_command_once_and_no_hidden_one() {
     let Err(ParseEnd::Print(overview)) = parse(&["jaco".into(), "help".into()]) else { panic!("no help") };
     for command in definition().get_subcommands() {

@@ -8,6 +8,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::names::VARIABLE;
 use crate::printer::Printable;
+use crate::terminal::Screen;
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
@@ -38,6 +39,11 @@ struct Script {
 impl Printable for Script {
     fn table(&self) -> String {
         self.script.clone()
+    }
+
+    /// A break would change the script.
+    fn on_screen(&self, _screen: &Screen) -> String {
+        self.table()
     }
 
     fn quiet(&self) -> String {

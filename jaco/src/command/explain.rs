@@ -38,9 +38,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let Some(Command::Connection { from, to, port }) = &arguments.command else {
         let request = ExplainRequest { target: arguments.replica.clone().unwrap_or_default() };
         let answer = invocation.connect().await?.explain(request, invocation.deadline(NORMAL)).await?;
-        return invocation
-            .printer()
-            .show(&crate::view::placement::explanation(answer, crate::terminal::stdout_screen().as_ref()));
+        return invocation.printer().show(&crate::view::placement::explanation(answer));
     };
     let request = ExplainConnectionRequest { from: from.clone(), to: to.clone(), port: port.map(u32::from) };
     let answer = invocation.connect().await?.explain_connection(request, invocation.deadline(NORMAL)).await?;

@@ -76,13 +76,8 @@ async fn status(
             attempt: found.attempt,
             index: status.index,
         };
-        until_running(
-            &client,
-            &target,
-            invocation.deadline(WAIT),
-            &mut Progress::new(!invocation.is_quiet() && invocation.speaks_text()),
-        )
-        .await?;
+        until_running(&client, &target, invocation.deadline(WAIT), &mut Progress::new(invocation.shows_notes()))
+            .await?;
         status = client.status(request, invocation.deadline(NORMAL)).await?;
     }
     invocation.printer().show(&Rollouts::from(status.rollouts))

@@ -13,6 +13,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::Printable;
 use crate::secret::read_whole;
+use crate::terminal::Screen;
 
 const KEYS: &str = "\
 Keys (an empty text means the default):
@@ -44,6 +45,11 @@ struct Settings(BTreeMap<String, String>);
 impl Printable for Settings {
     fn table(&self) -> String {
         self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
+    }
+
+    /// Each line can be given to `cluster set` as it is.
+    fn on_screen(&self, _screen: &Screen) -> String {
+        self.table()
     }
 
     fn quiet(&self) -> String {

@@ -21,8 +21,8 @@ use super::local_build::LocalBuild;
 use super::manifest::Texts;
 use super::push::push;
 use crate::blocking::in_thread;
-use crate::failure::write_stderr;
 use crate::invocation::Invocation;
+use crate::terminal::write_stderr_verbatim;
 use crate::text::{one_line, only_colours};
 
 const PIECE_BYTES: usize = 256 * 1024;
@@ -186,9 +186,9 @@ async fn follow(
                 invocation.note(&format!("Changed files to send: {}, {bytes}", files.len()));
                 drop(in_thread(move || send_files(&context, &files, &input).map_err(|error| failures.try_send(error))));
             }
-            Some(Event::Output(line)) => invocation.note(&only_colours(&line)),
+            Some(Event::Output(line)) if invocation.shows_notes() => write_stderr_verbatim(&only_colours(&line)),
             Some(Event::Built(ticket)) => return Ok(ticket),
-            None => {}
+            Some(Event::Output(_)) | None => {}
         }
     }
 }
@@ -228,8 +228,11 @@ fn send_files(context: &Context, files: &[ContextEntry], input: &mpsc::Sender<Bu
 
 /// Names the services in the error. With `--quiet` it prints the last output, which was not shown.
 fn failure(error: UserError, all: &str, invocation: &Invocation<'_>) -> UserError {
-    if let Some(output) = error.details.get("output").filter(|_| invocation.is_quiet() && invocation.speaks_text()) {
-        output.lines().for_each(|line| write_stderr(&only_colours(line)));
+    if invocation.is_quiet()
+        && invocation.speaks_text()
+        && let Some(output) = error.details.get("output")
+    {
+        output.lines().for_each(|line| write_stderr_verbatim(&only_colours(line)));
     }
     let place = error.details.get("host").map(|host| format!(" on {host}")).unwrap_or_default();
     let message = format!("{all} cannot be built{place}, so nothing was applied: {}", error.message);

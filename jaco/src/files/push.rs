@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::saved_image::SavedImage;
 use crate::blocking::in_thread;
 use crate::invocation::Invocation;
-use crate::transfer::Meter;
+use crate::progress::Meter;
 
 const PIECE_BYTES: usize = 256 * 1024;
 /// The deadline of the start. The push as a whole has none.

@@ -9,7 +9,7 @@ use jaco_proto::v1::{ApplyRequest, BlobList, BlobPiece};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::invocation::Invocation;
-use crate::transfer::Meter;
+use crate::progress::Meter;
 
 const PIECE_BYTES: u64 = 512 * 1024;
 /// The deadline of each call. The upload as a whole has none.

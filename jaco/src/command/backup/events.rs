@@ -9,8 +9,8 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::progress::Meter;
 use crate::text::one_line;
-use crate::transfer::Meter;
 use crate::view::repository::Report;
 
 /// `other` gets the events that are neither progress nor the end.

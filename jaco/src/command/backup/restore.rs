@@ -8,10 +8,10 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::events::follow;
 use crate::command::NORMAL;
-use crate::failure::{Failure, write_stderr};
+use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::question::confirm;
-use crate::terminal::stderr_screen;
+use crate::terminal::{stderr_screen, write_stderr_verbatim};
 use crate::text::{now_ms, parse_time};
 use crate::view::repository::RestorePlan;
 
@@ -83,7 +83,7 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
 }
 
 fn show(plan: &RestorePlan) {
-    write_stderr(plan.text(stderr_screen().as_ref(), now_ms()).trim_end());
+    write_stderr_verbatim(&plan.text(stderr_screen().as_ref(), now_ms()));
 }
 
 /// Returns the plan, with what was done. A restore shows its plan first, unless that was confirmed.
@@ -92,7 +92,7 @@ pub async fn call(
     request: RestoreBackupRequest,
     invocation: &Invocation<'_>,
 ) -> Result<RestorePlan, UserError> {
-    let shows_plan = !request.dry_run && request.plan.is_empty() && invocation.speaks_text() && !invocation.is_quiet();
+    let shows_plan = !request.dry_run && request.plan.is_empty() && invocation.shows_notes();
     let events = client.restore_backup(request.clone(), invocation.deadline(NORMAL)).await?;
     let mut plan = RestorePlan::default();
     let keep_plan = |event| {

@@ -13,11 +13,11 @@ use super::ask_with_input;
 use crate::command::NORMAL;
 use crate::command::backup::login::Login;
 use crate::command::backup::restore::call;
-use crate::failure::{Failure, write_stderr};
+use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::question::confirm;
 use crate::systemd::{self, UNIT, systemctl};
-use crate::terminal::stderr_screen;
+use crate::terminal::{stderr_screen, write_stderr_verbatim};
 use crate::text::now_ms;
 use crate::text::parse_time;
 use crate::view::backup::Restored;
@@ -67,8 +67,8 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
     if own.dry_run {
         return invocation.printer().show(&plan);
     }
-    if !own.yes || (invocation.speaks_text() && !invocation.is_quiet()) {
-        write_stderr(plan.text(stderr_screen().as_ref(), now_ms()).trim_end());
+    if !own.yes || invocation.shows_notes() {
+        write_stderr_verbatim(&plan.text(stderr_screen().as_ref(), now_ms()));
     }
     if !own.yes {
         confirm("Restore?").await?;

@@ -1,0 +1,76 @@
+//! Shows how far a copy or another long step is.
+
+use std::time::{Duration, Instant};
+
+use jaco_types::size_text;
+
+use crate::invocation::Invocation;
+use crate::terminal::{Redrawn, Screen, stderr_screen, write_stderr};
+use crate::text::one_line;
+
+/// The time between two lines about one stage, where lines cannot be replaced.
+const NEW_LINE_EVERY: Duration = Duration::from_secs(10);
+const REDRAW_EVERY: Duration = Duration::from_millis(200);
+
+/// One line of progress. A pipe gets a new line for each stage, and every ten seconds.
+pub struct Meter {
+    /// `None`: nothing is shown.
+    subject: Option<String>,
+    doing: String,
+    bytes: u64,
+    shown_at: Option<Instant>,
+    drawn: Redrawn,
+}
+
+impl Meter {
+    /// A meter with an empty `subject` shows nothing.
+    pub fn new(subject: &str, invocation: &Invocation<'_>) -> Self {
+        let subject = (!subject.is_empty() && invocation.shows_notes()).then(|| subject.to_owned());
+        Meter { subject, doing: "copying".to_owned(), bytes: 0, shown_at: None, drawn: Redrawn::default() }
+    }
+
+    /// Sets the stage and its bytes so far. A new stage is shown at once.
+    pub fn show(&mut self, doing: &str, bytes: u64) {
+        let is_new_stage = self.doing != doing;
+        self.doing = doing.to_owned();
+        self.bytes = bytes;
+        if is_new_stage || self.is_due() {
+            self.print();
+        }
+    }
+
+    /// Counts further bytes of the present stage.
+    pub fn add(&mut self, count: usize) {
+        self.bytes += count as u64;
+        if self.is_due() {
+            self.print();
+        }
+    }
+
+    /// Reports the end, if anything was shown before.
+    pub fn finish(&mut self) {
+        if self.shown_at.is_some() {
+            self.show("done", self.bytes);
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        let waited = self.shown_at.map_or(Duration::MAX, |at| at.elapsed());
+        waited >= NEW_LINE_EVERY || (waited >= REDRAW_EVERY && replacing_screen().is_some())
+    }
+
+    fn print(&mut self) {
+        let Some(subject) = &self.subject else { return };
+        let amount = if self.bytes > 0 { format!(", {}", size_text(self.bytes)) } else { String::new() };
+        let line = one_line(&format!("{subject}: {}{amount}", self.doing));
+        self.shown_at = Some(Instant::now());
+        match replacing_screen() {
+            Some(screen) => self.drawn.draw(&screen.wrap(&line), &screen),
+            None => write_stderr(&line),
+        }
+    }
+}
+
+fn replacing_screen() -> Option<Screen> {
+    stderr_screen().filter(|screen| screen.replaces)
+}
