@@ -24,4 +24,5 @@ mod terminal;
 mod tls;
 mod typing;
 mod volumes;
+mod wrapping;
 mod writes;

@@ -15,13 +15,18 @@ use crate::run::{eventually, jaco_at, small_project};
 
 /// A terminal of 60 columns and 30 lines: the side of the test, and the side of the program.
 pub fn terminal() -> (File, File) {
+    terminal_of(60)
+}
+
+/// The same with another width.
+pub fn terminal_of(columns: u16) -> (File, File) {
     let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&ours).unwrap();
     unlockpt(&ours).unwrap();
     let name = ptsname(&ours, Vec::new()).unwrap().into_string().unwrap();
     let theirs =
         File::options().read(true).write(true).custom_flags(OpenptFlags::NOCTTY.bits() as i32).open(name).unwrap();
-    tcsetwinsize(&theirs, Winsize { ws_row: 30, ws_col: 60, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
+    tcsetwinsize(&theirs, Winsize { ws_row: 30, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
     (File::from(ours), theirs)
 }
 
