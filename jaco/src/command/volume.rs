@@ -6,6 +6,7 @@ mod prune;
 mod restore;
 
 use clap::Subcommand;
+use jaco_client::Client;
 use jaco_proto::v1::{ChooseCopyRequest, ListRequest, ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, UserError};
 
@@ -65,27 +66,34 @@ fn find_for<'a>(
     command: VolumeCommand<'_>,
     invocation: &Invocation<'_>,
 ) -> Result<&'a Volume, UserError> {
-    let takes_replaced = matches!(command, VolumeCommand::Backup | VolumeCommand::Remove);
-    if let Some(replaced) = choice.find(&listed.replaced, false).ok().filter(|_| takes_replaced) {
+    let is_removal = command == VolumeCommand::Remove;
+    let takes_replaced = is_removal || command == VolumeCommand::Backup;
+    if takes_replaced && let Ok(replaced) = choice.find(&listed.replaced) {
         return Ok(replaced);
     }
-    let volume = choice.find(&listed.volumes, command != VolumeCommand::Remove).map_err(|error| {
-        choice.as_missing(listed).filter(|_| error.code == ErrorCode::VolumeNotFound).unwrap_or(error)
-    })?;
-    if volume.services.is_empty() && matches!(command, VolumeCommand::Backup | VolumeCommand::Restore { .. }) {
+    // A removal must not take the copy in use when the user may mean one that a move has left behind.
+    let found = if is_removal { choice.find(&listed.volumes) } else { choice.find_preferring_used(&listed.volumes) };
+    let volume = match found {
+        Ok(volume) => volume,
+        Err(error) if error.code == ErrorCode::VolumeNotFound => {
+            return Err(choice.as_missing(listed).unwrap_or(error));
+        }
+        Err(error) => return Err(error),
+    };
+    let is_used = !volume.services.is_empty();
+    if !is_used && matches!(command, VolumeCommand::Backup | VolumeCommand::Restore { .. }) {
         invocation.warn(&format!(
             "no service uses {} of {}; `jaco volume list` shows the volumes in use",
             name(volume),
             volume.host
         ));
     }
-    if !volume.services.is_empty() && command == VolumeCommand::Remove {
+    if is_used && is_removal {
         invocation.warn(&format!("this is the valid copy; without it {} starts empty", volume.services.join(", ")));
     }
-    if choice.node.is_none()
-        && !listed.unanswered.is_empty()
-        && (volume.services.is_empty() || command == VolumeCommand::Remove)
-    {
+    let may_mean_unlisted_copy = choice.node.is_none() && !listed.unanswered.is_empty();
+    let must_be_sure = is_removal || !is_used;
+    if may_mean_unlisted_copy && must_be_sure {
         let text =
             format!("a node that does not answer may have it too; pass `--node {}` if that copy is meant", volume.host);
         return Err(UserError::new(ErrorCode::Usage, text));
@@ -107,68 +115,100 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     for (host, reason) in &listed.unanswered {
         invocation.warn(&format!("the volumes of {host} are missing: {reason}"));
     }
-    let start = async |choice: &Choice, command: VolumeCommand<'_>| {
-        let volume = find_for(choice, &listed, command, invocation)?;
-        Ok::<_, UserError>((
-            name(volume),
-            &volume.host,
-            Transfer::of_volume(&client, volume, command, invocation).await?,
-        ))
-    };
-    let done = |text: String, name: &str, host: &str| done(text, name, host, invocation);
-    let choose = async |volume: &Volume, take: &str, instead_of: Option<&String>| {
-        let (engine_name, instead_of) = (volume.engine_name.clone(), instead_of.cloned().unwrap_or_default());
-        let request = ChooseCopyRequest { engine_name, take: take.to_owned(), instead_of };
-        client.volume_choose(request, invocation.deadline(NORMAL)).await.map(|answer| answer.instead_of)
-    };
     match command {
         Command::List => invocation.printer().show(&volume::list(&listed)),
         Command::Inspect(choice) => {
-            let found = choice.find(&listed.replaced, false).or_else(|_| choice.find(&listed.volumes, true))?;
+            let found = choice.find(&listed.replaced).or_else(|_| choice.find_preferring_used(&listed.volumes))?;
             invocation.printer().show(&volume::detail(found))
         }
         Command::Backup(arguments) => backup::run(arguments, &client, &listed, invocation).await,
         Command::Restore(arguments) => restore::run(arguments, &client, &listed, invocation).await,
         Command::Use { volume, instead_of } => {
-            let copy = &volume.copy_to_use(&listed)?;
-            let (name, old) = (name(copy), choose(copy, &copy.host, instead_of.as_ref()).await?);
-            let replaced = if old.is_empty() { String::new() } else { format!(", in place of that of {old}") };
-            done(format!("The copy of {name} on {} is the valid one now{replaced}.", copy.host), &name, &copy.host)
+            use_copy(volume, instead_of.as_deref(), &client, &listed, invocation).await
         }
-        Command::StartEmpty(volume) => {
-            let copy = volume.any_copy(&listed)?;
-            let (name, old) = (name(copy), choose(copy, "", volume.node.as_ref()).await?);
-            let next = if listed.paths.contains(copy) {
-                "on another node, with whatever that has at the path"
-            } else if copy.source.ends_with(&format!(":{}", jaco_types::DataOwner::UNKNOWN_PATH)) {
-                "on the volumes that `jaco volume list` shows for them, or else on empty ones"
-            } else {
-                "on an empty volume, on a node without an older copy"
-            };
-            let is_of_sibling = |other: &jaco_proto::v1::Volume| {
-                other.host != old && other.engine_name == copy.engine_name && !other.services.is_empty()
-            };
-            let has_siblings = listed.volumes.iter().chain(&listed.paths).any(is_of_sibling);
-            let shares =
-                if has_siblings { "\nOn a node where another replica has it, they share that copy." } else { "" };
-            done(format!("Gave up {name} of {old}. Its replicas start {next}.{shares}"), &name, &old)
-        }
-        Command::Move { volume, to } => {
-            let (name, host, mut transfer) = start(volume, VolumeCommand::MoveTo(to)).await?;
-            transfer.next().await?;
-            done(
-                format!(
-                    "Moved {name} to {to}, with all other volumes of its services.\nThey start there now; a service that had completed runs again.\n`jaco volume list` shows the older copies. Remove each, for example:\n  jaco volume remove {name} --node {host}"
-                ),
-                &name,
-                to,
-            )
-        }
+        Command::StartEmpty(volume) => start_empty(volume, &client, &listed, invocation).await,
+        Command::Move { volume, to } => move_to(volume, to, &client, &listed, invocation).await,
         Command::Prune(arguments) => prune::run(arguments, &client, &listed, invocation).await,
-        Command::Remove(volume) => {
-            let (name, host, mut transfer) = start(volume, VolumeCommand::Remove).await?;
-            transfer.next().await?;
-            done(format!("Removed {name} from {host}."), &name, host)
-        }
+        Command::Remove(volume) => remove(volume, &client, &listed, invocation).await,
     }
+}
+
+async fn use_copy(
+    choice: &Choice,
+    instead_of: Option<&str>,
+    client: &Client,
+    listed: &ListVolumesResponse,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let copy = choice.copy_to_use(listed)?;
+    let request = ChooseCopyRequest {
+        engine_name: copy.engine_name.clone(),
+        take: copy.host.clone(),
+        instead_of: instead_of.unwrap_or_default().to_owned(),
+    };
+    let old_host = client.volume_choose(request, invocation.deadline(NORMAL)).await?.instead_of;
+    let replaced = if old_host.is_empty() { String::new() } else { format!(", in place of that of {old_host}") };
+    let name = name(&copy);
+    done(format!("The copy of {name} on {} is the valid one now{replaced}.", copy.host), &name, &copy.host, invocation)
+}
+
+async fn start_empty(
+    choice: &Choice,
+    client: &Client,
+    listed: &ListVolumesResponse,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let copy = choice.any_copy(listed)?;
+    let request = ChooseCopyRequest {
+        engine_name: copy.engine_name.clone(),
+        take: String::new(),
+        instead_of: choice.node.clone().unwrap_or_default(),
+    };
+    let old_host = client.volume_choose(request, invocation.deadline(NORMAL)).await?.instead_of;
+    let next = if listed.paths.contains(copy) {
+        "on another node, with whatever that has at the path"
+    } else if copy.source.ends_with(&format!(":{}", jaco_types::DataOwner::UNKNOWN_PATH)) {
+        "on the volumes that `jaco volume list` shows for them, or else on empty ones"
+    } else {
+        "on an empty volume, on a node without an older copy"
+    };
+    let is_used_elsewhere =
+        |other: &Volume| other.host != old_host && other.engine_name == copy.engine_name && !other.services.is_empty();
+    let has_other_users = listed.volumes.iter().chain(&listed.paths).any(is_used_elsewhere);
+    let shares = if has_other_users { "\nOn a node where another replica has it, they share that copy." } else { "" };
+    let name = name(copy);
+    done(format!("Gave up {name} of {old_host}. Its replicas start {next}.{shares}"), &name, &old_host, invocation)
+}
+
+async fn move_to(
+    choice: &Choice,
+    to: &str,
+    client: &Client,
+    listed: &ListVolumesResponse,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let command = VolumeCommand::MoveTo(to);
+    let volume = find_for(choice, listed, command, invocation)?;
+    Transfer::of_volume(client, volume, command, invocation).await?.next().await?;
+    let name = name(volume);
+    let text = format!(
+        "Moved {name} to {to}, with all other volumes of its services.\n\
+         They start there now; a service that had completed runs again.\n\
+         `jaco volume list` shows the older copies. Remove each, for example:\n  \
+         jaco volume remove {name} --node {}",
+        volume.host
+    );
+    done(text, &name, to, invocation)
+}
+
+async fn remove(
+    choice: &Choice,
+    client: &Client,
+    listed: &ListVolumesResponse,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let volume = find_for(choice, listed, VolumeCommand::Remove, invocation)?;
+    Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
+    let name = name(volume);
+    done(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)
 }

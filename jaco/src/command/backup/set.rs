@@ -31,6 +31,10 @@ use crate::view::volume::name;
 
 const NODES_RETURN: Duration = Duration::from_secs(60);
 const NOBODY: u32 = 65534;
+/// The bit of a mode that lets all users write.
+const WRITABLE_BY_ALL: u32 = 0o002;
+/// The bit with which only its owner may rename or remove an entry of a directory, as in `/tmp`.
+const STICKY: u32 = 0o1000;
 /// Time for all volumes, below the limit of the timer's service. Each may take half of what is left, so that one that hangs costs no other.
 const VOLUMES_LIMIT: Duration = Duration::from_secs(18 * 3600);
 const IMAGE_LIMIT: Duration = Duration::from_secs(30 * 60);
@@ -74,14 +78,14 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     fs::remove_dir_all(&partial).ok();
     private_file::make_directory(&partial)?;
     let set = folder_for_now(directory);
-    let index =
-        fill(&client, &partial, settings, invocation).await.inspect_err(|_| drop(fs::remove_dir_all(&partial)))?;
-    let sync = |folder: &Path| File::open(folder)?.sync_all();
-    sync(&partial)
-        .and_then(|()| fs::rename(&partial, &set))
-        .and_then(|()| sync(directory))
-        .map_err(at_path(&set))
-        .map_err(local)?;
+    let index = match fill(&client, &partial, settings, invocation).await {
+        Ok(index) => index,
+        Err(error) => {
+            fs::remove_dir_all(&partial).ok();
+            return Err(error.into());
+        }
+    };
+    publish(&partial, &set, directory).map_err(at_path(&set)).map_err(local)?;
     let removed = remove_old(directory, &set, &index, settings.keep.into()).map_err(local)?;
     index.left_out.iter().for_each(|data| invocation.warn(&format!("the backup leaves out {data}")));
     if !index.missing.is_empty() {
@@ -94,6 +98,13 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     invocation.printer().show(&Sentence::new(text, &facts.path, &facts))
 }
 
+/// Gives the finished folder its name in `directory`, so that both survive a loss of power.
+fn publish(partial: &Path, set: &Path, directory: &Path) -> io::Result<()> {
+    File::open(partial)?.sync_all()?;
+    fs::rename(partial, set)?;
+    File::open(directory)?.sync_all()
+}
+
 /// Refuses a path that another user could replace or fill, since root works on it each night.
 pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
     let path = path.canonicalize().map_err(at_path(path)).map_err(local)?;
@@ -102,8 +113,10 @@ pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
         // An NFS server usually shows root's files as those of nobody.
         let is_squashed = found.uid() == NOBODY && crate::linux::is_on_nfs(part);
         let is_ours = found.uid() == 0 || found.uid() == rustix::process::geteuid().as_raw() || is_squashed;
-        let is_open = found.mode() & 0o002 != 0 && (part == path || found.mode() & 0o1000 == 0);
-        if !is_ours || is_open {
+        let all_may_write = found.mode() & WRITABLE_BY_ALL != 0;
+        let others_may_fill = all_may_write && part == path;
+        let others_may_replace = all_may_write && found.mode() & STICKY == 0;
+        if !is_ours || others_may_fill || others_may_replace {
             let text = format!(
                 "another user owns {} or may write to it; choose a place that only root can change",
                 part.display()
@@ -145,39 +158,51 @@ async fn fill(
         }
     }
     if index.has_volumes {
-        let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
-        index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));
-        index.left_out.clone_from(&listed.unlisted);
-        // Such a set must not push out the last one that has the volume.
-        let gone = listed
-            .missing
-            .iter()
-            .filter(|volume| !volume.services.is_empty() && !listed.unanswered.contains_key(&volume.host));
-        index.missing.extend(
-            gone.map(|volume| format!("{} of {}: it is missing; see `jaco status`", name(volume), volume.host)),
-        );
-        let deadline = Deadline::after(VOLUMES_LIMIT);
-        let mut failed_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for group in groups(&listed.volumes, settings.freeze.limit().is_some()) {
-            let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
-            let saved = share.limit(save(client, &group, set, settings.freeze.limit(), invocation)).await;
-            match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
-                Ok(saved) => index.volumes.extend(saved),
-                Err(error) => {
-                    let names = group.iter().map(|volume| format!("{} of {}", name(volume), volume.host));
-                    // The advice about a freeze is long, and the same for each group.
-                    if settings.freeze.limit().is_some() {
-                        failed_by_reason.entry(error.message).or_default().extend(names);
-                    } else {
-                        index.missing.extend(names.map(|name| format!("{name}: {}", error.message)));
-                    }
-                }
-            }
-        }
-        index.missing.extend(failed_by_reason.iter().map(|(reason, names)| format!("{}: {reason}", names.join(", "))));
+        add_volumes(client, set, settings.freeze.limit(), &mut index, invocation).await?;
     }
     private_file::write(&set.join(INDEX), serde_json::to_vec_pretty(&index).map_err(local)?)?;
     Ok(index)
+}
+
+/// Saves the volumes in use. One that cannot be saved is no error: the index names it as missing.
+async fn add_volumes(
+    client: &Client,
+    set: &Path,
+    freeze_limit: Option<Duration>,
+    index: &mut Index,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+    index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));
+    index.left_out.clone_from(&listed.unlisted);
+    // Such a set must not push out the last one that has the volume.
+    let gone = listed
+        .missing
+        .iter()
+        .filter(|volume| !volume.services.is_empty() && !listed.unanswered.contains_key(&volume.host));
+    index
+        .missing
+        .extend(gone.map(|volume| format!("{} of {}: it is missing; see `jaco status`", name(volume), volume.host)));
+    let deadline = Deadline::after(VOLUMES_LIMIT);
+    let mut failed_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for group in groups(&listed.volumes, freeze_limit.is_some()) {
+        let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
+        let saved = share.limit(save(client, &group, set, freeze_limit, invocation)).await;
+        match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
+            Ok(saved) => index.volumes.extend(saved),
+            Err(error) => {
+                let names = group.iter().map(|volume| format!("{} of {}", name(volume), volume.host));
+                // The advice about a freeze is long, and the same for each group.
+                if freeze_limit.is_some() {
+                    failed_by_reason.entry(error.message).or_default().extend(names);
+                } else {
+                    index.missing.extend(names.map(|name| format!("{name}: {}", error.message)));
+                }
+            }
+        }
+    }
+    index.missing.extend(failed_by_reason.iter().map(|(reason, names)| format!("{}: {reason}", names.join(", "))));
+    Ok(())
 }
 
 /// Old data must not pass for today's: it would push out the sets with the newer data, which the operator has yet to restore.
@@ -225,8 +250,8 @@ async fn save(
     }
     let mut saved = Vec::new();
     for (volume, path) in volumes.iter().zip(&paths) {
-        let (file, sha256) = (file_of(volume), digest(path).map_err(local)?);
-        saved.push(SavedVolume { volume: name(volume), node: volume.host.clone(), file, sha256 });
+        let sha256 = digest(path).map_err(local)?;
+        saved.push(SavedVolume { volume: name(volume), node: volume.host.clone(), file: file_of(volume), sha256 });
     }
     Ok(saved)
 }
@@ -256,5 +281,22 @@ mod tests {
             });
         let sizes = |freezes| Vec::from_iter(groups(&volumes, freezes).iter().map(Vec::len));
         assert_eq!((sizes(true), sizes(false)), (vec![1, 2, 1], vec![1; 4]));
+    }
+
+    #[test]
+    fn a_directory_that_others_may_fill_or_replace_is_refused() {
+        use std::os::unix::fs::PermissionsExt;
+        let above = tempfile::tempdir().unwrap();
+        let directory = above.path().join("backups");
+        fs::create_dir(&directory).unwrap();
+        let refusal = |mode_above, mode| {
+            fs::set_permissions(above.path(), fs::Permissions::from_mode(mode_above)).unwrap();
+            fs::set_permissions(&directory, fs::Permissions::from_mode(mode)).unwrap();
+            check_owners(&directory).err().map(|error| error.code)
+        };
+        assert_eq!(refusal(0o755, 0o700), None);
+        assert_eq!(refusal(0o1777, 0o700), None, "only its owner can rename it there");
+        assert_eq!(refusal(0o777, 0o700), Some(ErrorCode::PermissionDenied));
+        assert_eq!(refusal(0o755, 0o1777), Some(ErrorCode::PermissionDenied));
     }
 }

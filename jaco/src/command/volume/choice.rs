@@ -16,6 +16,13 @@ pub struct Choice {
     pub(super) node: Option<String>,
 }
 
+/// A new copy in place of a missing one.
+pub(super) struct Successor<'a> {
+    pub(super) missing: &'a Volume,
+    /// The node of the new copy.
+    pub(super) host: &'a str,
+}
+
 /// The name of a removed node may have a remark behind it.
 fn is_on(volume: &Volume, node: Option<&str>) -> bool {
     node.is_none_or(|node| volume.host.split(' ').next().is_some_and(|host| node.eq_ignore_ascii_case(host)))
@@ -48,19 +55,35 @@ impl Choice {
         UserError::new(ErrorCode::VolumeNotFound, text)
     }
 
-    /// With `prefers_used`, the only copy in use wins over those that a move has left behind.
-    pub(super) fn find<'a>(&self, all: &'a [Volume], prefers_used: bool) -> Result<&'a Volume, UserError> {
-        let mut found = self.copies(all.iter());
-        found.retain(|volume| is_on(volume, self.node.as_deref()));
-        if prefers_used && found.iter().any(|volume| !volume.services.is_empty()) {
+    /// The only copy that the name and the node can mean.
+    pub(super) fn find<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
+        self.only(&self.candidates(all))
+    }
+
+    /// The same, but the only copy in use wins over those that a move has left behind, and an older copy needs `--node`.
+    pub(super) fn find_preferring_used<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
+        let mut found = self.candidates(all);
+        if found.iter().any(|volume| !volume.services.is_empty()) {
             found.retain(|volume| !volume.services.is_empty());
         }
+        let only = self.only(&found)?;
+        if only.is_older && self.node.is_none() {
+            let text =
+                format!("only an older copy of {} is there; pass `--node {}` if that is meant", self.volume, only.host);
+            return Err(UserError::new(ErrorCode::Usage, text));
+        }
+        Ok(only)
+    }
+
+    fn candidates<'a>(&self, all: &'a [Volume]) -> Vec<&'a Volume> {
+        let mut found = self.copies(all.iter());
+        found.retain(|volume| is_on(volume, self.node.as_deref()));
+        found
+    }
+
+    fn only<'a>(&self, found: &[&'a Volume]) -> Result<&'a Volume, UserError> {
         let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
         match found[..] {
-            [only] if prefers_used && only.is_older && self.node.is_none() => usage(format!(
-                "only an older copy of {} is there; pass `--node {}` if that is meant",
-                self.volume, only.host
-            )),
             [only] => Ok(only),
             [] => Err(self.not_found()),
             [first, ..] if found.iter().all(|volume| volume.host == first.host) => {
@@ -70,7 +93,7 @@ impl Choice {
                     first.host, self.volume
                 ))
             }
-            _ => usage(format!("{} is on {}; choose one with --node", self.volume, hosts(&found))),
+            _ => usage(format!("{} is on {}; choose one with --node", self.volume, hosts(found))),
         }
     }
 
@@ -101,18 +124,29 @@ impl Choice {
             let host = self.node.clone().ok_or_else(|| UserError::new(ErrorCode::Usage, text))?;
             return Ok(Volume { host, ..known.clone() });
         }
+        let error = match self.find(&all.volumes) {
+            Ok(only) => return Ok(only.clone()),
+            Err(error) => error,
+        };
         // The copies of an anonymous volume may share a node. The one in use cannot be meant then.
         let unused = Vec::from_iter(all.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
-        self.find(&all.volumes, false)
-            .or_else(|error| self.find(&unused, false).ok().filter(|_| self.node.is_some()).ok_or(error))
-            .cloned()
+        if self.node.is_some()
+            && let Ok(only) = self.find(&unused)
+        {
+            return Ok(only.clone());
+        }
+        Err(error)
     }
 
     /// The volume on the named node that a first apply would mount, if the cluster knows none of that name.
     pub(super) fn of_coming_deployment(&self, all: &ListVolumesResponse) -> Option<Volume> {
         let (deployment, key) = self.volume.split_once('/')?;
         let (deployment, key) = (DeploymentName::new(deployment).ok()?, VolumeName::new(key).ok()?);
-        self.copies(all.missing.iter().chain(&all.volumes)).is_empty().then_some(Volume {
+        let is_known = !self.copies(all.missing.iter().chain(&all.volumes)).is_empty();
+        if is_known {
+            return None;
+        }
+        Some(Volume {
             engine_name: jaco_types::volume_name(&deployment, &key, &VolumeSpec::default()),
             deployment: deployment.into(),
             source: key.into(),
@@ -129,30 +163,35 @@ impl Choice {
         Ok(Some(Volume { host, ..volume.clone() }))
     }
 
-    /// The missing copy that a restore replaces, and the node for the new one. `None` when the restore is of a copy that is there.
+    /// What a restore makes in place of a missing copy. `None` when the restore is of a copy that is there.
     pub(super) fn missing_one<'a>(
         &'a self,
         all: &'a ListVolumesResponse,
         instead_of: Option<&str>,
-    ) -> Result<Option<(&'a Volume, &'a str)>, UserError> {
+    ) -> Result<Option<Successor<'a>>, UserError> {
         let (node, usage) = (self.node.as_deref(), |text: String| Err(UserError::new(ErrorCode::Usage, text)));
         // Copies that different deployments have made go by different names.
         let named = self.copies(all.missing.iter().chain(&all.volumes));
         let is_meant = |volume: &&Volume| named.iter().any(|copy| copy.engine_name == volume.engine_name);
         let [mut missing, present] =
             [&all.missing, &all.volumes].map(|copies| Vec::from_iter(copies.iter().filter(is_meant)));
-        let is_in_use = present.iter().any(|volume| is_on(volume, node) && !volume.services.is_empty());
-        if instead_of.is_none() && (missing.is_empty() || (is_in_use && node.is_some())) {
+        let names_copy_in_use =
+            node.is_some() && present.iter().any(|volume| is_on(volume, node) && !volume.services.is_empty());
+        if instead_of.is_none() && (missing.is_empty() || names_copy_in_use) {
             return Ok(None);
         }
-        let of_same_host = node.filter(|_| missing.iter().any(|volume| is_on(volume, node)));
-        missing.retain(|volume| is_on(volume, instead_of.or(of_same_host)));
+        if instead_of.is_some() {
+            missing.retain(|volume| is_on(volume, instead_of));
+        } else if missing.iter().any(|volume| is_on(volume, node)) {
+            // A node that misses its own copy gets that one back.
+            missing.retain(|volume| is_on(volume, node));
+        }
         match (&missing[..], node) {
             ([], _) => usage(format!("no copy of {} is missing there; see `jaco volume list`", self.volume)),
-            _ if is_in_use && node.is_some() => {
+            _ if names_copy_in_use => {
                 usage("another replica has its data on that node; name another with --node".to_owned())
             }
-            ([only], Some(node)) => Ok(Some((only, node))),
+            ([only], Some(node)) => Ok(Some(Successor { missing: only, host: node })),
             (_, None) => usage(format!(
                 "{} of {} is missing; name the node for the new copy with --node",
                 self.volume,
@@ -195,7 +234,7 @@ mod tests {
         let replaced = |node, instead_of| {
             let choice = choice(node);
             let found = choice.missing_one(&all, instead_of).map_err(|error| error.code)?;
-            Ok(found.map(|(missing, host)| format!("{} on {host}", missing.host)))
+            Ok(found.map(|Successor { missing, host }| format!("{} on {host}", missing.host)))
         };
         assert_eq!(replaced(Some("live"), None), Ok(None));
         assert_eq!(replaced(Some("b"), None), Ok(Some("b on b".to_owned())));
@@ -218,7 +257,22 @@ mod tests {
     #[test]
     fn an_older_copy_is_not_backed_up_in_place_of_a_missing_one() {
         let all = [copy("left", false)];
-        assert_eq!(choice(None).find(&all, true).unwrap_err().code, ErrorCode::Usage);
-        assert!(choice(Some("left")).find(&all, true).is_ok());
+        assert_eq!(choice(None).find_preferring_used(&all).unwrap_err().code, ErrorCode::Usage);
+        assert!(choice(Some("left")).find_preferring_used(&all).is_ok());
+    }
+
+    #[test]
+    fn of_several_copies_the_one_in_use_is_taken_only_where_it_is_preferred() {
+        let all = [copy("left", false), copy("live", true)];
+        assert_eq!(choice(None).find_preferring_used(&all).unwrap().host, "live");
+        assert_eq!(choice(None).find(&all).unwrap_err().message, "shop/data is on left, live; choose one with --node");
+        assert_eq!(choice(Some("left")).find(&all).unwrap().host, "left");
+    }
+
+    #[test]
+    fn of_two_copies_on_the_named_node_the_unused_one_becomes_valid() {
+        let all = ListVolumesResponse { volumes: vec![copy("a", true), copy("a", false)], ..Default::default() };
+        assert_eq!(choice(Some("a")).copy_to_use(&all).unwrap(), copy("a", false));
+        assert_eq!(choice(None).copy_to_use(&all).unwrap_err().code, ErrorCode::Usage);
     }
 }

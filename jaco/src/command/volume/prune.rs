@@ -3,7 +3,7 @@
 use clap::Args;
 use jaco_client::Client;
 use jaco_proto::v1::{ListVolumesResponse, Volume};
-use jaco_types::ErrorCode;
+use jaco_types::{ErrorCode, UserError};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -43,10 +43,8 @@ pub(super) async fn run(
     }
     let (mut removed, mut errors) = (Vec::new(), Vec::new());
     for volume in volumes {
-        let remove =
-            async { Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await };
-        match remove.await {
-            Ok(_) => removed.push(volume),
+        match remove(client, volume, invocation).await {
+            Ok(()) => removed.push(volume),
             // Its node has deleted it since the list: it was empty, or had had its 7 days.
             Err(error) if error.code == ErrorCode::VolumeNotFound => {}
             Err(error) => errors.push(error.with("volume", name(volume))),
@@ -54,6 +52,11 @@ pub(super) async fn run(
     }
     invocation.printer().show(&pruned(&removed, false))?;
     if errors.is_empty() { Ok(()) } else { Err(Failure::Errors(errors)) }
+}
+
+async fn remove(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
+    Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! `volume restore`: replaces the content of a volume, makes one that is missing, or brings back what an earlier restore has replaced.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use jaco_archive::at_path;
@@ -10,7 +10,7 @@ use jaco_proto::v1::{ChooseCopyRequest, GetDeploymentsRequest, ListRequest, List
 use jaco_types::{ErrorCode, UserError};
 
 use super::backup::back_up;
-use super::choice::Choice;
+use super::choice::{Choice, Successor};
 use super::{NORMAL, done, find_for};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -43,36 +43,17 @@ pub(super) async fn run(
     listed: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let command = VolumeCommand::Restore { discards_content: arguments.discard };
-    let send = async |volume: &Volume, mut archive: Box<dyn io::Read + Send>| {
-        let write = move |output: &mut dyn Write| io::copy(&mut archive, output).map(drop);
-        Transfer::of_volume(client, volume, command, invocation).await?.send(write).await
-    };
-    let open = |file: &PathBuf| volume_archive::open(file).map_err(at_path(file)).map_err(local);
-    let Some(file) = &arguments.file else {
-        let volume = find_for(&arguments.volume, listed, command, invocation)?;
-        let (replaced, folder) = (last_replaced(listed, volume)?, tempfile::tempdir().map_err(local)?);
-        let file = folder.path().join("replaced.tar.gz");
-        back_up(client, replaced, &file, invocation).await?;
-        send(volume, open(&file)?).await?;
-        return done(
-            format!("Brought back {} on {}.", name(replaced), volume.host),
-            &name(volume),
-            &volume.host,
-            invocation,
-        );
-    };
+    let restore = Restore { arguments, client, listed, invocation };
+    let Some(file) = &arguments.file else { return restore.undo().await };
     let archive = open(file)?;
     if let Some(volume) = arguments.volume.still_to_make(listed)? {
-        send(&volume, archive).await?;
-        make_valid(client, &volume, invocation).await?;
+        restore.make(&volume, archive).await?;
         return done(format!("Made {} on {}.", name(&volume), volume.host), &name(&volume), &volume.host, invocation);
     }
     if let Some(volume) = arguments.volume.of_coming_deployment(listed)
         && !exists(client, &volume.deployment, invocation).await?
     {
-        send(&volume, archive).await?;
-        make_valid(client, &volume, invocation).await?;
+        restore.make(&volume, archive).await?;
         let Volume { deployment, source, host, .. } = &volume;
         let text = format!(
             "Made {deployment}/{source} on {host}. There is no deployment {deployment} yet.\nIts first apply starts on this data if \
@@ -80,33 +61,89 @@ pub(super) async fn run(
         );
         return done(text, &name(&volume), host, invocation);
     }
-    let Some((missing, host)) = arguments.volume.missing_one(listed, arguments.instead_of.as_deref())? else {
-        let volume = find_for(&arguments.volume, listed, command, invocation)?;
-        send(volume, archive).await?;
-        let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
-        let is_kept = last_replaced(&now, volume).ok() != last_replaced(listed, volume).ok();
-        let way_back = format!(
-            "\nFor 7 days this brings back what it has replaced:\n  jaco volume restore {} --undo",
-            name(volume)
-        );
-        let text = format!("Restored {} on {}.{}", name(volume), volume.host, if is_kept { &way_back } else { "" });
-        return done(text, &name(volume), &volume.host, invocation);
-    };
-    let target = Volume { host: host.to_owned(), ..missing.clone() };
-    send(&target, archive).await?;
-    // A copy that was gone from a node of the cluster is back now. Any other needs its successor named.
-    let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
-    if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
-        let (engine_name, instead_of) = (missing.engine_name.clone(), missing.host.clone());
-        let request = ChooseCopyRequest { engine_name, take: host.to_owned(), instead_of };
-        client.volume_choose(request, invocation.deadline(NORMAL)).await?;
+    match arguments.volume.missing_one(listed, arguments.instead_of.as_deref())? {
+        Some(successor) => restore.replace_missing(successor, archive).await,
+        None => restore.replace_content(archive).await,
     }
-    done(
-        format!("Restored {} on {host}. `jaco status` shows whether its replicas start.", name(missing)),
-        &name(missing),
-        host,
-        invocation,
-    )
+}
+
+type Archive = Box<dyn io::Read + Send>;
+
+fn open(file: &Path) -> Result<Archive, UserError> {
+    volume_archive::open(file).map_err(at_path(file)).map_err(local)
+}
+
+/// One run of the command.
+struct Restore<'a> {
+    arguments: &'a Arguments,
+    client: &'a Client,
+    /// The volumes before the restore.
+    listed: &'a ListVolumesResponse,
+    invocation: &'a Invocation<'a>,
+}
+
+impl Restore<'_> {
+    /// Restores the content that the last restore has replaced.
+    async fn undo(&self) -> Result<(), Failure> {
+        let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
+        let replaced = last_replaced(self.listed, volume)?;
+        let folder = tempfile::tempdir().map_err(local)?;
+        let file = folder.path().join("replaced.tar.gz");
+        back_up(self.client, replaced, &file, self.invocation).await?;
+        self.send(volume, open(&file)?).await?;
+        let text = format!("Brought back {} on {}.", name(replaced), volume.host);
+        done(text, &name(volume), &volume.host, self.invocation)
+    }
+
+    /// Makes a volume that no node has had yet.
+    async fn make(&self, volume: &Volume, archive: Archive) -> Result<(), UserError> {
+        self.send(volume, archive).await?;
+        make_valid(self.client, volume, self.invocation).await
+    }
+
+    /// Overwrites a copy that is there.
+    async fn replace_content(&self, archive: Archive) -> Result<(), Failure> {
+        let volume = find_for(&self.arguments.volume, self.listed, self.command(), self.invocation)?;
+        self.send(volume, archive).await?;
+        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL)).await?;
+        let name = name(volume);
+        let mut text = format!("Restored {name} on {}.", volume.host);
+        let is_old_content_kept = last_replaced(&now, volume).ok() != last_replaced(self.listed, volume).ok();
+        if is_old_content_kept {
+            text +=
+                &format!("\nFor 7 days this brings back what it has replaced:\n  jaco volume restore {name} --undo");
+        }
+        done(text, &name, &volume.host, self.invocation)
+    }
+
+    async fn replace_missing(
+        &self,
+        Successor { missing, host }: Successor<'_>,
+        archive: Archive,
+    ) -> Result<(), Failure> {
+        self.send(&Volume { host: host.to_owned(), ..missing.clone() }, archive).await?;
+        // A copy that was gone from a node of the cluster is back now. Any other needs its successor named.
+        let now = self.client.volume_list(ListRequest {}, self.invocation.deadline(NORMAL)).await?;
+        if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
+            let request = ChooseCopyRequest {
+                engine_name: missing.engine_name.clone(),
+                take: host.to_owned(),
+                instead_of: missing.host.clone(),
+            };
+            self.client.volume_choose(request, self.invocation.deadline(NORMAL)).await?;
+        }
+        let text = format!("Restored {} on {host}. `jaco status` shows whether its replicas start.", name(missing));
+        done(text, &name(missing), host, self.invocation)
+    }
+
+    fn command(&self) -> VolumeCommand<'static> {
+        VolumeCommand::Restore { discards_content: self.arguments.discard }
+    }
+
+    async fn send(&self, volume: &Volume, mut archive: Archive) -> Result<(), UserError> {
+        let write = move |output: &mut dyn Write| io::copy(&mut archive, output).map(drop);
+        Transfer::of_volume(self.client, volume, self.command(), self.invocation).await?.send(write).await
+    }
 }
 
 async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) -> Result<bool, UserError> {
