@@ -58,7 +58,9 @@ impl<W: Write> Printer<W> {
     /// Whether the present answer may be out of date. Warns the user when the previous one was not.
     fn is_stale(&mut self) -> bool {
         let since = self.staleness.get();
-        if let (Some(since), false) = (since, self.warned) {
+        if !self.warned
+            && let Some(since) = since
+        {
             let text = format!(
                 "stale: the node that answers has been without a majority of its cluster for {}, so this may be old",
                 duration(since)

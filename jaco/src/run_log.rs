@@ -113,7 +113,10 @@ impl RunLog {
                 }
             },
         };
-        Ok((!std::mem::replace(&mut self.has_warned, true))
-            .then(|| crate::text::one_line(&format!("the log of {id} may lack lines: {problem}"))))
+        if self.has_warned {
+            return Ok(None);
+        }
+        self.has_warned = true;
+        Ok(Some(crate::text::one_line(&format!("the log of {id} may lack lines: {problem}"))))
     }
 }

@@ -39,10 +39,9 @@ pub fn read_whole(path: &Path) -> Result<String, UserError> {
 /// Reads a value byte for byte from a file or a pipe, or asks for it on the terminal. Errors do not name the file: users type the value there.
 pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) -> Result<Vec<u8>, UserError> {
     let file = file.filter(|file| file != Path::new("-"));
-    let hidden =
-        (file.is_none() && io::IsTerminal::is_terminal(&io::stdin())).then(|| HiddenInput::begin(prompt)).transpose();
-    let hidden = hidden.map_err(|error| UserError::internal("the terminal cannot hide the input", error))?;
-    let is_typed = hidden.is_some();
+    let is_typed = file.is_none() && io::IsTerminal::is_terminal(&io::stdin());
+    let cannot_hide = |error| UserError::internal("the terminal cannot hide the input", error);
+    let _hidden = if is_typed { Some(HiddenInput::begin(prompt).map_err(cannot_hide)?) } else { None };
     let read = move || {
         if is_typed {
             return first_line(io::stdin().lock()).map(String::into_bytes);

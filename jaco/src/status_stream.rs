@@ -75,13 +75,13 @@ impl<'a> StatusStream<'a> {
     /// future can be dropped without losing a change.
     pub async fn next(&mut self, tick: Option<Duration>) -> Result<StatusResponse, UserError> {
         loop {
-            let answer = match tick.filter(|_| self.begun) {
-                None => self.change().await,
-                Some(tick) => match timeout(tick, self.change()).await {
+            let answer = match tick {
+                Some(tick) if self.begun => match timeout(tick, self.change()).await {
                     Ok(answer) => answer,
                     // Pulls make progress without a change.
                     Err(_) => self.read().await,
                 },
+                Some(_) | None => self.change().await,
             };
             match answer {
                 Ok(status) => {

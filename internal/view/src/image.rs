@@ -32,7 +32,7 @@ pub fn list(ListImagesResponse { images, nodes }: ListImagesResponse) -> Listing
 
 fn row(image: ClusterImage) -> (ImageFacts, [String; 5]) {
     let users = Vec::from_iter(image.users.iter().map(|user| {
-        let newest = user.revisions.iter().max().filter(|_| !user.is_active);
+        let newest = if user.is_active { None } else { user.revisions.iter().max() };
         let revision = newest.map(|revision| format!(" (rev {revision})")).unwrap_or_default();
         format!("{}/{}{revision}", user.deployment, user.service)
     }));

@@ -151,7 +151,7 @@ pub const SCREEN_HEADINGS: [&str; 7] = ["REPLICA", "STATE", "HOST", "AGE", "REST
 /// A row of that table.
 pub fn screen_row(replica: &Summary, now_ms: u64) -> [String; 7] {
     // The start time is useless while the container does not run.
-    let started = replica.started_at_ms.filter(|_| matches!(replica.urgency(), Urgency::Running));
+    let started = if replica.urgency() == Urgency::Running { replica.started_at_ms } else { None };
     [
         replica.id.clone(),
         upper(replica.state.as_str()),

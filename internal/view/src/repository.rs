@@ -189,9 +189,8 @@ impl RestorePlan {
             ]);
         }
         let mut texts = Vec::new();
-        if let Some(oldest) =
-            self.volumes.iter().map(|volume| volume.saved_at_ms).min().filter(|_| self.second.is_empty())
-        {
+        let is_in_place = self.second.is_empty();
+        if is_in_place && let Some(oldest) = self.volumes.iter().map(|volume| volume.saved_at_ms).min() {
             texts.push(format!("What was written to them since is lost: up to {}.", since(oldest, now_ms)));
         }
         if self.volumes.iter().any(|volume| volume.replaces_content) {

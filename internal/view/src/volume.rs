@@ -12,15 +12,16 @@ pub fn name(volume: &Volume) -> String {
     if volume.source.starts_with('/') {
         return one_line(&volume.source);
     }
-    let time =
-        Some(volume.replaced_at_ms).filter(|at_ms| *at_ms > 0).map(|at_ms| format!("@{}", timestamp_seconds(at_ms)));
+    let time = (volume.replaced_at_ms > 0).then(|| format!("@{}", timestamp_seconds(volume.replaced_at_ms)));
     one_line(&format!("{}/{}{}", volume.deployment, volume.source, time.unwrap_or_default()))
 }
 
 pub fn list(all: &ListVolumesResponse) -> Listing {
     let row = |volume: &Volume| {
-        let size = volume.bytes.filter(|_| volume.services.is_empty()).map(|size| format!(", {}", size_text(size)));
-        let copy = format!("{}{}", state(volume), size.unwrap_or_default());
+        let copy = match volume.bytes {
+            Some(size) if volume.services.is_empty() => format!("{}, {}", state(volume), size_text(size)),
+            Some(_) | None => state(volume).to_string(),
+        };
         (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services), copy])
     };
     let missing =

@@ -28,9 +28,24 @@ pub struct Arguments {
     destination: String,
 }
 
+/// The end of a source that means the content of a directory, and not the directory itself.
+const CONTENT: &str = "/.";
+
+/// A path in a container.
+#[derive(Debug, PartialEq, Eq)]
+struct Remote<'a> {
+    /// A replica, a service or a sandbox.
+    target: &'a str,
+    path: &'a str,
+}
+
 /// As in `docker cp`, a path that begins with `.` or `/` is local whatever else it has.
-fn remote(text: &str) -> Option<(&str, &str)> {
-    text.split_once(':').filter(|_| !text.starts_with(['.', '/']))
+fn remote(text: &str) -> Option<Remote<'_>> {
+    if text.starts_with(['.', '/']) {
+        return None;
+    }
+    let (target, path) = text.split_once(':')?;
+    Some(Remote { target, path })
 }
 
 pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -43,52 +58,9 @@ pub(super) async fn copy(
     destination: &str,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let start = async |target, action| {
-        Ok::<_, Failure>(
-            Transfer::start(&invocation.connect().await?, (place, target), action, source, invocation).await?,
-        )
-    };
     match (remote(source), remote(destination)) {
-        (Some((target, path)), None) => {
-            let name = Path::new(path)
-                .file_name()
-                .ok_or_else(|| UserError::new(ErrorCode::Usage, format!("{path} has no name to copy it by")))?;
-            let destination = if Path::new(destination).is_dir() && !path.ends_with("/.") {
-                Path::new(destination).join(name)
-            } else {
-                PathBuf::from(destination)
-            };
-            let staging = tempfile::Builder::new()
-                .prefix(".jaco-cp")
-                .tempdir_in(destination.with_file_name(""))
-                .map_err(at_path(&destination))
-                .map_err(local)?;
-            let folder = staging.path().to_owned();
-            let mut transfer =
-                start(target, Action::CopyFrom(Path::new(path).with_file_name(name).display().to_string())).await?;
-            match place {
-                Place::Replica => {
-                    transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(folder)).await?
-                }
-                Place::Sandbox => {
-                    let copy = folder.join(name);
-                    transfer.receive(move |archive: &mut dyn Read| untrusted::unpack(archive, &folder, &copy)).await?;
-                }
-            }
-            Ok(merge(&staging.path().join(name), &destination).map_err(at_path(&destination)).map_err(local)?)
-        }
-        (None, Some((target, path))) => {
-            let whole = Path::new(source).canonicalize().map_err(at_path(source)).map_err(local)?;
-            let mut transfer = start(target, Action::CopyTo(path.to_owned())).await?;
-            let asked = transfer
-                .next()
-                .await?
-                .filter(|name| !name.is_empty())
-                .map(|name| PathBuf::from(&*String::from_utf8_lossy(&name)));
-            let own_name = Path::new(source).file_name().filter(|_| !source.ends_with("/."));
-            let name = asked.or(own_name.map(PathBuf::from)).unwrap_or(".".into());
-            Ok(transfer.send(move |output| pack(&whole, &name, output)).await?)
-        }
+        (Some(from), None) => download(place, from, Path::new(destination), invocation).await,
+        (None, Some(to)) => upload(place, source, to, invocation).await,
         (Some(_), Some(_)) | (None, None) => {
             let text = match place {
                 Place::Replica => "exactly one of the two paths must be in a container, as in shop/web:/etc/hosts",
@@ -97,6 +69,58 @@ pub(super) async fn copy(
             Err(UserError::new(ErrorCode::Usage, text).into())
         }
     }
+}
+
+/// Unpacks into a new folder beside the destination, so that a copy that breaks off overwrites nothing.
+async fn download(
+    place: Place,
+    from: Remote<'_>,
+    destination: &Path,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let Remote { target, path } = from;
+    let nameless = || UserError::new(ErrorCode::Usage, format!("{path} has no name to copy it by"));
+    let name = Path::new(path).file_name().ok_or_else(nameless)?;
+    let becomes_child = destination.is_dir() && !path.ends_with(CONTENT);
+    let destination = if becomes_child { destination.join(name) } else { destination.to_owned() };
+    let staging = tempfile::Builder::new()
+        .prefix(".jaco-cp")
+        .tempdir_in(destination.with_file_name(""))
+        .map_err(at_path(&destination))
+        .map_err(local)?;
+    let folder = staging.path().to_owned();
+    let action = Action::CopyFrom(Path::new(path).with_file_name(name).display().to_string());
+    let subject = format!("{target}:{path}");
+    let mut transfer =
+        Transfer::start(&invocation.connect().await?, (place, target), action, &subject, invocation).await?;
+    match place {
+        Place::Replica => {
+            transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(folder)).await?;
+        }
+        Place::Sandbox => {
+            let copy = folder.join(name);
+            transfer.receive(move |archive: &mut dyn Read| untrusted::unpack(archive, &folder, &copy)).await?;
+        }
+    }
+    Ok(merge(&staging.path().join(name), &destination).map_err(at_path(&destination)).map_err(local)?)
+}
+
+async fn upload(place: Place, source: &str, to: Remote<'_>, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let whole = Path::new(source).canonicalize().map_err(at_path(source)).map_err(local)?;
+    let action = Action::CopyTo(to.path.to_owned());
+    let mut transfer =
+        Transfer::start(&invocation.connect().await?, (place, to.target), action, source, invocation).await?;
+    let asked_name = transfer.next().await?.unwrap_or_default();
+    let name = if !asked_name.is_empty() {
+        PathBuf::from(&*String::from_utf8_lossy(&asked_name))
+    } else if !source.ends_with(CONTENT)
+        && let Some(own_name) = Path::new(source).file_name()
+    {
+        PathBuf::from(own_name)
+    } else {
+        PathBuf::from(".")
+    };
+    Ok(transfer.send(move |output| pack(&whole, &name, output)).await?)
 }
 
 fn pack(source: &Path, name: &Path, output: impl io::Write) -> io::Result<()> {
@@ -109,10 +133,41 @@ fn pack(source: &Path, name: &Path, output: impl io::Write) -> io::Result<()> {
 
 /// Moves the copy into place. Links are never followed, so a container cannot make it write elsewhere.
 fn merge(from: &Path, to: &Path) -> io::Result<()> {
-    if [from, to].iter().all(|path| path.symlink_metadata().is_ok_and(|found| found.is_dir())) {
-        return fs::read_dir(from)?
-            .try_for_each(|child| child.and_then(|child| merge(&child.path(), &to.join(child.file_name()))));
+    let is_real_directory = |path: &Path| path.symlink_metadata().is_ok_and(|found| found.is_dir());
+    if is_real_directory(from) && is_real_directory(to) {
+        for child in fs::read_dir(from)? {
+            let child = child?;
+            merge(&child.path(), &to.join(child.file_name()))?;
+        }
+        return Ok(());
     }
     crate::transfer::check_replaceable(to)?;
     fs::rename(from, to)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_colon_makes_a_path_remote_unless_it_begins_as_a_local_one() {
+        assert_eq!(remote("shop/web:/a:b"), Some(Remote { target: "shop/web", path: "/a:b" }));
+        assert_eq!(["./a:b", "/a:b", "plain"].map(remote), [None, None, None]);
+    }
+
+    #[test]
+    fn a_copy_joins_a_directory_and_replaces_a_link_without_following_it() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for folder in ["from", "to"] {
+            fs::create_dir(path(folder)).unwrap();
+        }
+        for (name, text) in [("from/link", "new"), ("to/other", "stays"), ("outside", "stays")] {
+            fs::write(path(name), text).unwrap();
+        }
+        std::os::unix::fs::symlink(path("outside"), path("to/link")).unwrap();
+        merge(&path("from"), &path("to")).unwrap();
+        let texts = ["to/link", "to/other", "outside"].map(|name| fs::read_to_string(path(name)).unwrap());
+        assert_eq!(texts, ["new", "stays", "stays"]);
+    }
 }

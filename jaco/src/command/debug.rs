@@ -220,7 +220,10 @@ async fn collect_nodes(
             Err(error) => {
                 let hostname = if target.is_empty() { "the node that answers".to_owned() } else { target };
                 nodes.push(Node { hostname, collected: false, error: Some(error.message.clone()) });
-                refusal = Some(error).filter(|error| error.code.exit_code() == 5).or(refusal);
+                let is_about_rights = error.code.exit_code() == ErrorCode::PermissionDenied.exit_code();
+                if is_about_rights {
+                    refusal = Some(error);
+                }
             }
         }
     }

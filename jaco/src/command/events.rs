@@ -141,7 +141,8 @@ impl<'a> Log<'a> {
         let StatusRequest { deployment, service } = &self.target;
         let is_of_deployment = deployment.is_empty() || event.payload.get("deployment") == Some(deployment);
         // An abort names the service that has caused it, and takes all services back.
-        let subject = event.payload.get("service").filter(|_| event.r#type != "rollout_aborted");
-        is_of_deployment && (service.is_empty() || subject.is_none_or(|name| name == service))
+        let is_abort = event.r#type == "rollout_aborted";
+        let is_of_service = service.is_empty() || event.payload.get("service").is_none_or(|name| name == service);
+        is_of_deployment && (is_abort || is_of_service)
     }
 }

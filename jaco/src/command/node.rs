@@ -307,7 +307,9 @@ async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocati
     let before = or_warn(before);
     let used = used_copies(&before, &hostname);
     // The volumes of a silent node are listed as missing only once it counts as down.
-    if let Some(reason) = before.unanswered.get(&hostname).filter(|_| used.is_empty()) {
+    if used.is_empty()
+        && let Some(reason) = before.unanswered.get(&hostname)
+    {
         invocation.warn(&not_listed(&hostname, reason));
     }
     let warn_of = |copy: &Volume| {

@@ -67,7 +67,7 @@ async fn status(
 ) -> Result<(), Failure> {
     let (client, request) = (invocation.connect().await?, StatusRequest { deployment, service });
     let mut status = client.status(request.clone(), invocation.deadline(NORMAL)).await?;
-    if let Some(found) = status.deployments.first().filter(|_| wait) {
+    if wait && let Some(found) = status.deployments.first() {
         // After an abort the wait is for the aborted revision, so that a script learns of its failure.
         let aborted = crate::wait::rollout::aborted(&status).map(|rollout| rollout.target_revision);
         let target = Target {

@@ -165,7 +165,8 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
     let answer = match client.token_issue(request, invocation.deadline(SHORT)).await {
         Ok(answer) => answer,
         Err(error) => {
-            if let Some(pending) = pending.filter(|_| error.code != ErrorCode::OutcomeUnknown) {
+            let may_be_issued = error.code == ErrorCode::OutcomeUnknown;
+            if !may_be_issued && let Some(pending) = pending {
                 pending.undo();
             }
             if limit.is_limited() && error.details.get("field").is_some_and(|field| field == "role") {
@@ -185,7 +186,7 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         role: role(answer.role)?,
         deployments,
         certificate_dir: arguments.certificate.clone(),
-        context_file: arguments.context_file.clone().filter(|_| written.is_ok()),
+        context_file: if written.is_ok() { arguments.context_file.clone() } else { None },
     };
     invocation.printer().show(&view)?;
     if limit.is_limited() {

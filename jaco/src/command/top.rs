@@ -99,7 +99,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 
 async fn draw_history(since_ms: u64, arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let target = arguments.target.as_ref();
-    let screen = terminal::stdout_screen().filter(|_| invocation.format() == Format::Table);
+    let screen = if invocation.format() == Format::Table { terminal::stdout_screen() } else { None };
     let request = UsageHistoryRequest {
         deployment: target.map(|target| target.deployment.clone()).unwrap_or_default(),
         service: target.map(|target| target.service.clone()).unwrap_or_default(),

@@ -107,7 +107,7 @@ impl Candidates {
         };
         let keeps_earlier = reading_of(&active).or(reading_of(&of_earlier)) == Some(Reading::Earlier);
         let (mut manifest, differs) = (self.first, self.earlier.is_some());
-        if let Some(mut earlier) = self.earlier.filter(|_| keeps_earlier) {
+        if keeps_earlier && let Some(mut earlier) = self.earlier {
             earlier.remarks.push(Remark::plain("warning", kept_warning(&manifest, &earlier)));
             return Choice {
                 manifest: earlier,
@@ -127,15 +127,17 @@ impl Candidates {
 }
 
 fn kept_warning(compose: &Manifest, earlier: &Manifest) -> String {
-    match compose.name.as_ref().filter(|_| compose.name != earlier.name) {
-        Some(new) => format!(
+    match &compose.name {
+        Some(new) if compose.name != earlier.name => format!(
             "docker compose would call this project {new}. The deployment keeps its name and its data; \
              `--reading compose` would make a second one, and `--reading earlier` ends this warning"
         ),
-        None => "docker compose reads these files in another way, and this deployment keeps the earlier one. \
+        Some(_) | None => {
+            "docker compose reads these files in another way, and this deployment keeps the earlier one. \
                  `--reading compose --dry-run` shows what would change, and one apply with `--reading compose` \
                  switches for good"
-            .to_owned(),
+                .to_owned()
+        }
     }
 }
 

@@ -148,7 +148,8 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
         let of_variables = project.withheld.as_ref()?;
         Some(jaco_project::withhold(spec.as_mut()?, Path::new(&project.directory), of_variables))
     });
-    manifest.texts = checked.project.filter(|_| manifest.errors.is_empty()).map(|project| Texts {
+    let valid = if manifest.errors.is_empty() { checked.project } else { None };
+    manifest.texts = valid.map(|project| Texts {
         withheld,
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,

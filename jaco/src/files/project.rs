@@ -301,7 +301,9 @@ fn without_jaco(
     if request.compose.is_empty() && !has_project(&directory, &request) {
         return Err(nothing_in(&directory));
     }
-    if let (true, Some(first)) = (directory.is_empty(), request.compose.first()) {
+    if directory.is_empty()
+        && let Some(first) = request.compose.first()
+    {
         directory = directory_of(first);
     }
     let path = join(&directory, JACO_NAMES[0]);
@@ -326,7 +328,10 @@ fn name_in_files(
     let mut request = ProjectRequest { project_name: Some("unnamed".to_owned()), ..request.clone() };
     let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
     let Ok(read) = read_project(files, &request) else {
-        return Ok(folders_name(&directory).ok().filter(|_| request.reading == Reading::Earlier));
+        return Ok(match request.reading {
+            Reading::Earlier => folders_name(&directory).ok(),
+            Reading::Compose => None,
+        });
     };
     if request.reading == Reading::Compose {
         // With `-e` the variable only tells where compose has its data: the next apply would be without it.

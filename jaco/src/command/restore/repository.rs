@@ -57,7 +57,8 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     invocation.refuse_remote_flags()?;
-    let (own, login) = (&all.from_repository, all.from_repository.login.read()?.encode_to_vec());
+    let own = &all.from_repository;
+    let login = own.login.read()?.encode_to_vec();
     let has_unit = !all.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
     if has_unit && !own.dry_run {
         refuse_member(invocation).await?;
