@@ -40,7 +40,8 @@ impl FullScreen {
             false => None,
         };
         let taken = FullScreen { keyboard, is_taken: Arc::new(AtomicBool::new(true)) };
-        let (before, is_taken) = (taken.before().cloned(), Arc::clone(&taken.is_taken));
+        let before = taken.before().cloned();
+        let is_taken = Arc::clone(&taken.is_taken);
         // A panic must restore the terminal first: its message would vanish with the alternate screen.
         let report = panic::take_hook();
         panic::set_hook(Box::new(move |info| {

@@ -109,7 +109,8 @@ impl<'a> Invocation<'a> {
         if left.is_some_and(|left| left > WARNED_BEFORE) {
             return;
         }
-        let (verb, identity) = (if left.is_some() { "ends" } else { "ended" }, certificate.identity);
+        let verb = if left.is_some() { "ends" } else { "ended" };
+        let identity = certificate.identity;
         self.warn(&format!(
             "the client certificate of {identity} {verb} on {}: an admin gives a new one with \
              `jaco token revoke {identity}` and `jaco token issue --name {identity} --context-file <path>`",

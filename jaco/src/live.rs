@@ -27,7 +27,8 @@ pub async fn show<T>(
     invocation: &Invocation<'_>,
     text: impl Fn(&T, &str, &Screen) -> String,
 ) -> Result<(), Failure> {
-    let (mut resized, mut end_signals) = (listen(SignalKind::window_change())?, EndSignals::new()?);
+    let mut resized = listen(SignalKind::window_change())?;
+    let mut end_signals = EndSignals::new()?;
     let terminal = FullScreen::take()?;
     let mut pager = Pager::default();
     loop {

@@ -77,7 +77,8 @@ impl RunLog {
         run: &JobRun,
         mut print: impl FnMut(LogLine) -> Result<(), E>,
     ) -> Result<Option<String>, E> {
-        let (id, begun) = (&run.replica_id, Instant::now());
+        let id = &run.replica_id;
+        let begun = Instant::now();
         if run.host.is_none() || self.finished.contains(id) {
             return Ok(None);
         }

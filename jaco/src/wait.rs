@@ -202,7 +202,8 @@ pub async fn until_running(
 ) -> Result<(), UserError> {
     let request = StatusRequest { deployment: target.deployment.clone(), service: String::new() };
     let mut statuses = StatusStream::new(client, request).through_elections();
-    let (mut last, mut logs) = (StatusResponse::default(), RunLog::default());
+    let mut last = StatusResponse::default();
+    let mut logs = RunLog::default();
     let mut tick = progress.is_live().then_some(LIVE_TICK);
     let mut patience = Patience::default();
     loop {

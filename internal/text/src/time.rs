@@ -56,7 +56,9 @@ pub fn duration(length: Duration) -> String {
 /// An age in one or two units: `45s`, `12m`, `3h12m`, `5d3h`, `40d`.
 pub fn age(length: Duration) -> String {
     let seconds = length.as_secs();
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds}s"),
         (0, 0, _) => format!("{minutes}m"),

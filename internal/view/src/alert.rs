@@ -111,8 +111,8 @@ impl AlertList {
     fn text(&self, screen: Option<&Screen>) -> String {
         let mut table = Table::new(&["TARGET", "KIND", "HOST", "STATE"]);
         for AlertTarget { name, kind, host, failure, .. } in &self.targets {
-            let (host, state) =
-                (if host.is_empty() { "-" } else { host }, if failure.is_empty() { "ok" } else { "failing" });
+            let host = if host.is_empty() { "-" } else { host };
+            let state = if failure.is_empty() { "ok" } else { "failing" };
             table.row([name.as_str(), kind, host, state].map(str::to_owned));
         }
         let mut text = match screen {

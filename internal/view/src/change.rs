@@ -80,7 +80,8 @@ impl Diff {
         let adds = self.adds.iter().map(|item| format!("+ {}/{}", item.kind, item.name));
         let updates = self.updates.iter().map(|update| {
             let shown = |value: &Option<String>| value.clone().unwrap_or_else(|| "(none)".to_owned());
-            let (old, new) = (shown(&update.old), shown(&update.new));
+            let old = shown(&update.old);
+            let new = shown(&update.new);
             format!("~ {}/{} {}: {old} -> {new}", update.kind, update.name, update.field)
         });
         let removes = self.removes.iter().map(|item| format!("- {}/{}", item.kind, item.name));

@@ -30,7 +30,8 @@ struct End {
 
 impl Connection {
     pub fn new(wire: v1::ExplainConnectionResponse, port: Option<u16>) -> Self {
-        let (allowed, tried) = (!wire.network.is_empty(), wire.result());
+        let allowed = !wire.network.is_empty();
+        let tried = wire.result();
         let [from, to] = [wire.from, wire.to].map(|end| {
             let v1::ConnectionEnd { replica_id, host, networks } = end.unwrap_or_default();
             End { replica_id, host, networks }
@@ -85,7 +86,8 @@ impl Printable for Connection {
             Some(port) => format!("TCP to {}:{port}: ", self.address),
             None => format!("ping to {}: ", self.address),
         };
-        let (rule, result) = (&self.rule, self.result.replace('_', " "));
+        let rule = &self.rule;
+        let result = self.result.replace('_', " ");
         let advice = if self.advice.is_empty() { String::new() } else { format!("\n{}\n", self.advice) };
         format!(
             "From:     {from}\nTo:       {to}\nAllowed:  {allowed}\nRule:     {rule:?} (nft list table inet jaco)\nTried:    {tried}{result}\n{advice}"

@@ -47,7 +47,8 @@ impl Printable for NodeList {
         let mut nodes: Vec<&NodeView> = self.nodes.iter().collect();
         nodes.sort_by_key(|node| node.status == NodeState::Ready);
         for node in &nodes {
-            let (status, suffrage) = (upper(node.status.as_str()), upper(node.suffrage));
+            let status = upper(node.status.as_str());
+            let suffrage = upper(node.suffrage);
             table.row([node.hostname.clone(), status, suffrage, node.address.clone(), node.version.clone()]);
         }
         let troubled = nodes.iter().filter(|node| !node.status_details.is_empty());

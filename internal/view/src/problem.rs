@@ -37,7 +37,8 @@ impl From<v1::Problem> for Problem {
         v1::Problem { kind, subject, deployment, is_critical, what, advice, since_ms, cause }: v1::Problem,
     ) -> Self {
         let severity = if is_critical { "critical" } else { "warning" };
-        let (since, since_seconds) = (since_ms.map(timestamp_seconds), since_ms.map(|ms| ms / 1000));
+        let since = since_ms.map(timestamp_seconds);
+        let since_seconds = since_ms.map(|ms| ms / 1000);
         Problem { kind, subject, deployment, severity, what, advice, since, cause, since_seconds }
     }
 }

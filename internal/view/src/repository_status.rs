@@ -149,8 +149,8 @@ impl BackupTask {
 impl TaskPolicy {
     fn text(&self) -> String {
         let TaskPolicy { keep_daily, keep_weekly, keep_monthly, .. } = self;
-        let (within, freeze) =
-            (age(Duration::from_millis(self.keep_within_ms)), duration(Duration::from_millis(self.freeze_limit_ms)));
+        let within = age(Duration::from_millis(self.keep_within_ms));
+        let freeze = duration(Duration::from_millis(self.freeze_limit_ms));
         format!(
             "all of {within}, {keep_daily} daily, {keep_weekly} weekly, {keep_monthly} monthly; freeze limit {freeze}"
         )

@@ -46,7 +46,8 @@ impl From<Vec<v1::Rollout>> for Rollouts {
 
 impl Rollouts {
     fn text(&self, screen: Option<&Screen>) -> String {
-        let (mut table, mut reasons) = (Table::new(&["SERVICE", "STATE", "REVISION", "DONE"]), String::new());
+        let mut table = Table::new(&["SERVICE", "STATE", "REVISION", "DONE"]);
+        let mut reasons = String::new();
         for row in &self.rollouts {
             let name = format!("{}/{}", row.deployment, row.service);
             if !row.reason.is_empty() {

@@ -55,7 +55,9 @@ impl Listing {
         headings: [&str; N],
         rows: impl Iterator<Item = (Object, [String; N])>,
     ) -> Self {
-        let (mut table, mut names, mut objects) = (Table::new(&headings), String::new(), Vec::new());
+        let mut table = Table::new(&headings);
+        let mut names = String::new();
+        let mut objects = Vec::new();
         for (object, cells) in rows {
             names.extend(cells.first().map(|name| crate::text::one_line(name) + "\n"));
             table.row(cells);

@@ -20,7 +20,7 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
     let row = |volume: &Volume| {
         let copy = match volume.bytes {
             Some(size) if volume.services.is_empty() => format!("{}, {}", state(volume), size_text(size)),
-            Some(_) | None => state(volume).to_string(),
+            Some(_) | None => state(volume).to_owned(),
         };
         (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services), copy])
     };
@@ -98,7 +98,8 @@ fn facts(volume: &Volume) -> VolumeFacts {
         (false, true) => "file",
         (false, false) => "named",
     };
-    let (kind, bytes) = (kind.to_owned(), volume.bytes);
+    let kind = kind.to_owned();
+    let bytes = volume.bytes;
     VolumeFacts {
         volume: name(volume),
         host,

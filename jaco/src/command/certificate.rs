@@ -51,7 +51,8 @@ pub enum Command {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let (deadline, mut printer) = (invocation.deadline(NORMAL), invocation.printer());
+    let deadline = invocation.deadline(NORMAL);
+    let mut printer = invocation.printer();
     let change = |domain: &String| ChangeCertificateRequest { domain: domain.clone(), request_id: None };
     match command {
         Command::List => {

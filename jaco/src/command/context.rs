@@ -88,8 +88,8 @@ fn check_same_login(clusters: &Clusters, new: &ContextFile) -> Result<(), UserEr
     let authority = known.ca_cert_path.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
     let is_same_cluster = authority.is_none_or(|authority| authority.trim() == new.ca_cert.trim());
     let identity = |certificate: Option<ClientCertificate>| certificate.map(|certificate| certificate.identity);
-    let (before, after) =
-        (identity(known.client_certificate()), identity(new.client_cert.as_deref().and_then(ClientCertificate::read)));
+    let before = identity(known.client_certificate());
+    let after = identity(new.client_cert.as_deref().and_then(ClientCertificate::read));
     let has_new_token = known.token.is_some() && known.token != new.token;
     let of = |identity: Option<String>| identity.map(|identity| format!(" for {identity}")).unwrap_or_default();
     let what = if !is_same_cluster {

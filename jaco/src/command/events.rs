@@ -124,7 +124,8 @@ impl<'a> Log<'a> {
         };
         let request = AuditQueryRequest { since_ms, types: Vec::new(), follow: false, after: self.reached, last: None };
         let mut stream = self.client.audit(request, deadline).await?;
-        let (mut events, mut reached) = (Vec::new(), self.reached);
+        let mut events = Vec::new();
+        let mut reached = self.reached;
         loop {
             let late = || UserError::new(ErrorCode::Unreachable, "the audit log did not arrive in time");
             let Some(message) = deadline.limit(stream.next()).await.ok_or_else(late)?? else { break };

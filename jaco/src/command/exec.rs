@@ -169,7 +169,8 @@ async fn relay(
 ) -> Result<(), Failure> {
     let listen = |kind| signal(kind).map_err(|error| UserError::internal("signals cannot be received", error));
     let mut resized = listen(SignalKind::window_change())?;
-    let (mut hung_up, mut terminated) = (listen(SignalKind::hangup())?, listen(SignalKind::terminate())?);
+    let mut hung_up = listen(SignalKind::hangup())?;
+    let mut terminated = listen(SignalKind::terminate())?;
     let mut container = ExecStarted::default();
     loop {
         let answer = tokio::select! {

@@ -141,9 +141,11 @@ struct Wanted<'a> {
 
 /// Returns the run as it was before its last line was read.
 async fn print_log(client: &Client, mut wanted: Wanted<'_>, invocation: &Invocation<'_>) -> Result<JobRun, Failure> {
-    let (mut statuses, mut log, mut printer) =
-        (StatusStream::new(client, request(wanted.job)), RunLog::default(), invocation.printer());
-    let (deadline, mut last_reason) = (invocation.deadline_if_given(), String::new());
+    let mut statuses = StatusStream::new(client, request(wanted.job));
+    let mut log = RunLog::default();
+    let mut printer = invocation.printer();
+    let deadline = invocation.deadline_if_given();
+    let mut last_reason = String::new();
     loop {
         let status = deadline.limit(statuses.next(Some(LOG_TICK))).await;
         let status = status.ok_or_else(|| {

@@ -203,9 +203,11 @@ pub(super) async fn of_sandbox(
     tail: Option<u32>,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let (since_ms, search) = (Some(millis(Duration::MAX)), Some(LogSearch::default()));
+    let since_ms = Some(millis(Duration::MAX));
+    let search = Some(LogSearch::default());
     let request = LogsRequest { replica_id: id.to_owned(), since_ms, tail, search, ..LogsRequest::default() };
-    let (mut lines, client) = (Lines::new(request, console::colors_enabled()), invocation.connect().await?);
+    let mut lines = Lines::new(request, console::colors_enabled());
+    let client = invocation.connect().await?;
     lines.is_of_sandbox = true;
     let deadline = if follow { invocation.deadline_if_given() } else { invocation.deadline(WHOLE) };
     let read = lines.read_whole(&client, deadline, invocation).await;

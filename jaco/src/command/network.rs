@@ -34,7 +34,8 @@ pub enum Command {
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let (deadline, mut printer) = (invocation.deadline(NORMAL), invocation.printer());
+    let deadline = invocation.deadline(NORMAL);
+    let mut printer = invocation.printer();
     let change = |name: &String| ChangeNetworkRequest { name: name.clone(), request_id: None };
     match command {
         Command::List => {

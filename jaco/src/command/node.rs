@@ -313,7 +313,8 @@ async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocati
         invocation.warn(&not_listed(&hostname, reason));
     }
     let warn_of = |copy: &Volume| {
-        let (name, services) = (crate::view::volume::name(copy), copy.services.join(", "));
+        let name = crate::view::volume::name(copy);
+        let services = copy.services.join(", ");
         invocation.warn(&format!(
             "{services} goes on without {name} of {hostname}. To go back to that data, run \
              `jaco node uncordon {hostname}` and `jaco volume use {name} --node {hostname}`"

@@ -24,7 +24,8 @@ pub async fn run(hostname: &str, changes: &[String], invocation: &Invocation<'_>
             }
         }
     }
-    let (client, deadline) = (invocation.connect().await?, invocation.deadline(SHORT));
+    let client = invocation.connect().await?;
+    let deadline = invocation.deadline(SHORT);
     let answer = if changes.is_empty() {
         client.node_labels(request, deadline).await
     } else {

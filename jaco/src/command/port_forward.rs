@@ -63,12 +63,13 @@ pub async fn run(
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS => {
-                let (stream, started) = (accepted.map_err(local)?.0, start());
-                connections.push(async move { relay(stream, started.await?).await });
-            }
-            Some(ended) = connections.next() => ended.unwrap_or_else(|error| invocation.warn(&error.message)),
-        }
+                    accepted = listener.accept(), if connections.len() < CONNECTIONS => {
+                        let stream = accepted.map_err(local)?.0;
+        let started = start();
+                        connections.push(async move { relay(stream, started.await?).await });
+                    }
+                    Some(ended) = connections.next() => ended.unwrap_or_else(|error| invocation.warn(&error.message)),
+                }
     }
 }
 

@@ -48,7 +48,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         return Ok(());
     }
     if Diff::from(answer.diff.clone()).is_empty() {
-        let (revision, name) = (answer.revision, one_line(&answer.deployment));
+        let revision = answer.revision;
+        let name = one_line(&answer.deployment);
         invocation.note(&format!(
             "Revision {revision} is the same as the one that was active.\n\
              `jaco history {name}` shows earlier ones for `--to`."

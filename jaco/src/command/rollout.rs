@@ -65,7 +65,8 @@ async fn status(
     wait: bool,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let (client, request) = (invocation.connect().await?, StatusRequest { deployment, service });
+    let client = invocation.connect().await?;
+    let request = StatusRequest { deployment, service };
     let mut status = client.status(request.clone(), invocation.deadline(NORMAL)).await?;
     if wait && let Some(found) = status.deployments.first() {
         // After an abort the wait is for the aborted revision, so that a script learns of its failure.

@@ -157,7 +157,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             invocation.printer().show(&Sandbox::from(created))
         }
         Command::List { deployment, owner } => {
-            let (deployment, owner) = (deployment.clone().unwrap_or_default(), owner.clone().unwrap_or_default());
+            let deployment = deployment.clone().unwrap_or_default();
+            let owner = owner.clone().unwrap_or_default();
             let listed =
                 invocation.connect().await?.sandbox_list(ListSandboxesRequest { deployment, owner }, deadline).await?;
             invocation.printer().show(&SandboxList::from(listed))
@@ -181,9 +182,12 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
 
 /// One that has expired meanwhile must not keep the others running.
 async fn end(ids: &[String], forgets: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let (client, mut printer, mut errors) = (invocation.connect().await?, invocation.printer(), Vec::new());
+    let client = invocation.connect().await?;
+    let mut printer = invocation.printer();
+    let mut errors = Vec::new();
     for id in ids {
-        let (request, deadline) = (SandboxRequest { id: id.clone() }, invocation.deadline(NORMAL));
+        let request = SandboxRequest { id: id.clone() };
+        let deadline = invocation.deadline(NORMAL);
         let ended = if forgets {
             client.sandbox_remove(request, deadline).await
         } else {

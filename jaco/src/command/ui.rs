@@ -71,7 +71,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     };
     let first = show_link("This link opens the dashboard, once. Ctrl-C ends the login.")?;
     let _opened = if arguments.no_browser { None } else { browser::open(&first, invocation.environment()) };
-    let (mut serving, mut logins) = (pin!(relay.serve(&listeners)), relay.links());
+    let mut serving = pin!(relay.serve(&listeners));
+    let mut logins = relay.links();
     loop {
         tokio::select! {
             error = &mut serving => return Err(UserError::internal("the port takes no connections", error).into()),

@@ -119,10 +119,12 @@ impl Builds {
         let build =
             project.spec.services.get(service).and_then(|service| service.build.as_ref()).ok_or_else(unknown)?;
         let context = self.contexts.get(service).ok_or_else(unknown)?;
-        let (deployment, secrets) = (project.spec.name.to_string(), build_secrets(project, build, &self.choices)?);
+        let deployment = project.spec.name.to_string();
+        let secrets = build_secrets(project, build, &self.choices)?;
         if self.place == BuildPlace::Local {
             invocation.note(&format!("Building {all} on this machine"));
-            let (architecture, is_quiet) = (needed.architecture.clone(), invocation.is_quiet());
+            let architecture = needed.architecture.clone();
+            let is_quiet = invocation.is_quiet();
             let (build, context) = ((**build).clone(), context.clone());
             let local = LocalBuild { build, context, secrets, architecture, pull: request.pull, is_quiet };
             let built = in_thread(move || local.run()).await??;
@@ -181,7 +183,8 @@ async fn follow(
             Some(Event::Wanted(wanted)) => {
                 let Some(context) = context else { continue };
                 let files = wanted.entries.iter().filter_map(|index| context.entries.get(*index as usize).cloned());
-                let (files, failures) = (Vec::from_iter(files), failures.clone());
+                let files = Vec::from_iter(files);
+                let failures = failures.clone();
                 let bytes = size_text(files.iter().map(ContextEntry::bytes).sum());
                 invocation.note(&format!("Changed files to send: {}, {bytes}", files.len()));
                 drop(in_thread(move || send_files(&context, &files, &input).map_err(|error| failures.try_send(error))));

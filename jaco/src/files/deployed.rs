@@ -92,7 +92,8 @@ impl Candidates {
     fn hidden_earlier(&self) -> UserError {
         let name =
             |manifest: Option<&Manifest>| manifest.and_then(|manifest| manifest.name.clone()).unwrap_or_default();
-        let (new, earlier) = (name(Some(&self.first)), name(self.earlier.as_ref()));
+        let new = name(Some(&self.first));
+        let earlier = name(self.earlier.as_ref());
         let text = format!(
             "this project may exist as {earlier}, which this token may not see. \
              If it does not, `--reading compose` makes the new deployment {new}"
@@ -106,7 +107,8 @@ impl Candidates {
             active.as_ref().map(|active| Reading::of_text(&active.compose_yaml))
         };
         let keeps_earlier = reading_of(&active).or(reading_of(&of_earlier)) == Some(Reading::Earlier);
-        let (mut manifest, differs) = (self.first, self.earlier.is_some());
+        let mut manifest = self.first;
+        let differs = self.earlier.is_some();
         if keeps_earlier && let Some(mut earlier) = self.earlier {
             earlier.remarks.push(Remark::plain("warning", kept_warning(&manifest, &earlier)));
             return Choice {

@@ -49,7 +49,8 @@ pub struct Texts {
 impl Texts {
     /// `None` for a compose file that is checked alone.
     pub fn project(&self) -> Option<jaco_project::Project<'_>> {
-        let (directory, withheld) = (Path::new(&self.directory), self.withheld.as_ref());
+        let directory = Path::new(&self.directory);
+        let withheld = self.withheld.as_ref();
         Some(jaco_project::Project { spec: self.spec.as_ref()?, directory, variables: &self.variables, withheld })
     }
 }

@@ -188,7 +188,9 @@ enum Kind {
 ///
 /// Errors: `validation_failed` when there is nothing to read, for other kinds of files, and for the files of two deployments.
 pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Project, UserError> {
-    let (mut folder, mut jaco, mut compose) = (None, None, Vec::new());
+    let mut folder = None;
+    let mut jaco = None;
+    let mut compose = Vec::new();
     let paths = selection.path.iter().chain(&selection.file);
     for path in paths {
         let earlier = match kind_of(path)? {
@@ -206,7 +208,8 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
     }
     let mut request = selection.request(environment)?;
     let mut directory = folder.or_else(|| compose.first().map(|path| directory_of(path))).unwrap_or_default();
-    let (mut notes, mut warning) = (Vec::new(), None);
+    let mut notes = Vec::new();
+    let mut warning = None;
     if !selection.has_paths()
         && selection.compose.is_empty()
         && !has_project("", &request)

@@ -43,11 +43,13 @@ pub async fn push(
 ) -> Result<Sent, UserError> {
     let reference = reference.to_owned();
     let image = in_thread(move || SavedImage::of(&reference)).await??;
-    let (layers, start) = (image.layer_count(), PushStart { configuration: image.configuration.clone(), ..start });
+    let layers = image.layer_count();
+    let start = PushStart { configuration: image.configuration.clone(), ..start };
     let (input, mut events) = client.push(start, invocation.deadline(START)).await?;
     let ended = || UserError::new(ErrorCode::Unreachable, "the node has ended the push without a result; try again");
     let Some(Event::Wanted(wanted)) = events.next().await?.and_then(|event| event.event) else { return Err(ended()) };
-    let (sent_layers, mut sent_bytes) = (wanted.diff_ids.len(), 0);
+    let sent_layers = wanted.diff_ids.len();
+    let mut sent_bytes = 0;
     let (progress, mut reports) = mpsc::unbounded_channel();
     drop(in_thread(move || {
         let mut pieces = Pieces { input, progress };

@@ -111,7 +111,8 @@ impl SavedImage {
 /// The files of an archive by their names. A layer that an image has twice is a link to the first one.
 fn list(archive: &mut File) -> io::Result<BTreeMap<String, Place>> {
     archive.rewind()?;
-    let (mut files, mut links) = (BTreeMap::new(), Vec::new());
+    let mut files = BTreeMap::new();
+    let mut links = Vec::new();
     for entry in tar::Archive::new(archive).entries_with_seek()? {
         let entry = entry?;
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();

@@ -16,7 +16,8 @@ const CALL: Duration = Duration::from_secs(10);
 /// Why the mesh does not reach all of the nodes `expected`. `None` if it does, or if the daemon cannot tell. Each path is tried with an
 /// echo, so both directions count.
 pub async fn problem(expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
-    let (client, end) = (invocation.connect_locally().await.ok()?, Instant::now() + PATIENCE);
+    let client = invocation.connect_locally().await.ok()?;
+    let end = Instant::now() + PATIENCE;
     loop {
         let check = client.check_mesh(CheckMeshRequest { quick: true }, invocation.deadline(CALL)).await.ok()?;
         let problem = problem_in(&check, expected)?;

@@ -56,7 +56,8 @@ async fn dry_run(
     target: &Target,
     template: &str,
 ) -> Result<(), UserError> {
-    let (deployment, template) = (target.deployment.clone(), template.to_owned());
+    let deployment = target.deployment.clone();
+    let template = template.to_owned();
     let request = CreateSandboxRequest { deployment, template, dry_run: true, ..CreateSandboxRequest::default() };
     loop {
         match ask(request.clone(), Deadline::after(CALL_LIMIT)).await {

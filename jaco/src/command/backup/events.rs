@@ -20,7 +20,9 @@ pub async fn follow(
     invocation: &Invocation<'_>,
     mut other: impl FnMut(Event),
 ) -> Result<Done, UserError> {
-    let (mut meter, mut doings, mut shown) = (Meter::new(name, invocation), BTreeMap::new(), String::new());
+    let mut meter = Meter::new(name, invocation);
+    let mut doings = BTreeMap::new();
+    let mut shown = String::new();
     loop {
         let next = events.next().await?;
         let ended =

@@ -30,7 +30,8 @@ pub(super) async fn save(
     let known = Vec::from_iter(saved.iter().flat_map(|image| &image.blobs).map(|name| format!("sha256:{name}")));
     let request = ExportImageRequest { digest: digest.to_owned(), known: known.clone() };
     let mut pieces = client.image_export(request, Deadline::after(NORMAL)).await?;
-    let (mut names, mut open) = (Vec::new(), None::<Blob>);
+    let mut names = Vec::new();
+    let mut open = None::<Blob>;
     while let Some(message) = pieces.next().await? {
         match message.piece {
             Some(Piece::Blob(digest)) => {

@@ -93,7 +93,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         return super::repository::verify(arguments.recovery_key_file.as_deref(), invocation).await;
     };
     let found = Found::at(path)?;
-    let (state, path) = (found.state(), found.path);
+    let state = found.state();
+    let path = found.path;
     let index = found.is_set.then(|| Index::read(&path)).transpose();
     let index = index.map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))?;
     let mut words: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
@@ -131,7 +132,8 @@ fn read_volume(set: &Path, saved: SavedVolume) -> io::Result<VolumeContent> {
     if saved.file.contains('/') || set::digest(&path)? != saved.sha256 {
         return Err(io::Error::other("it has changed since the backup"));
     }
-    let (mut files, mut bytes) = (0, 0);
+    let mut files = 0;
+    let mut bytes = 0;
     for entry in tar::Archive::new(crate::volume_archive::open(&path)?).entries()? {
         let mut entry = entry?;
         files += u64::from(!entry.header().entry_type().is_dir());

@@ -131,7 +131,8 @@ impl Lines {
             let is_wanted = self.request.replica_id.is_empty() || self.request.replica_id == line.replica_id;
             let is_after_cursor = self.cursor.is_some() && line.number != 0;
             if is_wanted && (self.printed.is_new(&line) || is_after_cursor) {
-                let (colour, shows_time) = (self.colour(&line.replica_id), self.shows_time);
+                let colour = self.colour(&line.replica_id);
+                let shows_time = self.shows_time;
                 let mut line = Line { colour, shows_time, ..Line::from(line) };
                 if self.on_terminal {
                     line.line = only_colours(&line.line);

@@ -82,7 +82,8 @@ pub(super) async fn run(
         return Ok(transfer.receive(|archive| write_archive(archive, io::stdout(), false)).await?);
     };
     receive_files(transfer, vec![(partial, file)]).await?;
-    let (name, host) = (name(volume), &volume.host);
+    let name = name(volume);
+    let host = &volume.host;
     done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host, invocation)
 }
 

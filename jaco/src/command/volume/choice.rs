@@ -141,7 +141,8 @@ impl Choice {
     /// The volume on the named node that a first apply would mount, if the cluster knows none of that name.
     pub(super) fn of_coming_deployment(&self, all: &ListVolumesResponse) -> Option<Volume> {
         let (deployment, key) = self.volume.split_once('/')?;
-        let (deployment, key) = (DeploymentName::new(deployment).ok()?, VolumeName::new(key).ok()?);
+        let deployment = DeploymentName::new(deployment).ok()?;
+        let key = VolumeName::new(key).ok()?;
         let is_known = !self.copies(all.missing.iter().chain(&all.volumes)).is_empty();
         if is_known {
             return None;
@@ -169,7 +170,8 @@ impl Choice {
         all: &'a ListVolumesResponse,
         instead_of: Option<&str>,
     ) -> Result<Option<Successor<'a>>, UserError> {
-        let (node, usage) = (self.node.as_deref(), |text: String| Err(UserError::new(ErrorCode::Usage, text)));
+        let node = self.node.as_deref();
+        let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
         // Copies that different deployments have made go by different names.
         let named = self.copies(all.missing.iter().chain(&all.volumes));
         let is_meant = |volume: &&Volume| named.iter().any(|copy| copy.engine_name == volume.engine_name);

@@ -41,7 +41,8 @@ pub(super) async fn run(
     if arguments.dry_run {
         return invocation.printer().show(&pruned(&volumes, true));
     }
-    let (mut removed, mut errors) = (Vec::new(), Vec::new());
+    let mut removed = Vec::new();
+    let mut errors = Vec::new();
     for volume in volumes {
         match remove(client, volume, invocation).await {
             Ok(()) => removed.push(volume),

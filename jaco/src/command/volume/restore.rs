@@ -154,12 +154,14 @@ async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) 
 /// Chooses a volume that a restore has made. Only that draws the services which only read it, and a replica that was placed elsewhere
 /// and has not started yet.
 async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
-    let (engine_name, take) = (volume.engine_name.clone(), volume.host.clone());
+    let engine_name = volume.engine_name.clone();
+    let take = volume.host.clone();
     let request = ChooseCopyRequest { engine_name, take, instead_of: String::new() };
     let refusal = match client.volume_choose(request, invocation.deadline(NORMAL)).await {
         Ok(chosen) if chosen.instead_of.is_empty() => return Ok(()),
         Ok(chosen) => {
-            let (name, old) = (name(volume), chosen.instead_of);
+            let name = name(volume);
+            let old = chosen.instead_of;
             invocation.warn(&format!(
                 "it replaces the copy of {old}; `jaco volume use {name} --node {old}` goes back to that"
             ));
