@@ -1,6 +1,6 @@
-//! Carries bytes between blocking code and a session with the daemon, and shows how far that is.
+//! Carries bytes between blocking code and a call of the daemon, and shows how far that is.
 
-mod session;
+mod call;
 
 use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::time::Duration;
@@ -14,9 +14,9 @@ use tokio::sync::mpsc;
 use crate::blocking::in_thread;
 use crate::invocation::Invocation;
 pub use crate::progress::Meter;
-use session::{Answer, Answers, Input};
+use call::{Answer, Answers, Call, Input};
 
-pub use session::{Place, VolumeCommand};
+pub use call::{Place, VolumeCommand};
 
 pub const PIECE: usize = 64 * 1024;
 const START: Duration = Duration::from_secs(30);
@@ -42,7 +42,7 @@ impl Transfer {
         subject: &str,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
-        let (input, answers) = session::exec(client, target, action, invocation.deadline(START)).await?;
+        let Call { input, answers } = call::exec(client, target, action, invocation.deadline(START)).await?;
         Ok(Transfer { input, answers, meter: Meter::new(subject, invocation) })
     }
 
@@ -52,7 +52,7 @@ impl Transfer {
         command: VolumeCommand<'_>,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
-        let (input, answers) = session::volume(client, volume, command, invocation.deadline(START)).await?;
+        let Call { input, answers } = call::volume(client, volume, command, invocation.deadline(START)).await?;
         Ok(Transfer { input, answers, meter: Meter::new(&crate::view::volume::name(volume), invocation) })
     }
 

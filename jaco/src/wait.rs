@@ -1,6 +1,6 @@
 //! Waits until a change has taken effect.
 //!
-//! The daemon judges the change. `judge` is pure and reads its verdict from one snapshot; `until_running` is the loop around it.
+//! The daemon judges the change. `judge` is pure and reads its judgement from one snapshot; `until_running` is the loop around it.
 
 use std::time::Duration;
 
@@ -55,26 +55,26 @@ enum WaitState {
     Aborted(UserError),
     /// Only with an older daemon: every replica runs, but the containers of these former ones are not removed yet.
     Leaving(Vec<Replica>),
-    /// Only with an older daemon: a verdict that counts once it has held for this long.
+    /// Only with an older daemon: a judgement that counts once it has held for this long.
     IfItLasts(Duration, Box<WaitState>),
 }
 
-/// Remembers since when a verdict has held. Each kind of verdict has a time of its own, which tells them apart.
+/// Remembers since when a judgement has held. Each kind of judgement has a time of its own, which tells them apart.
 #[derive(Default)]
 struct Patience(Option<(Duration, Instant)>);
 
 impl Patience {
-    /// The verdict that counts now.
+    /// The judgement that counts now.
     fn settle(&mut self, state: WaitState, now: Instant) -> WaitState {
         let held = self.0.take();
-        let WaitState::IfItLasts(time, verdict) = state else { return state };
+        let WaitState::IfItLasts(time, judgement) = state else { return state };
         let since = held.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
         self.0 = Some((time, since));
-        if now - since >= time { *verdict } else { WaitState::IfItLasts(time, verdict) }
+        if now - since >= time { *judgement } else { WaitState::IfItLasts(time, judgement) }
     }
 }
 
-/// Reads the daemon's verdict on the target from one snapshot.
+/// Reads the daemon's judgement on the target from one snapshot.
 fn judge(status: &StatusResponse, target: &Target) -> WaitState {
     // A node without a majority does not know what has become of the change.
     if status.index < target.index || status.stale_ms.is_some() {

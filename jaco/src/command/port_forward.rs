@@ -16,7 +16,7 @@ use crate::transfer::{PIECE, Place, Transfer, local};
 use crate::view::facts::Forwarding;
 use crate::view::simple::Sentence;
 
-/// The daemon allows an identity this many sessions. Further connections wait.
+/// The daemon allows an identity this many tunnels. Further connections wait.
 const CONNECTIONS: usize = 8;
 
 /// Arguments of `port-forward`.
@@ -63,13 +63,13 @@ pub async fn run(
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
-                    accepted = listener.accept(), if connections.len() < CONNECTIONS => {
-                        let stream = accepted.map_err(local)?.0;
-        let started = start();
-                        connections.push(async move { relay(stream, started.await?).await });
-                    }
-                    Some(ended) = connections.next() => ended.unwrap_or_else(|error| invocation.warn(&error.message)),
-                }
+            accepted = listener.accept(), if connections.len() < CONNECTIONS => {
+                let (stream, _) = accepted.map_err(local)?;
+                let started = start();
+                connections.push(async move { relay(stream, started.await?).await });
+            }
+            Some(ended) = connections.next() => ended.unwrap_or_else(|error| invocation.warn(&error.message)),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Stands in for the verdict of a daemon before 0.0.3, which gives none. Pure.
+//! Stands in for the judgement of a daemon before 0.0.3, which gives none. Pure.
 //!
 //! It goes by states and codes alone. Where those do not decide, as for an image that is missing at a first apply, the wait lasts until
 //! its deadline.

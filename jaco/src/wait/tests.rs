@@ -15,12 +15,12 @@ fn pending(mut status: StatusResponse) -> StatusResponse {
     status
 }
 
-fn verdict(status: &StatusResponse) -> WaitState {
+fn wait_state(status: &StatusResponse) -> WaitState {
     judge(status, &target())
 }
 
 fn abort_message(status: &StatusResponse) -> String {
-    match verdict(status) {
+    match wait_state(status) {
         WaitState::Aborted(error) => {
             assert_eq!(error.code, ErrorCode::RolloutAborted);
             error.message
@@ -30,7 +30,7 @@ fn abort_message(status: &StatusResponse) -> String {
 }
 
 #[test]
-fn the_verdict_of_the_daemon_counts_whatever_the_replicas_show() {
+fn the_judgement_of_the_daemon_counts_whatever_the_replicas_show() {
     let judged = |state: State, revision, replicas| {
         let error = Some(v1::ErrorDetail { message: "no".into(), ..Default::default() });
         let mut status = status(replicas);
@@ -44,9 +44,9 @@ fn the_verdict_of_the_daemon_counts_whatever_the_replicas_show() {
         status
     };
     let reached = judged(State::Reached, 4, vec![failing("shop-web-0")]);
-    assert_eq!(verdict(&reached), WaitState::Reached(vec!["note".into()]));
-    assert_eq!(verdict(&StatusResponse { stale_ms: Some(6_000), ..reached }), WaitState::Waiting);
-    assert_eq!(verdict(&judged(State::Waiting, 4, vec![replica("shop-web-0")])), WaitState::Waiting);
+    assert_eq!(wait_state(&reached), WaitState::Reached(vec!["note".into()]));
+    assert_eq!(wait_state(&StatusResponse { stale_ms: Some(6_000), ..reached }), WaitState::Waiting);
+    assert_eq!(wait_state(&judged(State::Waiting, 4, vec![replica("shop-web-0")])), WaitState::Waiting);
     assert_eq!(abort_message(&judged(State::Failed, 4, vec![replica("shop-web-0")])), "no");
     assert!(abort_message(&judged(State::Reached, 5, Vec::new())).ends_with("revision 5 took its place"));
 }
@@ -54,36 +54,36 @@ fn the_verdict_of_the_daemon_counts_whatever_the_replicas_show() {
 #[test]
 fn with_an_older_daemon_it_is_reached_when_active_and_everything_runs() {
     let without_ports = v1::Replica { ports: Vec::new(), ..replica("shop-web-0") };
-    assert_eq!(verdict(&status(vec![without_ports])), WaitState::Reached(Vec::new()));
-    assert_eq!(verdict(&status(Vec::new())), WaitState::Reached(Vec::new()), "replicas: 0");
+    assert_eq!(wait_state(&status(vec![without_ports])), WaitState::Reached(Vec::new()));
+    assert_eq!(wait_state(&status(Vec::new())), WaitState::Reached(Vec::new()), "replicas: 0");
 }
 
 #[test]
 fn an_older_snapshot_says_nothing() {
     let mut old = status(vec![replica("shop-web-0")]);
     old.index = 89;
-    assert_eq!(verdict(&old), WaitState::Waiting);
+    assert_eq!(wait_state(&old), WaitState::Waiting);
     old.deployments.clear();
-    assert_eq!(verdict(&old), WaitState::Waiting, "not there yet is not deleted");
+    assert_eq!(wait_state(&old), WaitState::Waiting, "not there yet is not deleted");
     let mut attempt = status(vec![replica("shop-web-0")]);
     attempt.deployments[0].attempt = 6;
-    assert_eq!(verdict(&attempt), WaitState::Waiting);
+    assert_eq!(wait_state(&attempt), WaitState::Waiting);
 }
 
 #[test]
 fn active_is_not_believed_while_a_replica_is_not_up_to_date() {
     let old_spec = v1::Replica { spec_current: false, ..replica("shop-web-0") };
-    assert_eq!(verdict(&status(vec![old_spec])), WaitState::Waiting);
+    assert_eq!(wait_state(&status(vec![old_spec])), WaitState::Waiting);
     let starting = v1::Replica { state: v1::ReplicaState::Pending.into(), ..replica("shop-web-0") };
-    assert_eq!(verdict(&status(vec![starting])), WaitState::Waiting);
+    assert_eq!(wait_state(&status(vec![starting])), WaitState::Waiting);
     let not_looked_at = v1::Replica { attempt: 6, ..replica("shop-web-0") };
-    assert_eq!(verdict(&status(vec![not_looked_at])), WaitState::Waiting, "it runs as it was before the change");
+    assert_eq!(wait_state(&status(vec![not_looked_at])), WaitState::Waiting, "it runs as it was before the change");
 }
 
 #[test]
 fn containers_that_are_to_go_belong_to_the_change() {
     let going = v1::Replica { state: v1::ReplicaState::Stopped.into(), ..replica("shop-web-1") };
-    assert_eq!(verdict(&status(vec![replica("shop-web-0"), going.clone()])), WaitState::Leaving(vec![going]));
+    assert_eq!(wait_state(&status(vec![replica("shop-web-0"), going.clone()])), WaitState::Leaving(vec![going]));
 }
 
 /// A replica that cannot start for this reason.
@@ -110,7 +110,7 @@ fn an_exhausted_replica_of_this_attempt_aborts() {
 fn an_exhausted_replica_that_depends_on_others_has_a_second_chance() {
     let needs_db = v1::DependsOn { service: "db".into(), satisfied: true, ..v1::DependsOn::default() };
     let worker = v1::Replica { depends_on: vec![needs_db], ..failing("shop-worker-0") };
-    let failing = verdict(&pending(status(vec![replica("shop-db-0"), worker])));
+    let failing = wait_state(&pending(status(vec![replica("shop-db-0"), worker])));
     let (mut patience, begun) = (Patience::default(), Instant::now());
     let mut is_aborted = |state: &WaitState, seconds| {
         matches!(patience.settle(state.clone(), begun + Duration::from_secs(seconds)), WaitState::Aborted(_))
@@ -126,15 +126,15 @@ fn with_an_older_daemon_a_permanent_code_aborts_and_ports_get_their_time() {
     }
     let published = v1::Replica { ports: vec![Default::default()], ..replica("shop-web-0") };
     let reached = Box::new(WaitState::Reached(Vec::new()));
-    assert_eq!(verdict(&status(vec![published])), WaitState::IfItLasts(Duration::from_secs(2), reached));
+    assert_eq!(wait_state(&status(vec![published])), WaitState::IfItLasts(Duration::from_secs(2), reached));
 }
 
 #[test]
 fn an_exhausted_replica_of_an_older_attempt_is_waited_for() {
     let before = v1::Replica { attempt: 6, ..failing("shop-web-1") };
-    assert_eq!(verdict(&pending(status(vec![before]))), WaitState::Waiting);
+    assert_eq!(wait_state(&pending(status(vec![before]))), WaitState::Waiting);
     let once = v1::Replica { code: Some("container_exited".into()), ..failing("shop-web-1") };
-    assert_eq!(verdict(&pending(status(vec![once]))), WaitState::Waiting, "it is started again");
+    assert_eq!(wait_state(&pending(status(vec![once]))), WaitState::Waiting, "it is started again");
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn the_deadline_tells_what_each_replica_waits_for() {
 }
 
 #[test]
-fn only_verdicts_about_the_change_are_outcomes() {
+fn only_judgements_about_the_change_are_outcomes() {
     let failed = |code| Err(UserError::new(code, "m"));
     assert_eq!(outcome(&Ok(())), Some(Outcome::Active));
     assert_eq!(outcome(&failed(ErrorCode::RolloutAborted)), Some(Outcome::Aborted));

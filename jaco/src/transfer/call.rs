@@ -37,7 +37,7 @@ pub enum VolumeCommand<'a> {
     Remove,
 }
 
-/// The input of a session. It ends when this is dropped.
+/// The input of a call. It ends when this is dropped.
 pub enum Input {
     Exec(mpsc::Sender<v1::ExecRequest>),
     Restore(mpsc::Sender<v1::RestoreVolumeRequest>),
@@ -72,7 +72,7 @@ impl Input {
     }
 }
 
-/// The answers of a session.
+/// The answers of a call.
 pub(super) enum Answers {
     Exec(Events<v1::ExecResponse>),
     Volume(Events<v1::VolumeEvent>),
@@ -116,17 +116,29 @@ impl Answers {
     }
 }
 
-pub(super) type Session = (Option<Input>, Answers);
+/// A call that has begun.
+pub(super) struct Call {
+    /// `None` for a call that takes no data.
+    pub(super) input: Option<Input>,
+    pub(super) answers: Answers,
+}
+
+impl Call {
+    /// A command on a volume that only answers.
+    pub(super) fn without_input(events: Events<v1::VolumeEvent>) -> Self {
+        Call { input: None, answers: Answers::Volume(events) }
+    }
+}
 
 pub(super) async fn exec(
     client: &Client,
     (place, target): (Place, &str),
     action: Action,
     deadline: Deadline,
-) -> Result<Session, UserError> {
+) -> Result<Call, UserError> {
     let start = v1::ExecStart { target: target.to_owned(), action: Some(action), ..v1::ExecStart::default() };
     let (input, answers) = place.exec(client, start, deadline).await?;
-    Ok((Some(Input::Exec(input)), Answers::Exec(answers)))
+    Ok(Call { input: Some(Input::Exec(input)), answers: Answers::Exec(answers) })
 }
 
 pub(super) async fn volume(
@@ -134,7 +146,7 @@ pub(super) async fn volume(
     volume: &v1::Volume,
     command: VolumeCommand<'_>,
     deadline: Deadline,
-) -> Result<Session, UserError> {
+) -> Result<Call, UserError> {
     let discards_content = command == VolumeCommand::Restore { discards_content: true };
     let copy = v1::VolumeOnNode {
         engine_name: volume.engine_name.clone(),
@@ -142,22 +154,27 @@ pub(super) async fn volume(
         discards_content,
         deployment: volume.deployment.clone(),
     };
-    let without_input = |events| (None, Answers::Volume(events));
-    let (started, verb, to) = match command {
-        VolumeCommand::Backup => (client.volume_backup(copy, deadline).await.map(without_input), Verb::Backup, ""),
-        VolumeCommand::Remove => (client.volume_remove(copy, deadline).await.map(without_input), Verb::Remove, ""),
+    let started = match command {
+        VolumeCommand::Backup => client.volume_backup(copy, deadline).await.map(Call::without_input),
+        VolumeCommand::Remove => client.volume_remove(copy, deadline).await.map(Call::without_input),
         VolumeCommand::MoveTo(to) => {
             let request = v1::MoveVolumeRequest { volume: Some(copy), to: to.to_owned() };
-            (client.volume_move(request, deadline).await.map(without_input), Verb::Move, to)
+            client.volume_move(request, deadline).await.map(Call::without_input)
         }
         VolumeCommand::Restore { .. } => {
             let started = client.volume_restore(copy, deadline).await;
-            (started.map(|(input, events)| (Some(Input::Restore(input)), Answers::Volume(events))), Verb::Restore, "")
+            started.map(|(input, events)| Call { input: Some(Input::Restore(input)), answers: Answers::Volume(events) })
         }
     };
     match started {
         // A daemon before 0.0.3 has these commands as actions of `Deploy.Exec`.
         Err(error) if error.code == ErrorCode::VersionIncompatible => {
+            let (verb, to) = match command {
+                VolumeCommand::Backup => (Verb::Backup, ""),
+                VolumeCommand::Remove => (Verb::Remove, ""),
+                VolumeCommand::MoveTo(to) => (Verb::Move, to),
+                VolumeCommand::Restore { .. } => (Verb::Restore, ""),
+            };
             let action = v1::VolumeAction { verb: verb.into(), host: volume.host.clone(), to: to.to_owned() };
             exec(client, (Place::Replica, &volume.engine_name), Action::Volume(action), deadline).await
         }
