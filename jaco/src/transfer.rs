@@ -1,30 +1,30 @@
 //! Carries bytes between blocking code and a call of the daemon, and shows how far that is.
 
 mod call;
+mod local_file;
+mod pipes;
 
-use std::io::{self, BufWriter, Cursor, Read, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::time::Duration;
 
 use jaco_client::Client;
 use jaco_proto::v1::Volume;
 use jaco_proto::v1::exec_start::Action;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 use tokio::sync::mpsc;
 
 use crate::blocking::in_thread;
 use crate::invocation::Invocation;
 pub use crate::progress::Meter;
 use call::{Answer, Answers, Call, Input};
+use pipes::{PieceReader, PieceWriter};
 
 pub use call::{Place, VolumeCommand};
+pub use local_file::{check_replaceable, local};
 
+/// The most bytes in one message.
 pub const PIECE: usize = 64 * 1024;
 const START: Duration = Duration::from_secs(30);
-
-/// The error for a file of this machine.
-pub fn local(error: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::CopyFailed, error.to_string())
-}
 
 /// An action on a container, or a command on a volume.
 pub struct Transfer {
@@ -109,7 +109,7 @@ impl Transfer {
     ) -> Result<(), UserError> {
         let (sender, pieces) = mpsc::channel(4);
         let reading = in_thread(move || {
-            let mut reader = PieceReader(pieces, Cursor::default());
+            let mut reader = PieceReader::new(pieces);
             read(&mut reader).and_then(|()| io::copy(&mut reader, &mut io::sink()))
         });
         while let Some(piece) = self.next().await? {
@@ -127,8 +127,8 @@ impl Transfer {
         mut self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> Result<(), UserError> {
-        let ((sender, mut pieces), input) =
-            (mpsc::channel(4), self.input.take().ok_or_else(|| local("the input has ended"))?);
+        let input = self.input.take().ok_or_else(|| local("the input has ended"))?;
+        let (sender, mut pieces) = mpsc::channel(4);
         let writing = in_thread(move || {
             let mut writer = BufWriter::with_capacity(PIECE, PieceWriter(sender));
             write(&mut writer).and_then(|()| writer.flush())
@@ -161,39 +161,4 @@ impl Transfer {
             never = end => never,
         }
     }
-}
-
-struct PieceReader(mpsc::Receiver<Vec<u8>>, Cursor<Vec<u8>>);
-
-impl Read for PieceReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.1.position() == self.1.get_ref().len() as u64
-            && let Some(piece) = self.0.blocking_recv()
-        {
-            self.1 = Cursor::new(piece);
-        }
-        self.1.read(buffer)
-    }
-}
-
-struct PieceWriter(mpsc::Sender<Vec<u8>>);
-
-impl Write for PieceWriter {
-    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        let piece = &buffer[..buffer.len().min(PIECE)];
-        self.0.blocking_send(piece.to_vec()).map(|()| piece.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// A finished copy is renamed into place, which must not replace something like `/dev/null` or `/dev/stdout`.
-pub fn check_replaceable(path: &std::path::Path) -> std::io::Result<()> {
-    if path.parent() == Some("/dev".as_ref()) || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
-    {
-        return Err(std::io::Error::other("it is no regular file"));
-    }
-    Ok(())
 }
