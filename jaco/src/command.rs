@@ -23,7 +23,6 @@ pub mod job;
 pub mod logs;
 pub mod network;
 pub mod node;
-pub mod node_label;
 pub mod port_forward;
 pub mod ps;
 pub mod push;

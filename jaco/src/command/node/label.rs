@@ -3,13 +3,13 @@
 use jaco_proto::v1::NodeLabelsRequest;
 use jaco_types::{ErrorCode, UserError};
 
-use super::SHORT;
+use crate::command::SHORT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::facts::{Label, Labels};
 use crate::view::simple::Listing;
 
-pub async fn run(hostname: &str, changes: &[String], invocation: &Invocation<'_>) -> Result<(), Failure> {
+pub(super) async fn run(hostname: &str, changes: &[String], invocation: &Invocation<'_>) -> Result<(), Failure> {
     let mut request = NodeLabelsRequest { hostname: hostname.to_owned(), ..Default::default() };
     for change in changes {
         match (change.split_once('='), change.strip_suffix('-')) {

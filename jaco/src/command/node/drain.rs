@@ -1,0 +1,142 @@
+//! `node drain`: moves the replicas off a node, and warns of the data that they leave there.
+
+use jaco_client::Client;
+use jaco_proto::v1::{ListRequest, ListVolumesResponse, NodeDrainRequest, NodeListRequest, NodeState, Volume};
+use jaco_types::{ErrorCode, UserError};
+
+use super::Leaving;
+use crate::command::{SHORT, WAIT};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::view::node_list::Drained;
+use crate::wait::node::{Goal, until_done};
+
+/// The volumes and paths of a node that services use.
+fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
+    let copies = listed.volumes.iter().chain(&listed.missing).chain(&listed.paths);
+    copies.filter(|copy| copy.host == hostname && !copy.services.is_empty()).collect()
+}
+
+/// Those of them that a later list shows without a service.
+fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Iterator<Item = &'a Volume> {
+    used.iter().copied().filter(|copy| {
+        let mut unused = after.volumes.iter().filter(|now| now.services.is_empty());
+        unused.any(|now| now.engine_name == copy.engine_name && now.host == copy.host)
+    })
+}
+
+fn not_listed(hostname: &str, reason: &str) -> String {
+    format!(
+        "the volumes of {hostname} could not be listed: {reason}. Services may go on without their data there; \
+         `jaco volume list` shows the copies that they have left"
+    )
+}
+
+pub(super) async fn run(
+    hostname: &str,
+    Leaving { force, waits }: Leaving,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    // Afterwards no service uses the node's volumes, so the list would not tell which of them were given up.
+    let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await;
+    let before = if force || waits { list().await } else { Ok(Default::default()) };
+    // A node that hangs delays the list, which must not use up the time of the drain.
+    let deadline = invocation.deadline(if waits { WAIT } else { SHORT });
+    let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
+    let hostname = client.node_drain(request, deadline).await?.hostname;
+    // The drain has begun, so a list that fails is no error of the command.
+    let or_warn = |listed: Result<ListVolumesResponse, UserError>| {
+        listed.unwrap_or_else(|error| {
+            invocation.warn(&not_listed(&hostname, &error.message));
+            ListVolumesResponse::default()
+        })
+    };
+    let before = or_warn(before);
+    let used = used_copies(&before, &hostname);
+    // The volumes of a silent node are listed as missing only once it counts as down.
+    if used.is_empty()
+        && let Some(reason) = before.unanswered.get(&hostname)
+    {
+        invocation.warn(&not_listed(&hostname, reason));
+    }
+    let warn_of = |copy: &Volume| {
+        let name = crate::view::volume::name(copy);
+        let services = copy.services.join(", ");
+        invocation.warn(&format!(
+            "{services} goes on without {name} of {hostname}. To go back to that data, run \
+             `jaco node uncordon {hostname}` and `jaco volume use {name} --node {hostname}`"
+        ));
+    };
+    if force {
+        used.iter().copied().for_each(warn_of);
+    }
+    let progress = if waits { Some(until_done(&client, &hostname, Goal::Drained, deadline).await?) } else { None };
+    // Without --force only the services with `reschedule: always` leave their data.
+    if !force && !used.is_empty() {
+        left_copies(&used, &or_warn(list().await)).for_each(warn_of);
+    }
+    let mut view = Drained::new(hostname.clone(), progress);
+    if force {
+        let volumes = or_warn(list().await).volumes;
+        view.kept_volumes =
+            volumes.iter().filter(|volume| volume.host == hostname).map(crate::view::volume::name).collect();
+    }
+    invocation.printer().show(&view)?;
+    if view.staying.is_empty() {
+        return Ok(());
+    }
+    let names = view.staying.into_keys().collect::<Vec<_>>().join(",");
+    Err(still_runs(&client, &hostname, &names, force, invocation).await.into())
+}
+
+/// The error for the replicas `names`, which cannot leave the node, with the ways out.
+async fn still_runs(
+    client: &Client,
+    hostname: &str,
+    names: &str,
+    force: bool,
+    invocation: &Invocation<'_>,
+) -> UserError {
+    let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await.unwrap_or_default().nodes;
+    let is_down = nodes.iter().any(|node| node.hostname == hostname && node.status() == NodeState::Down);
+    let way_out = if force {
+        ""
+    } else if is_down {
+        "; it is down, so `jaco volume restore --node` brings a backup to another node, and --force starts on empty volumes"
+    } else {
+        "; `jaco volume move` brings data to another node, and --force starts on empty volumes"
+    };
+    UserError::new(
+        ErrorCode::DrainNoPlacement,
+        format!("{hostname} gets no new replicas, but still runs {names}{way_out}"),
+    )
+    .with("hostname", hostname)
+    .with("replicas", names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drain_names_the_copies_that_their_services_have_left() {
+        let copy = |name: &str, host: &str, is_used: bool| Volume {
+            engine_name: name.into(),
+            host: host.into(),
+            services: Vec::from_iter(is_used.then(|| "db".to_owned())),
+            ..Default::default()
+        };
+        let list = |is_used| ListVolumesResponse {
+            volumes: vec![
+                copy("left", "a", is_used),
+                copy("stays", "a", true),
+                copy("old", "a", false),
+                copy("left", "b", is_used),
+            ],
+            ..Default::default()
+        };
+        let (before, after) = (list(true), list(false));
+        assert_eq!(Vec::from_iter(left_copies(&used_copies(&before, "a"), &after)), [&copy("left", "a", true)]);
+    }
+}

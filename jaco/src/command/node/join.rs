@@ -1,0 +1,97 @@
+//! `node issue-join-token` and `node join`: let a machine become a node of the cluster.
+
+use std::time::Duration;
+
+use clap::Args;
+use jaco_client::secrets;
+use jaco_proto::v1::{IssueJoinTokenRequest, NodeJoinRequest, NodeState};
+
+use crate::command::{BEGIN, SHORT};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::systemd;
+use crate::text::parse_duration;
+use crate::view::node_list::{JoinToken, Joined};
+use crate::view::node_state;
+use crate::wait::daemon_ready;
+
+/// Flags of `node join`.
+#[derive(Debug, Args)]
+pub struct JoinArguments {
+    /// Any node's API.
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_peer)]
+    peer: String,
+    /// Do not make systemd start jacod at boot.
+    #[arg(long)]
+    no_systemd_enable: bool,
+}
+
+/// The longest time for which a join token can be valid.
+const LONGEST_VALIDITY: Duration = Duration::from_secs(7 * 24 * 3600);
+
+pub(super) fn parse_validity(text: &str) -> Result<Duration, String> {
+    let validity = parse_duration(text)?;
+    if validity < Duration::from_secs(1) || validity > LONGEST_VALIDITY {
+        return Err("a join token is good for 1s to 7d".to_owned());
+    }
+    Ok(validity)
+}
+
+/// `host:port`, an IPv6 address in brackets.
+fn parse_peer(text: &str) -> Result<String, String> {
+    let port =
+        text.rsplit_once(':').filter(|(host, _)| !host.is_empty() && (!host.contains(':') || host.ends_with(']')));
+    match port.map(|(_, port)| port.parse::<u16>()) {
+        Some(Ok(port)) if port > 0 => Ok(text.to_owned()),
+        Some(Ok(_) | Err(_)) | None => Err("it is host:port of a member's API, port 7000 by default".to_owned()),
+    }
+}
+
+pub(super) async fn issue_token(ttl: Duration, show_ca: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let secret = secrets::new_token()?;
+    let request = IssueJoinTokenRequest {
+        token_hash: secret.hash().to_string(),
+        ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+        request_id: None,
+    };
+    let answer = client.issue_join_token(request, invocation.deadline(SHORT)).await?;
+    let token = secrets::join_token(&secret, &answer.ca_fingerprint)?;
+    let needs_sudo = !rustix::process::geteuid().is_root() || std::path::Path::new("/usr/bin/sudo").exists();
+    invocation.printer().show(&JoinToken { needs_sudo, ..JoinToken::new(token, answer, show_ca) })
+}
+
+pub(super) async fn run(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(BEGIN);
+    let token = invocation.join_token()?;
+    let client = invocation.connect_locally().await?;
+    let request = NodeJoinRequest { peer: arguments.peer.clone(), token, server_name: invocation.server_name() };
+    let answer = client.node_join(request, deadline).await?;
+    if !answer.address_note.is_empty() {
+        invocation.note(&answer.address_note);
+    }
+    let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
+    let status = daemon_ready::until_initialized(invocation, deadline).await?;
+    let own = status.nodes.iter().find(|node| node.hostname == answer.hostname);
+    let state = own.map(|node| node_state(node.status)).transpose()?;
+    let others =
+        status.nodes.iter().filter(|node| node.hostname != answer.hostname && node.status() == NodeState::Ready);
+    let others = Vec::from_iter(others.map(|node| node.hostname.as_str()));
+    let has_mesh = status.feature_level >= jaco_types::ClusterMeta::MESH_LEVEL && !others.is_empty();
+    let mesh_problem = if has_mesh { crate::wait::mesh::problem(&others, invocation).await } else { None };
+    if let Some(problem) = &mesh_problem {
+        invocation.warn(&format!(
+            "this node has joined, but its containers do not reach those of other nodes: {problem}. \
+             `jaco doctor` checks it again"
+        ));
+    }
+    let view = Joined {
+        cluster_id: answer.cluster_id,
+        hostname: answer.hostname,
+        status: state.unwrap_or(jaco_types::NodeState::Joining),
+        systemd_enabled: unit.enabled,
+        unit: unit.text,
+        mesh_problem,
+    };
+    invocation.printer().show(&view)
+}

@@ -1,0 +1,54 @@
+//! `node remove`: takes a node out of the cluster, and warns of the data and the keys that it had.
+
+use jaco_proto::v1::{ListRequest, ListVolumesResponse, NodeListRequest, NodeRemoveRequest};
+
+use super::Leaving;
+use crate::command::{SHORT, WAIT};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::view::node_list::Removed;
+use crate::wait::node::{Goal, until_done};
+
+pub(super) async fn run(
+    hostname: &str,
+    Leaving { force, waits }: Leaving,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let deadline = invocation.deadline(if waits { WAIT } else { SHORT });
+    let client = invocation.connect().await?;
+    let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?.nodes;
+    let request = NodeRemoveRequest { hostname: hostname.to_owned(), force, request_id: None };
+    let hostname = client.node_remove(request, deadline).await?.hostname;
+    let (removed, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.hostname == hostname);
+    if let [removed] = removed.as_slice() {
+        // This is done before the wait, which may fail when the removed node is the one that this client is connected to.
+        invocation.replace_node_in_context(
+            &removed.grpc_address,
+            others.into_iter().map(|node| node.grpc_address).collect(),
+        )?;
+    }
+    let progress = if waits { Some(until_done(&client, &hostname, Goal::Removed, deadline).await?) } else { None };
+    invocation.printer().show(&Removed::new(hostname.clone(), force, progress))?;
+    // The removal has succeeded, also if this client was connected to that node and gets no list any more.
+    if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
+        warn_of_lost_data(&listed, &hostname, invocation);
+    }
+    invocation.note(&format!(
+        "{hostname} had a copy of the cluster's keys. If its disk may be in other hands, replace the certificate \
+         authority: jaco cluster rotate-ca"
+    ));
+    Ok(())
+}
+
+fn warn_of_lost_data(listed: &ListVolumesResponse, hostname: &str, invocation: &Invocation<'_>) {
+    let ways_out = [
+        (&listed.missing, "`jaco volume restore`, `use` or `start-empty`"),
+        (&listed.paths, "`jaco volume use` or `start-empty`"),
+    ];
+    for (copies, commands) in ways_out {
+        for copy in copies.iter().filter(|copy| copy.host == hostname && !copy.services.is_empty()) {
+            let name = crate::view::volume::name(copy);
+            invocation.warn(&format!("{name} was on {hostname}; its replica waits for {commands}"));
+        }
+    }
+}
