@@ -1,0 +1,83 @@
+//! Tells what a path that the user has named is: a folder, a `jaco.yaml` or a compose file.
+
+use std::path::Path;
+
+use jaco_manifest::yaml::{Budget, load};
+use jaco_manifest::{Disk, Files, ReadError};
+use jaco_types::UserError;
+
+use super::path_text::{file_name, quote, wrong};
+
+/// The kinds of paths that a user can name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Folder,
+    Jaco,
+    Compose,
+}
+
+pub(super) fn kind_of(path: &str) -> Result<Kind, UserError> {
+    let text = match Disk::new(".").read(path) {
+        Ok(text) => text,
+        Err(ReadError::NotAFile) if Path::new(path).is_dir() => return Ok(Kind::Folder),
+        Err(ReadError::NotFound) => return Err(missing(path)),
+        Err(error) => return Err(wrong(&format!("{}: {error}", quote(path)), path)),
+    };
+    if text.starts_with(b"apiVersion:") || text.windows(12).any(|part| part == b"\napiVersion:") {
+        let text = format!("{} is a Kubernetes manifest; JACO deploys compose files", quote(path));
+        return Err(wrong(&text, path));
+    }
+    Ok(kind_by_content(path, &text))
+}
+
+/// Tells the two kinds of files apart by their keys. The file's name decides when the keys do
+/// not, or when the text is invalid.
+fn kind_by_content(path: &str, text: &[u8]) -> Kind {
+    let by_name = if file_name(path).starts_with("jaco.") { Kind::Jaco } else { Kind::Compose };
+    let Ok(node) = load(path, text, Budget::default()) else { return by_name };
+    let has = |keys: &[&str]| keys.iter().any(|key| node.get(key).is_some());
+    let services = node.get("services");
+    if has(&["deployment", "routes", "acme", "acme_email"]) || services.is_some_and(|node| node.as_list().is_some()) {
+        Kind::Jaco
+    } else if has(&["name", "include", "version"]) || services.is_some_and(|node| node.as_map().is_some()) {
+        Kind::Compose
+    } else {
+        by_name
+    }
+}
+
+fn missing(path: &str) -> UserError {
+    let reason = if path == "-" {
+        "standard input is not read: write the text to a file first".to_owned()
+    } else if path.contains("://") {
+        format!("{} is not on this machine: download it first", quote(path))
+    } else if path.contains(['/', '.']) {
+        format!("there is no file or folder {}", quote(path))
+    } else {
+        format!(
+            "there is no file or folder {}; files belong here and not names, as a deployment is applied as a whole",
+            quote(path)
+        )
+    };
+    wrong(&reason, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_told_apart_by_their_content_and_else_by_their_name() {
+        for (path, text, kind) in [
+            ("jaco.yaml", "services: {web: {image: a}}", Kind::Compose),
+            ("compose.yml", "deployment: shop", Kind::Jaco),
+            ("x.yml", "services: [{name: web, replicas: 2}]", Kind::Jaco),
+            ("x.yml", "name: shop\nservices: {}", Kind::Compose),
+            ("jaco.yaml", "", Kind::Jaco),
+            ("jaco.yaml", "deployment: [", Kind::Jaco),
+            ("stack.yml", "services: [", Kind::Compose),
+        ] {
+            assert_eq!(kind_by_content(path, text.as_bytes()), kind, "{path}: {text}");
+        }
+    }
+}
