@@ -1,12 +1,13 @@
 //! Formats the output of `audit`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use jaco_proto::v1;
 use serde::Serialize;
 
 use super::{pairs, upper};
-use crate::printable::Printable;
+use crate::printable::{Printable, Tabular};
 use crate::screen::Screen;
 use crate::table::{Table, or_dash};
 use crate::text::{one_line, timestamp, timestamp_seconds};
@@ -74,7 +75,9 @@ impl Printable for Event {
 #[serde(transparent)]
 pub struct List(pub Vec<Event>);
 
-impl List {
+impl Tabular for List {
+    const WRAPS_LAST_COLUMN: bool = true;
+
     fn layout(&self) -> Table {
         let mut table = Table::new(&["TS", "TYPE", "IDENTITY", "RAFT_INDEX", "PAYLOAD"]);
         for event in &self.0 {
@@ -82,18 +85,8 @@ impl List {
         }
         table
     }
-}
 
-impl Printable for List {
-    fn table(&self) -> String {
-        self.layout().render()
-    }
-
-    fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit_and_wrap(screen)
-    }
-
-    fn quiet(&self) -> String {
-        self.0.iter().map(Printable::quiet).collect()
+    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+        self.0.iter().map(|event| one_line(&event.kind))
     }
 }

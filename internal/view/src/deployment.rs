@@ -1,6 +1,7 @@
 //! Formats deployments for `status`, `get deployments` and `get deployment`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use jaco_proto::v1;
 use jaco_types::{DeploymentStatus, UserError};
@@ -9,7 +10,7 @@ use serde::Serialize;
 use super::autoscaling::Autoscaling;
 use super::{deployment_status, pairs, upper};
 use crate::preview::Preview;
-use crate::printable::Printable;
+use crate::printable::{Printable, Tabular};
 use crate::screen::{Screen, Tone, wrapped};
 use crate::table::{Table, or_dash};
 use crate::text::natural;
@@ -150,7 +151,7 @@ impl TryFrom<v1::GetDeploymentsResponse> for List {
     }
 }
 
-impl List {
+impl Tabular for List {
     fn layout(&self) -> Table {
         let mut table = Table::new(&["DEPLOYMENT", "REVISION", "PREVIOUS", "STATUS", "SERVICES"]);
         let mut rows: Vec<&Row> = self.0.iter().collect();
@@ -166,19 +167,9 @@ impl List {
         }
         table
     }
-}
 
-impl Printable for List {
-    fn table(&self) -> String {
-        self.layout().render()
-    }
-
-    fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
-    }
-
-    fn quiet(&self) -> String {
-        self.0.iter().map(|row| format!("{}\n", row.name)).collect()
+    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+        self.0.iter().map(|row| &row.name)
     }
 }
 

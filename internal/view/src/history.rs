@@ -1,11 +1,12 @@
 //! Formats the output of `history`.
 
+use std::fmt::Display;
+
 use jaco_proto::v1;
 use serde::Serialize;
 
 use super::upper;
-use crate::printable::Printable;
-use crate::screen::Screen;
+use crate::printable::Tabular;
 use crate::table::Table;
 use crate::text::{timestamp, timestamp_seconds};
 
@@ -44,7 +45,7 @@ impl From<v1::HistoryResponse> for History {
     }
 }
 
-impl History {
+impl Tabular for History {
     fn layout(&self) -> Table {
         let mut table = Table::new(&["REVISION", "APPLIED_AT", "IDENTITY", "KIND", "RESULT"]);
         for row in &self.revisions {
@@ -58,18 +59,8 @@ impl History {
         }
         table
     }
-}
 
-impl Printable for History {
-    fn table(&self) -> String {
-        self.layout().render()
-    }
-
-    fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
-    }
-
-    fn quiet(&self) -> String {
-        self.revisions.iter().map(|row| format!("{}\n", row.revision)).collect()
+    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+        self.revisions.iter().map(|row| row.revision)
     }
 }

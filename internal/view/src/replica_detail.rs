@@ -1,6 +1,7 @@
 //! Formats replicas for `get replicas` and `get replica`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use jaco_proto::v1;
 use jaco_types::{ReplicaState, Urgency, UserError};
@@ -9,7 +10,7 @@ use serde::Serialize;
 use super::mishaps::Mishaps;
 use super::replica::{Pull, reason};
 use super::{explain, pairs, replica_state, upper};
-use crate::printable::Printable;
+use crate::printable::{Printable, Tabular};
 use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
 use crate::text::{natural, timestamp};
@@ -206,7 +207,7 @@ impl TryFrom<v1::GetReplicasResponse> for List {
     }
 }
 
-impl List {
+impl Tabular for List {
     fn layout(&self) -> Table {
         let mut table = Table::new(&["REPLICA_ID", "DEPLOYMENT", "SERVICE", "STATE", "HOST", "RESTARTS", "IMAGE"]);
         let mut replicas: Vec<&Detail> = self.0.iter().collect();
@@ -224,18 +225,8 @@ impl List {
         }
         table
     }
-}
 
-impl Printable for List {
-    fn table(&self) -> String {
-        self.layout().render()
-    }
-
-    fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
-    }
-
-    fn quiet(&self) -> String {
-        self.0.iter().map(|replica| format!("{}\n", replica.id)).collect()
+    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+        self.0.iter().map(|replica| &replica.id)
     }
 }

@@ -1,12 +1,13 @@
 //! Formats routes for `status`, `get routes` and `get route`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use jaco_proto::v1;
 use serde::Serialize;
 
 use super::upper;
-use crate::printable::Printable;
+use crate::printable::{Printable, Tabular};
 use crate::screen::Screen;
 use crate::table::Table;
 
@@ -88,7 +89,7 @@ impl From<v1::GetRoutesResponse> for List {
     }
 }
 
-impl List {
+impl Tabular for List {
     fn layout(&self) -> Table {
         let mut table = Table::new(&["DOMAIN", "PATH", "DEPLOYMENT", "SERVICE", "PORT", "TLS", "STRIP_PATH", "HOSTS"]);
         for route in &self.0 {
@@ -97,19 +98,9 @@ impl List {
         }
         table
     }
-}
 
-impl Printable for List {
-    fn table(&self) -> String {
-        self.layout().render()
-    }
-
-    fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
-    }
-
-    fn quiet(&self) -> String {
-        self.0.iter().map(|route| format!("{}{}\n", route.domain, shown_path(&route.path))).collect()
+    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+        self.0.iter().map(|route| format!("{}{}", route.domain, shown_path(&route.path)))
     }
 }
 

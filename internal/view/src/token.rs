@@ -1,5 +1,6 @@
 //! Formats the output of `token issue`, `token revoke`, `token list` and `whoami`.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 
 use jaco_proto::v1;
@@ -7,8 +8,7 @@ use jaco_types::{Role, UserError};
 use serde::Serialize;
 
 use super::{newer_daemon, out_of_range};
-use crate::printable::Printable;
-use crate::screen::Screen;
+use crate::printable::{Printable, Tabular};
 use crate::table::{Table, or_dash};
 use crate::text::{timestamp, timestamp_seconds};
 
@@ -115,7 +115,7 @@ fn reached(deployments: &[String]) -> String {
     if deployments.is_empty() { "*".to_owned() } else { deployments.join(",") }
 }
 
-impl Tokens {
+impl Tabular for Tokens {
     fn layout(&self) -> Table {
         let mut table = Table::new(&["IDENTITY", "ISSUED", "REVOKED", "PRIVILEGED", "ROLE", "DEPLOYMENTS"]);
         for row in &self.tokens {
@@ -130,19 +130,9 @@ impl Tokens {
         }
         table
     }
-}
 
-impl Printable for Tokens {
-    fn table(&self) -> String {
-        self.layout().render()
-    }
-
-    fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
-    }
-
-    fn quiet(&self) -> String {
-        self.tokens.iter().map(|row| format!("{}\n", row.identity)).collect()
+    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+        self.tokens.iter().map(|row| &row.identity)
     }
 }
 

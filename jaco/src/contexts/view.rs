@@ -1,5 +1,6 @@
 //! Formats the output of `context list`, `context use` and `context import`.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 
 use serde::Serialize;
@@ -7,8 +8,8 @@ use serde::Serialize;
 use crate::contexts::Clusters;
 use crate::printer::Printable;
 use crate::table::Table;
-use crate::terminal::Screen;
 use crate::text::timestamp_seconds;
+use crate::view::printable::Tabular;
 
 /// A context, without its secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -49,7 +50,7 @@ impl From<Clusters> for Contexts {
     }
 }
 
-impl Contexts {
+impl Tabular for Contexts {
     fn layout(&self) -> Table {
         let mut table = Table::new(&["CONTEXT", "SERVERS", "LOGIN", "ENDS"]);
         for row in &self.contexts {
@@ -64,19 +65,9 @@ impl Contexts {
         }
         table
     }
-}
 
-impl Printable for Contexts {
-    fn table(&self) -> String {
-        self.layout().render()
-    }
-
-    fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
-    }
-
-    fn quiet(&self) -> String {
-        self.contexts.iter().map(|row| format!("{}\n", row.name)).collect()
+    fn subjects(&self) -> impl Iterator<Item = impl Display> {
+        self.contexts.iter().map(|row| &row.name)
     }
 }
 
