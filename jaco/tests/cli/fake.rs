@@ -2,6 +2,9 @@
 
 mod cluster;
 mod deployments;
+mod remote;
+mod samples;
+mod script;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -25,122 +28,13 @@ use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tonic::{Request, Response, Status};
 
+pub use self::remote::Remote;
+pub use self::samples::{FINGERPRINT, apply_answer, audit_event, line, member, state};
+pub use self::script::Script;
 use crate::fake_volumes::FakeVolumes;
 use crate::tls;
 
 pub type Stream<T> = Pin<Box<dyn tokio_stream::Stream<Item = Result<T, Status>> + Send>>;
-
-/// The answers of the daemon, and the requests that it received.
-pub struct Script {
-    /// Errors that the next changes get before one succeeds.
-    pub refusals: Mutex<VecDeque<UserError>>,
-    /// Request ids of the changes that arrived, refused ones included.
-    pub request_ids: Mutex<Vec<RequestId>>,
-    /// The last `apply` that arrived.
-    pub applied: Mutex<Option<ApplyRequest>>,
-    /// The deployment that the caller may not see.
-    pub hidden: Mutex<Option<String>>,
-    /// The active revisions, by deployment.
-    pub active: Mutex<std::collections::BTreeMap<String, GetDeploymentResponse>>,
-    /// The answer to `apply`.
-    pub apply: Mutex<ApplyResponse>,
-    /// The state; `None` is `deployment_not_found`.
-    pub status: Mutex<Option<StatusResponse>>,
-    /// Log events; the stream goes on for ever when the request asks to follow.
-    pub logs: Mutex<Vec<LogsResponse>>,
-    /// Log streams end after their lines, also when the request asks to follow.
-    pub logs_end: Mutex<bool>,
-    /// Sizes of the terminal of `exec`.
-    pub exec_sizes: Mutex<Vec<TerminalSize>>,
-    /// The requests of `logs`.
-    pub log_requests: Mutex<Vec<LogsRequest>>,
-    /// The audit log; following goes on for ever after it.
-    pub audit: Mutex<Vec<AuditEvent>>,
-    /// The requests of `audit`.
-    pub audit_requests: Mutex<Vec<AuditQueryRequest>>,
-    /// The answer to `backup`.
-    pub backup: Mutex<Vec<BackupResponse>>,
-    /// The last request of `cluster init`.
-    pub init: Mutex<Option<InitRequest>>,
-    /// How many more requests for the status are answered with "no cluster".
-    pub beginning: Mutex<usize>,
-    /// The last request of `node join`.
-    pub joined: Mutex<Option<NodeJoinRequest>>,
-    /// The last request of `node issue-join-token`.
-    pub join_token: Mutex<Option<IssueJoinTokenRequest>>,
-    /// The last request of `token issue`.
-    pub issued: Mutex<Option<IssueTokenRequest>>,
-    /// The last request of `node remove`.
-    pub removed: Mutex<Option<NodeRemoveRequest>>,
-    /// The progress of a node operation, one answer after the other; the last one stays.
-    pub progress: Mutex<VecDeque<NodeProgressResponse>>,
-    /// The `authorization` of each call that came over TLS.
-    pub authorizations: Mutex<Vec<Option<String>>>,
-    /// Whether `cluster status` never gets an answer.
-    pub hangs: Mutex<bool>,
-    /// How long the daemon has been without a majority, as answers to reads say; milliseconds.
-    pub stale: Mutex<Option<u64>>,
-    /// The nodes of the cluster.
-    pub members: Mutex<Vec<NodeInfo>>,
-    /// The diagnostics of each node, by host name. A node that is missing here does not answer.
-    pub diagnoses: Mutex<BTreeMap<String, Vec<DiagnosticFile>>>,
-    /// Whether watches end after their first status, as remote ones do on a node without a majority.
-    pub is_cut_off: Mutex<bool>,
-    /// Whether this is a daemon of the release before, which cannot watch the status.
-    pub is_older: Mutex<bool>,
-    /// The answers about volumes.
-    pub volumes: Arc<FakeVolumes>,
-    events: Mutex<Option<broadcast::Sender<()>>>,
-    watchers: Mutex<usize>,
-}
-
-impl Script {
-    /// Sets the state, and sends an event to all watches. `None`: the deployment is gone.
-    pub fn change(&self, status: impl Into<Option<StatusResponse>>) {
-        *self.status.lock().unwrap() = status.into();
-        self.events.lock().unwrap().as_ref().unwrap().send(()).ok();
-    }
-
-    /// Ends every watch and refuses new ones.
-    pub fn end_watches(&self) {
-        *self.events.lock().unwrap() = None;
-    }
-
-    /// How many watches were begun.
-    pub fn watchers(&self) -> usize {
-        *self.watchers.lock().unwrap()
-    }
-
-    /// Begins a watch: an item for each change.
-    fn watch(&self) -> Result<BroadcastStream<()>, Status> {
-        let events = self.events.lock().unwrap().as_ref().map(broadcast::Sender::subscribe);
-        let events = events.ok_or_else(|| Status::unavailable("going away"))?;
-        *self.watchers.lock().unwrap() += 1;
-        Ok(BroadcastStream::new(events))
-    }
-
-    fn note_authorization<T>(&self, request: &Request<T>) {
-        let value = request.metadata().get("authorization").map(|value| value.to_str().unwrap().to_owned());
-        self.authorizations.lock().unwrap().push(value);
-    }
-
-    /// The answer to a read, marked as out of date if `stale` is set.
-    fn read<T>(&self, answer: T) -> Response<T> {
-        let mut response = Response::new(answer);
-        if let Some(millis) = *self.stale.lock().unwrap() {
-            response.metadata_mut().insert(jaco_proto::STALE_HEADER, millis.into());
-        }
-        response
-    }
-
-    fn check_change(&self, id: Option<RequestId>) -> Result<(), Status> {
-        self.request_ids.lock().unwrap().push(id.expect("a change has a request id"));
-        match self.refusals.lock().unwrap().pop_front() {
-            Some(error) => Err(jaco_proto::to_status(&error)),
-            None => Ok(()),
-        }
-    }
-}
 
 /// A running fake daemon; it stops when dropped.
 pub struct Fake {
@@ -154,39 +48,7 @@ impl Fake {
     /// Starts a daemon with an empty state.
     pub fn start() -> Fake {
         let directory = tempfile::tempdir().unwrap();
-        let script = Arc::new(Script {
-            hidden: Mutex::default(),
-            active: Mutex::default(),
-            refusals: Mutex::default(),
-            request_ids: Mutex::default(),
-            applied: Mutex::default(),
-            apply: Mutex::new(apply_answer()),
-            status: Mutex::new(Some(StatusResponse::default())),
-            logs: Mutex::default(),
-            logs_end: Mutex::default(),
-            exec_sizes: Mutex::default(),
-            log_requests: Mutex::default(),
-            audit: Mutex::default(),
-            audit_requests: Mutex::default(),
-            backup: Mutex::default(),
-            init: Mutex::default(),
-            beginning: Mutex::default(),
-            joined: Mutex::default(),
-            join_token: Mutex::default(),
-            issued: Mutex::default(),
-            removed: Mutex::default(),
-            progress: Mutex::default(),
-            authorizations: Mutex::default(),
-            hangs: Mutex::default(),
-            stale: Mutex::default(),
-            members: Mutex::new(vec![member()]),
-            diagnoses: Mutex::default(),
-            is_cut_off: Mutex::default(),
-            is_older: Mutex::default(),
-            volumes: Arc::default(),
-            events: Mutex::new(Some(broadcast::channel(16).0)),
-            watchers: Mutex::default(),
-        });
+        let script = Arc::new(Script::new());
         let (stop, thread) = serve(script.clone(), directory.path().join("jaco.sock"));
         Fake { script, directory, stop: Some(stop), thread: Some(thread) }
     }
@@ -241,61 +103,6 @@ fn router(service: &Service) -> Router {
         .add_service(WatchServer::new(service.clone()))
 }
 
-/// A port of a fake daemon for remote clients. Dropping this closes it.
-pub struct Remote {
-    pub address: std::net::SocketAddr,
-    /// PEM of the authority's certificate.
-    pub authority: String,
-    /// Its fingerprint.
-    pub fingerprint: String,
-    /// Certificate and key of an operator, PEM.
-    pub operator: (String, String),
-    stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Remote {
-    /// Serves the answers of a fake daemon over TLS, with a certificate for its real address.
-    pub fn start(fake: &Fake) -> Remote {
-        Remote::of_node(fake, "n1", "127.0.0.1")
-    }
-
-    /// The same, with a certificate for this host name and this address.
-    pub fn of_node(fake: &Fake, hostname: &str, address: &str) -> Remote {
-        let (authority, acceptor) = tls::acceptor(hostname, address);
-        let (stop, stopped) = oneshot::channel();
-        let (ready, is_ready) = std::sync::mpsc::channel();
-        let service = Service(fake.script.clone());
-        let thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async {
-                let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-                ready.send(listener.local_addr().unwrap()).unwrap();
-                let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener)
-                    .then(move |stream| tls::accept(acceptor.clone(), stream));
-                tokio::select! {
-                    result = router(&service).serve_with_incoming(incoming) => result.unwrap(),
-                    _ = stopped => {}
-                }
-            });
-        });
-        let address = is_ready.recv().unwrap();
-        let fingerprint = authority.fingerprint().to_string();
-        let operator = tls::operator(&authority, "ci", (0, 365));
-        let authority = authority.certificate().to_pem();
-        Remote { address, authority, fingerprint, operator, stop: Some(stop), thread: Some(thread) }
-    }
-}
-
-impl Drop for Remote {
-    fn drop(&mut self) {
-        if let (Some(stop), Some(thread)) = (self.stop.take(), self.thread.take()) {
-            stop.send(()).ok();
-            thread.join().ok();
-        }
-    }
-}
-
 impl Drop for Fake {
     fn drop(&mut self) {
         if let (Some(stop), Some(thread)) = (self.stop.take(), self.thread.take()) {
@@ -303,83 +110,6 @@ impl Drop for Fake {
             thread.join().ok();
         }
     }
-}
-
-/// Revision 5 of `shop`, attempt 8, at index 90.
-pub fn apply_answer() -> ApplyResponse {
-    ApplyResponse {
-        compose_volumes: Vec::new(),
-        knows_compose_data: true,
-        needed_builds: Vec::new(),
-        knows_builds: true,
-        preview: None,
-        deployment: "shop".into(),
-        applied_revision: 5,
-        previous_revision: Some(4),
-        changed: true,
-        diff: Some(Diff { adds: vec![DiffItem { kind: "service".into(), name: "web".into() }], ..Diff::default() }),
-        remarks: Vec::new(),
-        index: 90,
-        attempt: 8,
-    }
-}
-
-/// The state of `shop` with one replica.
-pub fn state(status: DeploymentStatus, replica: ReplicaState) -> StatusResponse {
-    StatusResponse {
-        deployments: vec![Deployment {
-            name: "shop".into(),
-            applied_revision: 5,
-            previous_revision: Some(4),
-            status: status.into(),
-            attempt: 8,
-            ..Deployment::default()
-        }],
-        replicas: vec![Replica {
-            id: "shop-web-0".into(),
-            deployment: "shop".into(),
-            service: "web".into(),
-            index: "0".into(),
-            state: replica.into(),
-            host: "n1".into(),
-            image: "web:1".into(),
-            revision: 5,
-            spec_current: true,
-            attempt: 8,
-            ..Replica::default()
-        }],
-        index: 90,
-        ..StatusResponse::default()
-    }
-}
-
-/// The fingerprint of the authority.
-pub const FINGERPRINT: &str = "abababababababababababababababababababababababababababababababab";
-
-/// The only node.
-pub fn member() -> NodeInfo {
-    NodeInfo {
-        hostname: "n1".into(),
-        address: "10.0.0.1".into(),
-        grpc_address: "10.0.0.1:7000".into(),
-        status: NodeState::Joining.into(),
-        suffrage: Suffrage::Voter.into(),
-        version: "0.0.1".into(),
-        ..NodeInfo::default()
-    }
-}
-
-/// A log line.
-pub fn line(text: &str) -> LogsResponse {
-    let line = LogLine {
-        replica_id: "shop-web-0".into(),
-        host: "n1".into(),
-        stream: "stdout".into(),
-        ts_ms: 1_700_000_000_000,
-        line: text.into(),
-        ..LogLine::default()
-    };
-    LogsResponse { event: Some(logs_response::Event::Line(line)) }
 }
 
 #[derive(Clone)]
@@ -392,16 +122,4 @@ pub fn not_found() -> Status {
 
 fn not_here<T>() -> Result<Response<T>, Status> {
     Err(Status::unimplemented("not part of the fake"))
-}
-
-/// An event at this index.
-pub fn audit_event(raft_index: u64, kind: &str, payload: &[(&str, &str)]) -> AuditEvent {
-    AuditEvent {
-        r#type: kind.into(),
-        identity: "local".into(),
-        ts_ms: 1_700_000_000_000,
-        raft_index,
-        sequence: 0,
-        payload: payload.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
-    }
 }

@@ -1,0 +1,58 @@
+//! Serves the fake daemon over TLS, on a port of the loopback address.
+
+use super::*;
+
+/// A port of a fake daemon for remote clients. Dropping this closes it.
+pub struct Remote {
+    pub address: std::net::SocketAddr,
+    /// PEM of the authority's certificate.
+    pub authority: String,
+    /// Its fingerprint.
+    pub fingerprint: String,
+    /// Certificate and key of an operator, PEM.
+    pub operator: (String, String),
+    stop: Option<oneshot::Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Remote {
+    /// Serves the answers of a fake daemon over TLS, with a certificate for its real address.
+    pub fn start(fake: &Fake) -> Remote {
+        Remote::of_node(fake, "n1", "127.0.0.1")
+    }
+
+    /// The same, with a certificate for this host name and this address.
+    pub fn of_node(fake: &Fake, hostname: &str, address: &str) -> Remote {
+        let (authority, acceptor) = tls::acceptor(hostname, address);
+        let (stop, stopped) = oneshot::channel();
+        let (ready, is_ready) = std::sync::mpsc::channel();
+        let service = Service(fake.script.clone());
+        let thread = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async {
+                let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+                ready.send(listener.local_addr().unwrap()).unwrap();
+                let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener)
+                    .then(move |stream| tls::accept(acceptor.clone(), stream));
+                tokio::select! {
+                    result = router(&service).serve_with_incoming(incoming) => result.unwrap(),
+                    _ = stopped => {}
+                }
+            });
+        });
+        let address = is_ready.recv().unwrap();
+        let fingerprint = authority.fingerprint().to_string();
+        let operator = tls::operator(&authority, "ci", (0, 365));
+        let authority = authority.certificate().to_pem();
+        Remote { address, authority, fingerprint, operator, stop: Some(stop), thread: Some(thread) }
+    }
+}
+
+impl Drop for Remote {
+    fn drop(&mut self) {
+        if let (Some(stop), Some(thread)) = (self.stop.take(), self.thread.take()) {
+            stop.send(()).ok();
+            thread.join().ok();
+        }
+    }
+}
