@@ -139,3 +139,35 @@ fn a_terminal_passes_every_key_and_its_size_and_is_restored() {
         assert!(!is_raw(&theirs), "{signal:?} left the terminal as the command had it");
     }
 }
+
+/// A file with this text, as standard input.
+fn file_with(text: &str) -> File {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    file.reopen().unwrap()
+}
+
+#[test]
+fn the_capital_t_of_compose_passes_the_input_on_without_a_terminal() {
+    let fake = Fake::start();
+    for verb in ["exec", "run"] {
+        let end = run(jaco_at(&fake.socket(), &[verb, "-T", "shop/web", "psql"]).stdin(file_with("select")));
+        assert_eq!((end.code, end.stdout.as_str()), (6, "select"), "{verb}: {end:?}");
+        assert!(!end.stderr.contains("Warning"), "{verb}: {end:?}");
+    }
+    assert_eq!(*fake.script.exec_sizes.lock().unwrap(), []);
+}
+
+#[test]
+fn a_file_on_standard_input_that_is_not_passed_on_gets_a_warning() {
+    let fake = Fake::start();
+    let warns = |input: Stdio| {
+        let end = run(jaco_at(&fake.socket(), &["exec", "shop/web", "psql"]).stdin(input));
+        assert_eq!((end.code, end.stdout.as_str()), (0, ""), "{end:?}");
+        end.stderr.starts_with("Warning: standard input is a file, but only -i passes it on\n")
+    };
+    assert!(warns(file_with("select").into()));
+    assert!(!warns(file_with("").into()), "an empty file loses nothing");
+    assert!(!warns(Stdio::piped()), "the pipe of a script is seldom meant for the command");
+    assert!(!warns(Stdio::null()));
+}
