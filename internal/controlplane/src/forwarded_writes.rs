@@ -194,8 +194,8 @@ fn requester(view: &View, actor: &str) -> Result<Requester, String> {
 }
 
 /// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its addresses, its marks, what it finds of its volumes, the image of a first pull, the end of its sandboxes, and the release of
-/// its own exclusive slots.
+/// it, its addresses, its marks, what it finds of its volumes, the image of a first pull, the end of its sandboxes, and that it gives
+/// back its own exclusive slots.
 fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };

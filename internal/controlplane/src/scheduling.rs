@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::follow::wake_on_changes;
 use crate::sessions::{Handover, SessionTable, handovers};
 
-/// Maximum number of passes in a row before other tasks get their turn. Each pass builds on the commits of the one before.
+/// Maximum number of passes in a row before other tasks may run. Each pass builds on the commits of the one before.
 const PASSES: u32 = 64;
 
 /// The scheduler of this node: plans and proposes while it leads, does nothing otherwise. Cheap to clone.

@@ -11,11 +11,11 @@ use jaco_types::{
     ServiceName, Stored,
 };
 
+use crate::changeover::{Changeover, new_rollout};
 use crate::cluster::Cluster;
 use crate::jobs::pre_deploy::PreDeploy;
 use crate::jobs::{JobsInput, plan_jobs};
 use crate::pass::Pass;
-use crate::release::{Release, new_rollout};
 use crate::resources::Need;
 use crate::service::{ServiceInput, observed, plan_service};
 use crate::service_plan::{Change, Obstacle, PlannedReplica, ServicePlan};
@@ -63,9 +63,9 @@ pub(crate) fn plan_deployment(
         return Planned { transactions, ..Planned::default() };
     };
     let spec = &with_autoscaled_counts(deployment, &revision.spec);
-    let release = Release::of(pass.view, deployment, revision);
-    let pre_deploy = PreDeploy::of(pass.view, deployment, spec, &release);
-    DeploymentPlanner { pass, deployment, spec, existing, release, pre_deploy }.plan(cluster)
+    let changeover = Changeover::of(pass.view, deployment, revision);
+    let pre_deploy = PreDeploy::of(pass.view, deployment, spec, &changeover);
+    DeploymentPlanner { pass, deployment, spec, existing, changeover, pre_deploy }.plan(cluster)
 }
 
 fn with_autoscaled_counts<'a>(deployment: &Deployment, stored: &'a DeploymentSpec) -> Cow<'a, DeploymentSpec> {
@@ -84,7 +84,7 @@ struct DeploymentPlanner<'a> {
     deployment: &'a Deployment,
     spec: &'a DeploymentSpec,
     existing: &'a [&'a ReplicaDesired],
-    release: Release<'a>,
+    changeover: Changeover<'a>,
     pre_deploy: PreDeploy<'a>,
 }
 
@@ -147,13 +147,13 @@ impl<'a> DeploymentPlanner<'a> {
         // A failed migration must have changed nothing. But if it needs a new service, that may be a renamed database, whose
         // predecessor must make way.
         let keeps_until_migrated =
-            !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.release);
+            !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.changeover);
         let stays = |record: &ReplicaDesired| {
-            self.release.before(&record.service).is_some_and(|service| {
-                let mut added = self.spec.services.iter().filter(|(name, _)| self.release.before(name).is_none());
+            self.changeover.before(&record.service).is_some_and(|service| {
+                let mut added = self.spec.services.iter().filter(|(name, _)| self.changeover.before(name).is_none());
                 let may_have_heir =
                     service.has_named_data() || added.any(|(_, new)| data::unnamed::write_same_file(service, new));
-                keeps_until_migrated || (!may_have_heir && self.release.keeps(cluster, record))
+                keeps_until_migrated || (!may_have_heir && self.changeover.keeps(cluster, record))
             })
         };
         let removed: Vec<_> = replicas.iter().filter(|record| is_dropped(&record.service) && !stays(record)).collect();
@@ -177,7 +177,7 @@ impl<'a> DeploymentPlanner<'a> {
         let (by_service, mut planned) = (by_service(replicas), BTreeMap::new());
         for name in dependencies::planning_order(spec) {
             let Some(service) = spec.services.get(name) else { continue };
-            let job = self.pre_deploy.awaited_by(name).filter(|_| self.release.changes(name, service));
+            let job = self.pre_deploy.awaited_by(name).filter(|_| self.changeover.changes(name, service));
             let own = by_service.get(name).map_or(&[][..], Vec::as_slice);
             let serves = own.iter().any(|record| {
                 view.get::<ReplicaObserved>(record.id.as_str()).is_some_and(|seen| seen.state == ReplicaState::Running)
@@ -203,9 +203,9 @@ impl<'a> DeploymentPlanner<'a> {
                     .filter_map(|companion| planned.get(companion))
                     .collect(),
                 ties: ties.remove(name).unwrap_or_default(),
-                release: &self.release,
+                changeover: &self.changeover,
                 awaits_migration,
-                takes_over: self.release.takes_over(spec, name, service),
+                takes_over: self.changeover.takes_over(spec, name, service),
                 gets_requests: !service.ports.is_empty() || spec.routes.iter().any(|route| route.service == *name),
                 services: &spec.services,
             };
@@ -216,7 +216,7 @@ impl<'a> DeploymentPlanner<'a> {
         planned
     }
 
-    /// Fails the rollouts that wait while a dependency from this release cannot start. That dependency may have no rollout of its own.
+    /// Fails the rollouts that wait while a dependency from this changeover cannot start. That dependency may have no rollout of its own.
     fn fail_blocked_rollouts(&self, services: &mut ServicePlans<'_>) {
         let is_dependency = |name: &ServiceName| {
             self.spec
@@ -225,7 +225,7 @@ impl<'a> DeploymentPlanner<'a> {
                 .any(|service| service.depends_on.get(name).is_some_and(|dependency| dependency.required))
         };
         let is_changed = |name: &ServiceName| {
-            self.spec.services.get(name).is_some_and(|service| self.release.changes(name, service))
+            self.spec.services.get(name).is_some_and(|service| self.changeover.changes(name, service))
         };
         let cannot_start = |replica: &&PlannedReplica<'_>| {
             replica.record.trial.is_none()
@@ -234,7 +234,7 @@ impl<'a> DeploymentPlanner<'a> {
         let mut failing =
             services.values().flat_map(|plan| &plan.replicas).filter(cannot_start).map(|replica| &replica.record);
         let blocker = failing.find(|record| {
-            self.release.has_way_back() && is_changed(&record.service) && is_dependency(&record.service)
+            self.changeover.has_way_back() && is_changed(&record.service) && is_dependency(&record.service)
         });
         let Some(failure) = blocker.and_then(|record| observed(self.pass.view, record)).map(failure::of_replica) else {
             return;
@@ -246,7 +246,7 @@ impl<'a> DeploymentPlanner<'a> {
                 .spec
                 .services
                 .get(&rollout.service)
-                .is_some_and(|service| self.release.policy(service).failure_action == FailureAction::Rollback);
+                .is_some_and(|service| self.changeover.policy(service).failure_action == FailureAction::Rollback);
             if goes_back && rollout.worked_before && rollout.state == RolloutState::InProgress {
                 (rollout.state, rollout.reason, rollout.details) =
                     (RolloutState::Aborted, failure.reason.clone(), failure.details.clone());
@@ -275,7 +275,7 @@ impl<'a> DeploymentPlanner<'a> {
                 ..new_rollout(self.deployment, job, self.spec.services.get(job)?, facts.wall_ms)
             })
         })?;
-        let aborted = match self.release.forbids_abort(view, self.spec) {
+        let aborted = match self.changeover.forbids_abort(view, self.spec) {
             Some(reason) => Err(reason),
             None => intent::abort(draft::begin(view, term, &self.spec.name), view, self.deployment, cause)
                 .map_err(|error| error.message),
@@ -293,12 +293,12 @@ impl<'a> DeploymentPlanner<'a> {
     fn updated_record(&self, cluster: &Cluster<'_>, services: &ServicePlans<'_>) -> Deployment {
         let (status, status_details) = status::judge(services, &self.pre_deploy);
         let (mut outcomes, active) = (self.deployment.outcomes.clone(), self.deployment.active_revision);
-        // The failing repair of a broken service must not make a later abort undo the releases of the others.
+        // The failing repair of a broken service must not make a later abort undo the changeovers of the others.
         let is_failed_repair = |rollout: &Rollout| {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
         let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
-        // The replicas that a release scales away go only when it is the baseline.
+        // The replicas that a changeover scales away go only when it is the baseline.
         let has_nothing_to_run = |plan: &ServicePlan<'_>| {
             plan.replicas.is_empty() && plan.obstacle.is_none() && (!plan.has_leftovers || plan.wanted == Some(0))
         };

@@ -18,7 +18,7 @@ pub enum MayStart {
     /// Not before this time on the leader's clock, unless the owner confirms earlier that its container is gone.
     NotBefore(Duration),
     /// Not before the owner confirms that its container is gone, because nothing is known about its lease.
-    WhenReleased,
+    WhenGivenBack,
 }
 
 /// Whether `node` may run the replica of this slot. `None` as the slot: the replica has had none yet.
@@ -34,7 +34,7 @@ pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     // No leader of this incarnation has given a lease to a node of an earlier one, so the end of that lease is not
     // known.
     let Some(leases) = facts.leases.as_ref().filter(|_| slot.owner != ExclusiveSlot::OLD_INCARNATION) else {
-        return MayStart::WhenReleased;
+        return MayStart::WhenGivenBack;
     };
     let leased_at = leases.leased_at.get(&slot.owner).copied();
     let until = leased_at
@@ -64,9 +64,9 @@ pub struct Assignment<'a> {
 /// transaction with the replica's record. `index` is the view's index. Epochs grow with it, so that they do not start
 /// anew when a slot's record was deleted.
 ///
-/// A slot that stays with its owner is written again with every new record of the replica. The owner's release for the
-/// earlier record may still be on its way: it is refused, as it checks the version of the slot. `stop_within` grows at
-/// once, and shrinks only when no container that needs the longer time can run on the node.
+/// A slot that stays with its owner is written again with every new record of the replica. The owner may have given the slot
+/// back for the earlier record, in a write that is still on its way: that is refused, as it checks the version of the slot.
+/// `stop_within` grows at once, and shrinks only when no container that needs the longer time can run on the node.
 pub fn take(slot: Option<&ExclusiveSlot>, assignment: &Assignment<'_>, index: u64) -> Option<ExclusiveSlot> {
     let Assignment { replica, node, stop_within, is_new, nothing_older_runs } = *assignment;
     if let Some(held) = slot.filter(|slot| slot.owner == node && !slot.released) {

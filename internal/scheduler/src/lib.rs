@@ -16,7 +16,7 @@
 //! Invariants of the plan:
 //! - the plan for a converged view is empty;
 //! - replica ids are unique, and the replicas of a service that is not global have the indexes `0..n`. Higher ones stay until
-//!   the release that removes them has completed;
+//!   the changeover that removes them has completed;
 //! - a replica moves only when its node is drained, removed or lost, when the manifest or its data demands another
 //!   node, to level out its service, or off a node under pressure;
 //! - services of a deployment that mount the same volume, or share a fixed subnet, are placed on one node. Without the mesh, so
@@ -38,6 +38,7 @@
 mod admission;
 mod affinity;
 mod autoscaler;
+mod changeover;
 mod cluster;
 mod counters;
 mod data;
@@ -60,7 +61,6 @@ mod plan;
 pub mod previews;
 mod rebalancer;
 mod refusal;
-mod release;
 mod resources;
 mod rollout;
 mod service;

@@ -1,6 +1,6 @@
 //! Finds the rollouts after whose beginning a route answers with more errors. Pure.
 //!
-//! A release can pass its health check, and fail every real request.
+//! A new container can pass its health check, and fail every real request.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transactio
     for (name, answers) in &usage.answers {
         let Some(route) = view.get::<Route>(name) else { continue };
         let Some(deployment) = view.get::<Deployment>(route.deployment.as_str()) else { continue };
-        // On the way back the errors come from the release that is taken back, and nothing is left to go back to.
+        // On the way back the errors come from the revision that is taken back, and nothing is left to go back to.
         let active =
             view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
         let aborted = deployment.outcomes.last_abort.as_ref().map(|abort| abort.target_revision);
@@ -39,10 +39,10 @@ pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transactio
         }
         let Some(found) = rise(route, deployment, *answers) else { continue };
         // The route's own service may be a proxy, so the cause can be in any service of the deployment.
-        let is_of_release = |rollout: &&Rollout| {
+        let is_of_changeover = |rollout: &&Rollout| {
             rollout.target_revision == deployment.active_revision && rollout.state != RolloutState::Aborted
         };
-        for rollout in view.of_deployment::<Rollout>(&deployment.name).filter(is_of_release) {
+        for rollout in view.of_deployment::<Rollout>(&deployment.name).filter(is_of_changeover) {
             let known = noted.get(&rollout.key()).unwrap_or(rollout).more_errors.as_ref();
             if known.is_none_or(|known| is_worse(&found, known)) {
                 noted.insert(rollout.key(), Rollout { more_errors: Some(found.clone()), ..rollout.clone() });

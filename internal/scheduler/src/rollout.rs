@@ -59,7 +59,7 @@ pub(crate) fn next(rollout: &Rollout, policy: &RolloutPolicy, health: Health, no
     if health.down > 0 {
         return Decision::Hold;
     }
-    // Even with `failure_action: continue` a release is not over before one of its replicas works: it would become the baseline.
+    // Even with `failure_action: continue` a changeover is not over before one of its replicas works: it would become the baseline.
     let has_only_failed = health.failed > 0 && health.failed == health.total();
     if health.starting > 0 || has_only_failed {
         return Decision::Wait;

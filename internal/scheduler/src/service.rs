@@ -17,12 +17,12 @@ use jaco_types::{
 };
 
 use self::companion::Bonds;
+use crate::changeover::Changeover;
 use crate::cluster::{Availability, Cluster, may_move};
 use crate::exclusive;
 use crate::facts::Facts;
 use crate::placement::{self, Placer};
 use crate::refusal::{BoundBy, PlacementRequest};
-use crate::release::Release;
 use crate::resources::Need;
 use crate::service_plan::{Change, Obstacle, PlannedReplica, Put, ServicePlan};
 use crate::ties::Ties;
@@ -41,12 +41,12 @@ pub(crate) struct ServiceInput<'a, 'p> {
     /// Plans of its companions: the services whose namespaces or volumes its containers share.
     pub(crate) companions: Vec<&'p ServicePlan<'a>>,
     pub(crate) ties: Ties<'a>,
-    pub(crate) release: &'p Release<'a>,
+    pub(crate) changeover: &'p Changeover<'a>,
     /// A `pre_deploy` job, or a service that must complete first, is among `unmet`.
     pub(crate) awaits_migration: bool,
     /// A route or a published port leads to it.
     pub(crate) gets_requests: bool,
-    /// See [`Release::takes_over`].
+    /// See [`Changeover::takes_over`].
     pub(crate) takes_over: bool,
     /// All services of the deployment.
     pub(crate) services: &'a BTreeMap<ServiceName, ServiceSpec>,
@@ -125,7 +125,7 @@ pub(crate) fn plan_service<'a>(
         input,
         hash: input.spec.hash(),
         order: if input.ties.is_awaited { ReplaceOrder::StopFirst } else { input.spec.move_order() },
-        policy: input.release.policy(input.spec),
+        policy: input.changeover.policy(input.spec),
         need: Need::of(input.spec),
         bonds: Bonds::new(&input.companions),
         plan: ServicePlan { wanted, ..ServicePlan::default() },

@@ -33,7 +33,7 @@ pub(crate) struct ServicePlan<'a> {
     pub(crate) again_at: Option<Duration>,
     /// When to plan again, on the wall clock.
     pub(crate) wake_at_ms: Option<u64>,
-    /// It is global and the release leaves it no node, so its replicas stay and the release does not complete.
+    /// It is global and the changeover leaves it no node, so its replicas stay and the changeover does not complete.
     pub(crate) has_no_eligible_node: bool,
     /// It is a one-shot service that a way back has left out, and counts as completed.
     pub(crate) is_skipped: bool,

@@ -118,7 +118,7 @@ pub(crate) fn hosts(names: &[&str]) -> Placement {
 pub(crate) struct World {
     store: MemoryStore,
     clock: Arc<CountingClock>,
-    /// Plans every view in turn. Its result must be that of a planner without a memory.
+    /// Plans one view after the other. Its result must be that of a planner without a memory.
     planner: RefCell<Planner>,
     facts: RefCell<Facts>,
 }
@@ -318,7 +318,7 @@ impl World {
         })
     }
 
-    /// Ends the replicas that live nodes must not run any more, and releases their slots. Returns whether there was
+    /// Ends the replicas that live nodes must not run any more, and gives back their slots. Returns whether there was
     /// anything to do.
     fn stop_all(&self) -> bool {
         let view = self.view();

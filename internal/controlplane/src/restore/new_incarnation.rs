@@ -87,7 +87,7 @@ fn internal(reason: impl std::fmt::Display) -> UserError {
 /// The first state of the new incarnation.
 ///
 /// Only `new.node` remains. Every other node gets a tombstone, and loses its status, operations, subnets and observations, so that the
-/// scheduler places its replicas anew. Join tokens are deleted. Exclusive replicas of other nodes are held back, or released when the old
+/// scheduler places its replicas anew. Join tokens are deleted. Exclusive replicas of other nodes are held back, or freed when the old
 /// nodes are off. The cluster gets a new data key, with copies for the remaining node and the recovery key alone; `keys` are the old data
 /// keys, and `sealing` belongs to the remaining node.
 ///
@@ -265,7 +265,7 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
     view.list::<ReplicaDesired>().filter(has_data).map(record).collect()
 }
 
-/// Pauses the backups of a restored cluster. It may be a trial beside the living one, whose backups it must not push out.
+/// Pauses the backups of a restored cluster. It may be a rehearsal beside the living one, whose backups it must not push out.
 /// One that comes from a repository waits for all the data that is there.
 fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<(), UserError> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Ok(()) };

@@ -3,7 +3,7 @@
 use jaco_state::{Transaction, View, Write};
 use jaco_types::{Entity, ExclusiveSlot, Kind, NodeId, Stored};
 
-/// A slot that a transaction takes from an owner that has not released it.
+/// A slot that a transaction takes from an owner that has not given it back.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Handover {
     slot: String,

@@ -51,7 +51,7 @@ pub(super) fn port_key(protocol: Protocol, host_port: u16) -> String {
     format!("{}/{host_port}", protocol.as_str())
 }
 
-/// Takes the wanted claims, and releases all others of the deployment. Refuses when another deployment has a wanted
+/// Takes the wanted claims, and gives back all others of the deployment. Refuses when another deployment has a wanted
 /// claim.
 ///
 /// The transaction must check the deployment's own record. That keeps two operations on one deployment apart, so the
@@ -77,7 +77,7 @@ pub(super) fn exchange(
             | ClaimKind::FixedSubnet => take(transaction, view, deployment, *kind, key)?,
         }
     }
-    release(transaction, view, deployment, wanted);
+    give_back(transaction, view, deployment, wanted);
     Ok(())
 }
 
@@ -121,7 +121,7 @@ fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, 
 }
 
 /// Takes a domain. Deployments may share a domain when they use the same TLS mode. A deployment that joins a domain
-/// writes the claim again, so that the owner cannot release it at the same moment.
+/// writes the claim again, so that the owner cannot give it back at the same moment.
 fn take_domain(
     transaction: &mut Transaction,
     view: &View,
@@ -163,9 +163,9 @@ fn take_domain(
     Ok(())
 }
 
-/// Releases the claims of a deployment that are not wanted any more. A domain that other deployments use passes to one
+/// Gives back the claims of a deployment that are not wanted any more. A domain that other deployments use passes to one
 /// of them.
-fn release(transaction: &mut Transaction, view: &View, deployment: &DeploymentName, wanted: &Wanted) {
+fn give_back(transaction: &mut Transaction, view: &View, deployment: &DeploymentName, wanted: &Wanted) {
     for held in view.list::<Claim>().filter(|claim| claim.owner == *deployment) {
         if wanted.contains_key(&(held.kind, held.key.clone())) {
             continue;

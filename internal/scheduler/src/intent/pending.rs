@@ -26,7 +26,7 @@ pub(super) fn pending_deployment(
     }
     one_shots::forget_changed(&mut outcomes.skipped, spec);
     let mut autoscaled = before.map(|before| before.autoscaled.clone()).unwrap_or_default();
-    // A sleeping service wakes up, so that a broken release is noticed now and not by the next visitor.
+    // A sleeping service wakes up, so that a broken revision is noticed now and not by the next visitor.
     // A service that loses `autoscale` keeps its number, for an abort.
     autoscaled.retain(|name, replicas| *replicas > 0 && spec.services.contains_key(name));
     Deployment {

@@ -96,7 +96,7 @@ impl Pinning {
         }
         let before = active_service(view, spec, name);
         if self == Pinning::Restart {
-            // A first pin would pass for a new release, and run the migrations. On the way back a new image would get none.
+            // A first pin would pass for a new image, and run the migrations. On the way back a new image would get none.
             if is_returning(view, spec) || before.is_none_or(|before| before.container.digest.is_none()) {
                 return false;
             }
@@ -162,7 +162,7 @@ fn services_of_job<'s>(
     })
 }
 
-/// Gives jobs the pins of their services. A migration must be that of the release that follows it, and never of a newer one.
+/// Gives jobs the pins of their services. A migration must be that of the revision that follows it, and never of a newer one.
 fn follow_services(view: &View, asked: &DeploymentSpec, spec: &mut DeploymentSpec) {
     for (name, job) in asked.services.iter().filter(|(_, job)| job.image_source == ImageSource::Registry) {
         let has_new_pin = |(name, service): &(&ServiceName, &ServiceSpec)| {

@@ -33,8 +33,8 @@ pub(super) fn check_level(view: &View) -> Result<(), UserError> {
 }
 
 pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-    let mut with_peers = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
-    if let Some((name, _)) = with_peers.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
+    let mut listing_siblings = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
+    if let Some((name, _)) = listing_siblings.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
         let text = format!("service {name} lists its peers, and so has {} replicas at most", Templates::MAX_PEERS);
         return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("service", name));
     }

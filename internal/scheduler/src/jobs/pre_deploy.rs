@@ -1,12 +1,12 @@
-//! Holds back the changed services of a release until its `pre_deploy` jobs have succeeded.
+//! Holds back the changed services of a changeover until its `pre_deploy` jobs have succeeded.
 
 use std::collections::BTreeSet;
 
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentSpec, Job, JobRun, RunState, RunTrigger, ServiceName, service_key};
 
+use crate::changeover::{Changeover, have_same_containers};
 use crate::dependencies::planning_order;
-use crate::release::{Release, have_same_containers};
 
 /// The state of the `pre_deploy` jobs of the active revision.
 #[derive(Default)]
@@ -24,11 +24,16 @@ pub(super) fn last_run(job: &Job) -> Option<&JobRun> {
 }
 
 impl<'a> PreDeploy<'a> {
-    pub(crate) fn of(view: &'a View, deployment: &Deployment, spec: &'a DeploymentSpec, release: &Release<'_>) -> Self {
+    pub(crate) fn of(
+        view: &'a View,
+        deployment: &Deployment,
+        spec: &'a DeploymentSpec,
+        changeover: &Changeover<'_>,
+    ) -> Self {
         let is_pre_deploy = |name: &&ServiceName| {
             spec.services.get(*name).and_then(|service| service.job.as_ref()).is_some_and(|job| job.pre_deploy)
         };
-        if !spec.services.keys().any(|name| is_pre_deploy(&name)) || !release.needs_pre_deploy(spec) {
+        if !spec.services.keys().any(|name| is_pre_deploy(&name)) || !changeover.needs_pre_deploy(spec) {
             return PreDeploy::default();
         }
         // A run counts for its own revision, and for another one with the same containers. A failed run counts for another one only
@@ -38,7 +43,7 @@ impl<'a> PreDeploy<'a> {
                 || view.spec(&spec.name, run.revision).is_some_and(|earlier| have_same_containers(earlier, spec));
             run.revision == deployment.active_revision
                 || run.state == RunState::Pending
-                || ((run.state != RunState::Failed || release.is_from_command) && is_alike())
+                || ((run.state != RunState::Failed || changeover.is_from_command) && is_alike())
         };
         let run_of =
             |name: &ServiceName| view.get::<Job>(&service_key(&spec.name, name)).and_then(last_run).filter(counts);
@@ -64,8 +69,8 @@ impl<'a> PreDeploy<'a> {
     }
 
     /// Whether the next job depends on a service that the baseline does not have.
-    pub(crate) fn needs_new_service(&self, release: &Release<'_>) -> bool {
-        self.needed.iter().any(|name| release.before(name).is_none())
+    pub(crate) fn needs_new_service(&self, changeover: &Changeover<'_>) -> bool {
+        self.needed.iter().any(|name| changeover.before(name).is_none())
     }
 
     pub(super) fn needs_run(&self, job: &ServiceName) -> bool {

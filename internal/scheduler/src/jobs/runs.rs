@@ -75,7 +75,7 @@ impl JobPlanner<'_> {
         let is_called_off =
             run.trigger == RunTrigger::PreDeploy && !self.input.pre_deploy.awaited.contains(&&self.job.name);
         let is_newest = self.job.runs.last().is_some_and(|last| last.number == run.number);
-        // A failure would abort the release, and stop the migration halfway when its node is back.
+        // A failure would abort the changeover, and stop the migration halfway when its node is back.
         let is_lost = |replica: &ReplicaDesired| {
             let is_awaited = run.trigger == RunTrigger::PreDeploy && cluster.is_missed(replica.node);
             !cluster.availability(replica.node).is_alive() && !is_awaited

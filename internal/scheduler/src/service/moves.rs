@@ -105,7 +105,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 self.plan.again_at = Some(self.plan.again_at.map_or(at, |earliest| earliest.min(at)));
                 true
             }
-            MayStart::WhenReleased => true,
+            MayStart::WhenGivenBack => true,
         }
     }
 
@@ -184,7 +184,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 let is_sibling = observed.id != *id && self.order == ReplaceOrder::StopFirst;
                 return is_sibling && (desired.is_none() || is_deleted_now(&observed.id));
             }
-            let had_data = self.input.release.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
+            let had_data = self.input.changeover.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
             desired.is_none_or(|desired| !services.contains_key(&observed.service) && had_data && !desired.is_run())
         };
         (spec.is_stateful() || self.input.ties.data.values().any(|data| data.written_node() == Some(node)))
@@ -196,17 +196,17 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Whether this service is new, and one that it may have been still has a file of theirs on any node. Only after that one's end do the
     /// records say whether the file is data, and where.
     fn awaits_forerunners_file(&self, cluster: &Cluster<'_>) -> bool {
-        let ServiceInput { view, deployment, spec, services, release, name, .. } = self.input;
+        let ServiceInput { view, deployment, spec, services, changeover, name, .. } = self.input;
         let is_forerunner = |observed: &ReplicaObserved| {
             observed.deployment == deployment.name
                 && !services.contains_key(&observed.service)
                 && cluster.availability(observed.node).is_alive()
                 && view.get::<ReplicaDesired>(observed.id.as_str()).is_none_or(|desired| !desired.is_run())
-                && release
+                && changeover
                     .before(&observed.service)
                     .is_some_and(|before| crate::data::unnamed::write_same_file(before, spec))
         };
-        release.before(name).is_none()
+        changeover.before(name).is_none()
             && spec.container.project_mounts().any(|mount| !mount.read_only)
             && view.list_prefix::<ReplicaObserved>(deployment.name.as_str()).any(is_forerunner)
     }

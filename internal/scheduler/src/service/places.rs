@@ -96,20 +96,20 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 ReplicaIndex::Index(_) => !is_global,
                 ReplicaIndex::Host(_) => is_global,
             };
-            // A release whose migration fails must have changed nothing.
+            // A changeover whose migration fails must have changed nothing.
             let keeps_until_migrated =
                 self.input.awaits_migration && record.spec_hash != self.hash && self.input.spec.stopped.is_none();
             let has_no_eligible_node = is_global
                 && places.is_empty()
-                && self.input.release.has_way_back()
+                && self.input.changeover.has_way_back()
                 && cluster.availability(record.node) == Availability::Active;
             self.plan.has_no_eligible_node |= has_no_eligible_node;
             // After a change of the placement mode a new replica would share the node, and so the data, with the old one.
-            let awaits_release = same_mode
-                && !self.input.release.is_from_command
+            let awaits_changeover = same_mode
+                && !self.input.changeover.is_from_command
                 && matches!(self.input.spec.placement, Placement::Spread | Placement::Pack)
-                && self.input.release.keeps(cluster, record);
-            if !(keeps_until_migrated || has_no_eligible_node || awaits_release)
+                && self.input.changeover.keeps(cluster, record);
+            if !(keeps_until_migrated || has_no_eligible_node || awaits_changeover)
                 && (same_mode || replaced || self.order == ReplaceOrder::StopFirst)
             {
                 self.delete(cluster, record);

@@ -13,7 +13,7 @@ const ANSWERS_WATCHED_MS: u64 = 10_000;
 const WATCHING: &str = "it watches the answers of the routes";
 
 /// When a replica gets its new container.
-enum Turn {
+enum Timing {
     /// Not in this pass.
     Keep,
     /// At once, since that takes nothing away.
@@ -29,24 +29,24 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// The open rollout of the service: the stored one, one that takes it over, or a new one. `records` are its replicas of all roles.
     pub(super) fn current_rollout(&self, cluster: &Cluster<'_>, records: &[&ReplicaDesired]) -> Option<Rollout> {
-        let ServiceInput { deployment, release, name, spec, facts, .. } = self.input;
+        let ServiceInput { deployment, changeover, name, spec, facts, .. } = self.input;
         let open = self.stored_rollout().filter(|stored| stored.is_open());
         // A command such as `jaco scale` makes a revision too, but must neither begin a rollout anew nor resume a paused one.
-        let is_same_release = self.has_rollout_for_revision() || release.is_from_command;
-        if let Some(open) = open.filter(|open| open.target_hash == self.hash && is_same_release) {
+        let is_same_changeover = self.has_rollout_for_revision() || changeover.is_from_command;
+        if let Some(open) = open.filter(|open| open.target_hash == self.hash && is_same_changeover) {
             return Some(Rollout { target_revision: deployment.active_revision, ..open.clone() });
         }
         if !cluster.has_rollouts || (open.is_none() && !self.needs_rollout(records)) {
             return None;
         }
-        let mut rollout = crate::release::new_rollout(deployment, name, spec, facts.wall_ms);
-        // A later release that leaves a broken service as it is has not broken it, and must be able to become the baseline.
+        let mut rollout = crate::changeover::new_rollout(deployment, name, spec, facts.wall_ms);
+        // A later changeover that leaves a broken service as it is has not broken it, and must be able to become the baseline.
         let stays_broken = self.policy.failure_action == FailureAction::Continue
             && open.is_some_and(|open| open.target_hash == self.hash && open.has_failure() && open.step == 0);
         let worked = self.worked_without_replicas(records)
             || open.map_or_else(|| records.iter().any(|record| self.works(record)), |open| open.worked_before);
         rollout.worked_before = worked && !stays_broken;
-        if let Some(paused) = open.filter(|open| open.state == RolloutState::Paused && release.is_from_command) {
+        if let Some(paused) = open.filter(|open| open.state == RolloutState::Paused && changeover.is_from_command) {
             rollout.state = RolloutState::Paused;
             rollout.reason = paused.reason.clone();
         }
@@ -59,21 +59,21 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Whether the active revision has something to put on trial: changed replicas, the first ones of a service that worked, or a port.
     fn needs_rollout(&self, records: &[&ReplicaDesired]) -> bool {
-        let ServiceInput { release, name, spec, .. } = self.input;
+        let ServiceInput { changeover, name, spec, .. } = self.input;
         let has_outdated =
             records.iter().any(|record| record.role == ReplicaRole::Current && record.spec_hash != self.hash);
-        let has_new_port = release.new_ports(name, spec).next().is_some();
+        let has_new_port = changeover.new_ports(name, spec).next().is_some();
         has_outdated || (!self.has_rollout_for_revision() && (has_new_port || self.worked_without_replicas(records)))
     }
 
     /// Whether the service worked, though no replica can show it: it was renamed, sleeps, or is in the middle of a stop-first move.
     fn worked_without_replicas(&self, records: &[&ReplicaDesired]) -> bool {
-        let ServiceInput { deployment, release, name, spec, takes_over, .. } = self.input;
+        let ServiceInput { deployment, changeover, name, spec, takes_over, .. } = self.input;
         let baseline_ran =
             deployment.outcomes.baseline.is_some_and(|baseline| deployment.outcomes.ran.contains(&baseline));
         let was_in_use = |before: &ServiceSpec| spec.autoscale.is_some() || (before.replicas > 0 && baseline_ran);
         *takes_over
-            || (records.is_empty() && release.before(name).is_some_and(was_in_use) && release.changes(name, spec))
+            || (records.is_empty() && changeover.before(name).is_some_and(was_in_use) && changeover.changes(name, spec))
     }
 
     fn works(&self, record: &ReplicaDesired) -> bool {
@@ -87,7 +87,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// `None` for a replica with data, which the new version may have converted already.
     pub(super) fn baseline_while_frozen(&self, place: &Place<'a>) -> Option<(u64, SpecHash)> {
         let is_frozen = self.is_paused() || (self.input.awaits_migration && self.input.spec.autoscale.is_some());
-        let before = self.input.release.before(self.input.name).filter(|_| is_frozen)?;
+        let before = self.input.changeover.before(self.input.name).filter(|_| is_frozen)?;
         let baseline = self.input.deployment.outcomes.baseline?;
         Some((baseline, before.hash())).filter(|(_, hash)| *hash != self.hash && self.data_node(place).is_none())
     }
@@ -121,16 +121,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let all_serve = missing == 0 && replicas.iter().all(|replica| replica.is_good());
         let moves_at_once = usize::from(all_serve);
         let batch = self.advance_rollout(cluster, &replicas, missing).unwrap_or(moves_at_once);
-        let (mut chosen, mut in_turn) = (BTreeSet::new(), Vec::new());
+        let (mut chosen, mut for_batches) = (BTreeSet::new(), Vec::new());
         for (position, place) in places.iter().enumerate() {
-            match self.turn_of(place) {
-                Turn::Keep => {}
-                Turn::Now => chosen.extend([position]),
-                Turn::InBatch => in_turn.push(position),
+            match self.timing_of(place) {
+                Timing::Keep => {}
+                Timing::Now => chosen.extend([position]),
+                Timing::InBatch => for_batches.push(position),
             }
         }
         if self.input.unmet.is_empty() && self.input.unsettled.is_empty() {
-            chosen.extend(in_turn.into_iter().take(batch));
+            chosen.extend(for_batches.into_iter().take(batch));
         } else if replicas.iter().any(|replica| replica.outdated()) {
             self.plan.held_for =
                 if self.input.unmet.is_empty() { &self.input.unsettled } else { &self.input.unmet }.clone();
@@ -138,20 +138,20 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         chosen
     }
 
-    fn turn_of(&self, place: &Place<'a>) -> Turn {
-        let Some(replica) = &place.replica else { return Turn::Keep };
+    fn timing_of(&self, place: &Place<'a>) -> Timing {
+        let Some(replica) = &place.replica else { return Timing::Keep };
         let keeps_spec = replica.same_spec || self.is_frozen();
         if keeps_spec && replica.stays {
-            return Turn::Keep;
+            return Timing::Keep;
         }
         if self.moving.contains(&place.number) && replica.serves {
             // Its old copy serves during a trial. Otherwise the last move must be over first.
-            return if replica.stays && replica.is_on_trial() { Turn::Now } else { Turn::Keep };
+            return if replica.stays && replica.is_on_trial() { Timing::Now } else { Timing::Keep };
         }
         // The dependencies are those of the active revision, so they do not hold back a replica that moves with its old spec.
         let can_start = self.input.unmet.is_empty() || !replica.same_spec;
         let overlaps_while_it_moves = keeps_spec && can_start && self.order == ReplaceOrder::StartFirst;
-        if replica.can_stop_safely() || overlaps_while_it_moves { Turn::Now } else { Turn::InBatch }
+        if replica.can_stop_safely() || overlaps_while_it_moves { Timing::Now } else { Timing::InBatch }
     }
 
     fn has_failed(&self, replica: &ExistingReplica<'_>) -> bool {
@@ -190,13 +190,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         health: Health,
         replicas: &[&ExistingReplica<'a>],
     ) -> (Decision, Option<Failure>) {
-        let ServiceInput { view, facts, release, name, spec, .. } = self.input;
+        let ServiceInput { view, facts, changeover, name, spec, .. } = self.input;
         let attempt = self.input.deployment.attempt;
         let watches_answers = rollout.worked_before
-            && release.has_way_back()
+            && changeover.has_way_back()
             && view.active_spec(&rollout.deployment).is_some_and(DeploymentSpec::limits_errors);
         let errors = rollout.more_errors.as_ref().filter(|found| found.is_over_limit && found.attempt == attempt);
-        let taken = release.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
+        let taken = changeover.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
         let failure = taken.or(errors.filter(|_| watches_answers).map(failure::of_answers));
         match self.policy.failure_action {
             FailureAction::Rollback if failure.is_some() => return (Decision::Abort, failure),
@@ -205,7 +205,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
         let decision = next(rollout, &self.policy, health, facts.wall_ms);
         let ports_tried_ms = rollout.started_at_ms + PORTS_TRIED_MS;
-        let awaits_ports = release.new_ports(name, spec).next().is_some()
+        let awaits_ports = changeover.new_ports(name, spec).next().is_some()
             && (rollout.started_at_ms..ports_tried_ms).contains(&facts.wall_ms);
         if decision == Decision::Complete && awaits_ports {
             self.plan.wake_at(ports_tried_ms);
@@ -258,7 +258,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 }
             }
             Decision::Pause => rollout.state = RolloutState::Paused,
-            Decision::Abort if rollout.worked_before && self.input.release.has_way_back() => {
+            Decision::Abort if rollout.worked_before && self.input.changeover.has_way_back() => {
                 rollout.state = RolloutState::Aborted
             }
             // Without a way back the failed replicas go on trying, and the others stay as they are.

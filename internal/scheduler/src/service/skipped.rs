@@ -33,7 +33,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             self.plan.rollout = Some(Rollout {
                 state: RolloutState::Completed,
                 reason: "the way back does not run it again".to_owned(),
-                ..crate::release::new_rollout(deployment, name, spec, facts.wall_ms)
+                ..crate::changeover::new_rollout(deployment, name, spec, facts.wall_ms)
             });
         }
     }

@@ -278,7 +278,7 @@ fn the_only_copy_stays_that_of_the_first_replica_while_its_node_is_down() {
 }
 
 #[test]
-fn a_move_ends_the_wait_of_a_release_that_also_changes_the_pin() {
+fn a_move_ends_the_wait_of_a_changeover_that_also_changes_the_pin() {
     let world = running();
     deploy(&world, shop([("db", with_placement(with_image(db(), "db:2"), hosts(&["b"])))]));
     assert_waits(&world, "jaco volume move");

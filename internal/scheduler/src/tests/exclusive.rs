@@ -86,7 +86,7 @@ fn may_start_follows_the_rule() {
     for slot in &slots {
         for node in [A, B] {
             let own_or_free = slot.as_ref().is_none_or(|slot| slot.released || slot.owner == node);
-            let expected = if own_or_free { MayStart::Now } else { MayStart::WhenReleased };
+            let expected = if own_or_free { MayStart::Now } else { MayStart::WhenGivenBack };
             assert_eq!(may_start(slot.as_ref(), node, &Facts::default()), expected, "nothing is known of leases");
             for elected in 0..6 {
                 for leased_at in [None, Some(0), Some(3), Some(9)] {
@@ -122,7 +122,7 @@ fn a_replica_that_a_node_of_an_earlier_incarnation_may_run_waits_for_an_operator
     let leases = Leases { elected: Duration::ZERO, leased_at: BTreeMap::new(), terms: LeaseTerms::default() };
     for leases in [None, Some(leases)] {
         let facts = Facts { now: seconds(1_000_000), leases, ..Facts::default() };
-        assert_eq!(may_start(Some(&held), A, &facts), MayStart::WhenReleased);
+        assert_eq!(may_start(Some(&held), A, &facts), MayStart::WhenGivenBack);
         assert_eq!(may_start(Some(&ExclusiveSlot { released: true, ..held.clone() }), A, &facts), MayStart::Now);
     }
 }
@@ -135,7 +135,7 @@ fn epochs_grow_with_every_owner_and_with_the_log() {
     assert_eq!(take(Some(&slot(A, false)), &assignment(A), 100), None, "it has it already");
     let epoch = |slot: Option<&ExclusiveSlot>, node, index| take(slot, &assignment(node), index).unwrap().epoch;
     assert_eq!(epoch(None, A, 100), 100);
-    assert_eq!(epoch(Some(&slot(A, true)), A, 2), 5, "also for the same owner, once it was released");
+    assert_eq!(epoch(Some(&slot(A, true)), A, 2), 5, "also for the same owner, once it was given back");
     assert_eq!(epoch(Some(&slot(A, false)), B, 2), 5);
     let last = ExclusiveSlot { epoch: u64::MAX, ..slot(A, true) };
     assert_eq!(epoch(Some(&last), B, 2), u64::MAX);
@@ -194,9 +194,9 @@ fn a_slot_comes_with_its_replica_and_stays_while_nothing_moves() {
     assert_eq!(owner_of(&world, "shop-db-0"), first, "another container of the same owner");
 }
 
-/// The release for an earlier record of the replica may still be on its way when the next record is created.
+/// The write that gives the slot back for an earlier record of the replica may still be on its way when the next record is created.
 #[test]
-fn a_release_of_an_earlier_record_frees_nothing() {
+fn giving_back_the_slot_of_an_earlier_record_frees_nothing() {
     let world = World::new(&["a"]);
     world.apply(spec("shop", [("db", exclusive(1))]));
     world.settle();
@@ -205,14 +205,14 @@ fn a_release_of_an_earlier_record_frees_nothing() {
     let held = owner_of(&world, key);
     let deleted = intent::delete(&before, &deployment("shop"), "local").unwrap();
     world.commit(deleted.transaction).unwrap();
-    let mut release = Transaction::new("node");
-    release.check_unchanged::<ExclusiveSlot>(key, before.version::<ExclusiveSlot>(key));
-    release.put(ExclusiveSlot { released: true, ..held.clone() });
+    let mut giving_back = Transaction::new("node");
+    giving_back.check_unchanged::<ExclusiveSlot>(key, before.version::<ExclusiveSlot>(key));
+    giving_back.put(ExclusiveSlot { released: true, ..held.clone() });
     world.apply(spec("shop", [("db", exclusive(1))]));
     world.plan_once();
     assert_eq!(world.replica(key).hostname, host("a"), "it goes on where it was");
     assert_eq!(owner_of(&world, key), held, "by the same right");
-    assert!(world.commit(release).is_err(), "but what was said of the record before does not count for this one");
+    assert!(world.commit(giving_back).is_err(), "but what was said of the record before does not count for this one");
 }
 
 #[test]

@@ -120,7 +120,7 @@ fn every_requester_may_bind_a_path_that_all_nodes_allow_and_each_node_checks_it_
 }
 
 #[test]
-fn a_failing_release_of_a_deployer_does_not_bring_back_containers_that_reach_the_host() {
+fn a_failing_changeover_of_a_deployer_does_not_bring_back_containers_that_reach_the_host() {
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("web", labelled(|web| web.pid = Some("host".to_owned())))]));
     world.settle();

@@ -219,7 +219,7 @@ fn deployments_with_the_same_tls_mode_share_a_domain_and_the_second_keeps_it() {
 }
 
 #[test]
-fn a_domain_cannot_be_released_while_another_deployment_joins_it() {
+fn a_domain_cannot_be_given_back_while_another_deployment_joins_it() {
     let world = World::new(&["a"]);
     world.apply(shop("one", &[route("app.test", "", RouteTls::Off)], &[]));
     let view = world.view();

@@ -36,7 +36,7 @@ fn migrating(world: &World, image: &str, replicas: u32) {
 }
 
 #[test]
-fn a_migration_runs_once_for_each_release_and_its_failure_changes_nothing() {
+fn a_migration_runs_once_for_each_changeover_and_its_failure_changes_nothing() {
     let world = World::current(&["a", "b"]);
     migrating(&world, "web:1", 1);
     assert_eq!(world.replica("shop-web-0").waiting_on, [service_name("job")]);
@@ -56,7 +56,7 @@ fn a_migration_runs_once_for_each_release_and_its_failure_changes_nothing() {
 }
 
 #[test]
-fn a_new_release_lets_the_running_migration_end_first() {
+fn a_new_changeover_lets_the_running_migration_end_first() {
     let world = World::current(&["a"]);
     migrating(&world, "web:1", 1);
     migrating(&world, "web:2", 1);

@@ -7,8 +7,8 @@ use crate::{Answers, RouteAnswers, Usage, note_more_errors};
 fn rolled_out(max_5xx_permille: Option<u32>) -> World {
     let world = World::current(&["a"]);
     for image in ["web:1", "web:2"] {
-        let mut release = spec("shop", [("web", with_image(service(2), image)), ("proxy", service(1))]);
-        release.routes.push(RouteSpec {
+        let mut shop = spec("shop", [("web", with_image(service(2), image)), ("proxy", service(1))]);
+        shop.routes.push(RouteSpec {
             domain: Domain::new("shop.test").unwrap(),
             path: String::new(),
             service: service_name("proxy"),
@@ -17,7 +17,7 @@ fn rolled_out(max_5xx_permille: Option<u32>) -> World {
             strip_path: false,
             options: RouteOptions { max_5xx_permille, ..RouteOptions::default() },
         });
-        world.apply(release);
+        world.apply(shop);
         world.settle();
     }
     world

@@ -127,7 +127,7 @@ impl TrackedWorld {
         }
     }
 
-    /// Forgets the containers that cannot run any more: the owner has released the slot, or the guard of an earlier
+    /// Forgets the containers that cannot run any more: the owner has given back the slot, or the guard of an earlier
     /// owner has ended them, L + G after its last answer.
     fn expire(&mut self) {
         let view = self.world.view();
@@ -136,9 +136,9 @@ impl TrackedWorld {
             // A deleted slot proves nothing: its last owner may run the container until it is fenced.
             let slot = view.get::<ExclusiveSlot>(id.as_str());
             nodes.retain(|node| {
-                let is_released = slot.is_some_and(|slot| slot.owner == *node && slot.released);
+                let is_given_back = slot.is_some_and(|slot| slot.owner == *node && slot.released);
                 let is_fenced = leased_at.get(node).copied().unwrap_or(100) + 10 <= now;
-                !(is_released || is_fenced && slot.is_none_or(|slot| slot.owner != *node))
+                !(is_given_back || is_fenced && slot.is_none_or(|slot| slot.owner != *node))
             });
         }
     }

@@ -6,8 +6,8 @@ fn one_shot(image: &str) -> ServiceSpec {
     ServiceSpec { restart: RestartMode::OnFailure, ..with_image(service(1), image) }
 }
 
-/// Applies a release whose `web` waits for `migrate`, and lets the migration start.
-fn release(world: &World, version: u32) {
+/// Applies a revision whose `web` waits for `migrate`, and lets the migration start.
+fn apply_version(world: &World, version: u32) {
     let web = with_image(service(1), &format!("web:{version}"));
     let web = with_dependency(web, "migrate", DependencyCondition::Completed, true);
     world.apply(spec("shop", [("migrate", one_shot(&format!("migrate:{version}"))), ("web", web)]));
@@ -26,10 +26,10 @@ fn complete(world: &World, id: &str) {
     world.plan_all();
 }
 
-/// Release 1 runs.
-fn released() -> World {
+/// Version 1 runs.
+fn running() -> World {
     let world = World::current(&["a", "b"]);
-    release(&world, 1);
+    apply_version(&world, 1);
     complete(&world, "shop-migrate-0");
     world.settle();
     world
@@ -37,12 +37,12 @@ fn released() -> World {
 
 #[test]
 fn a_migration_has_one_container_at_a_time_also_when_its_node_is_silent() {
-    let world = released();
-    release(&world, 2);
+    let world = running();
+    apply_version(&world, 2);
     let migration = world.replica("shop-migrate-0");
     assert_eq!(migration.order, ReplaceOrder::StopFirst);
     world.set_node(migration.hostname.as_str(), NodeState::Down);
-    release(&world, 3);
+    apply_version(&world, 3);
     world.wait(86_400);
     assert_eq!(world.replica("shop-migrate-0").node, migration.node);
     world.remove_node(migration.hostname.as_str());
@@ -53,12 +53,12 @@ fn a_migration_has_one_container_at_a_time_also_when_its_node_is_silent() {
 #[test]
 fn a_migration_waits_for_that_of_a_deleted_deployment() {
     let world = World::current(&["a", "b"]);
-    release(&world, 1);
+    apply_version(&world, 1);
     let host = world.replica("shop-migrate-0").hostname.to_string();
     world.set_node(&host, NodeState::Down);
     world.commit(intent::delete(&world.view(), &deployment("shop"), "local").unwrap().transaction).unwrap();
     world.settle();
-    release(&world, 1);
+    apply_version(&world, 1);
     assert_eq!(world.ids("shop"), ["shop-web-0"]);
     world.set_node(&host, NodeState::Ready);
     world.settle();
@@ -89,16 +89,16 @@ fn the_way_back_neither_runs_the_old_migration_nor_waits_for_it() {
         },
     ];
     for way_back in ways_back {
-        let world = released();
-        release(&world, 2);
+        let world = running();
+        apply_version(&world, 2);
         way_back(&world);
         assert_runs_without_migration(&world, "web:1");
         world.change(&intent::ServiceChange::Restart([service_name("web")].into()));
         assert_runs_without_migration(&world, "web:1");
-        release(&world, 1);
+        apply_version(&world, 1);
         assert_runs_without_migration(&world, "web:1");
-        release(&world, 3);
-        assert_eq!(world.ids("shop"), ["shop-migrate-0", "shop-web-0"], "a new release has its migration");
+        apply_version(&world, 3);
+        assert_eq!(world.ids("shop"), ["shop-migrate-0", "shop-web-0"], "a new revision has its migration");
     }
 }
 
@@ -106,8 +106,8 @@ fn the_way_back_neither_runs_the_old_migration_nor_waits_for_it() {
 fn an_abort_lets_a_running_migration_end() {
     // It may have inherited a health check from its image, which it never passes.
     for state in [ReplicaState::Running, ReplicaState::Pending, ReplicaState::Degraded] {
-        let world = released();
-        release(&world, 2);
+        let world = running();
+        apply_version(&world, 2);
         let seen = observation(&world.replica("shop-migrate-0"), state, None);
         world.put(ReplicaObserved { container_id: Some("c1".to_owned()), trial: Some(TrialState::Open), ..seen });
         let abort = intent::RolloutCommand::Abort { revision: Some(2) };
@@ -122,8 +122,8 @@ fn an_abort_lets_a_running_migration_end() {
 
 #[test]
 fn a_restart_runs_the_migration_that_the_way_back_has_left_out() {
-    let world = released();
-    release(&world, 2);
+    let world = running();
+    apply_version(&world, 2);
     world.fail("shop-migrate-0");
     world.settle();
     world.change(&intent::ServiceChange::Restart([service_name("migrate")].into()));
@@ -138,9 +138,9 @@ fn the_way_back_tells_a_service_that_had_ended_from_one_that_ran() {
         let mut reader = with_image(service(1), image);
         reader.container.volumes_from.push(VolumesFrom { service: service_name("lender"), read_only: true });
         let ending = ["lender", "seed", "server"].map(|name| (name, one_shot(image)));
-        let mut release = spec("shop", ending);
-        release.services.insert(service_name("reader"), reader);
-        world.apply(release);
+        let mut shop = spec("shop", ending);
+        shop.services.insert(service_name("reader"), reader);
+        world.apply(shop);
         world.settle();
         ["shop-lender-0", "shop-seed-0"].into_iter().for_each(|id| complete(&world, id));
         world.settle();
@@ -156,10 +156,10 @@ fn the_way_back_tells_a_service_that_had_ended_from_one_that_ran() {
 fn a_cluster_with_older_nodes_stores_nothing_that_they_would_lose() {
     let world = World::current(&["a"]);
     world.put(ClusterMeta { feature_level: ClusterMeta::ROLLOUTS_LEVEL, ..cluster_meta() });
-    release(&world, 1);
+    apply_version(&world, 1);
     complete(&world, "shop-migrate-0");
     world.settle();
-    release(&world, 2);
+    apply_version(&world, 2);
     world.fail("shop-migrate-0");
     let outcomes = world.deployment("shop").outcomes;
     assert!(outcomes.completed.is_empty() && outcomes.skipped.is_empty(), "{outcomes:?}");
@@ -167,14 +167,14 @@ fn a_cluster_with_older_nodes_stores_nothing_that_they_would_lose() {
     // The last node is upgraded. The dependency alone tells that the migration of revision 1 had ended.
     complete(&world, "shop-migrate-0");
     world.settle();
-    release(&world, 3);
+    apply_version(&world, 3);
     world.put(ClusterMeta { feature_level: ClusterMeta::ONE_SHOTS_LEVEL, ..cluster_meta() });
     world.fail("shop-migrate-0");
     assert_runs_without_migration(&world, "web:1");
 }
 
 #[test]
-fn the_way_back_leaves_a_one_shot_service_alone_that_the_release_has_not_changed() {
+fn the_way_back_leaves_a_one_shot_service_alone_that_the_changeover_has_not_changed() {
     let world = World::current(&["a"]);
     for image in ["web:1", "bad:1"] {
         let prepare = with_placement(one_shot("prepare:1"), Placement::Global);
@@ -197,11 +197,11 @@ fn the_way_back_leaves_a_one_shot_service_alone_that_the_release_has_not_changed
 #[test]
 fn a_replica_that_is_lost_during_a_migration_serves_again_in_its_old_version() {
     let world = World::current(&["a"]);
-    release(&world, 1);
+    apply_version(&world, 1);
     complete(&world, "shop-migrate-0");
     world.settle();
     world.add_node("b");
-    release(&world, 2);
+    apply_version(&world, 2);
     world.set_node("a", NodeState::Down);
     world.plan_all();
     let web = world.replica("shop-web-0");
@@ -211,8 +211,8 @@ fn a_replica_that_is_lost_during_a_migration_serves_again_in_its_old_version() {
 #[test]
 fn commands_on_the_whole_deployment_do_not_run_the_migration_that_was_left_out() {
     use intent::ServiceChange::{Restart, Start, Stop};
-    let world = released();
-    release(&world, 2);
+    let world = running();
+    apply_version(&world, 2);
     world.fail("shop-migrate-0");
     world.settle();
     for commands in [[Stop, Start], [Stop, Restart], [Restart, Restart]] {

@@ -117,7 +117,7 @@ fn serves(view: &View, replica: &ReplicaDesired) -> bool {
         && node.is_some_and(|node| node.state != NodeState::Down)
 }
 
-/// Whether the replica only stays until the release that removes it has completed.
+/// Whether the replica only stays until the changeover that removes it has completed.
 fn is_surplus(view: &View, replica: &ReplicaDesired) -> bool {
     let service = view.active_spec(&replica.deployment).and_then(|spec| spec.services.get(&replica.service));
     service.zip(replica.index.number()).is_some_and(|(service, number)| number >= service.replicas)
@@ -164,7 +164,7 @@ fn checked_plan(world: &World) {
 
 /// Checks that no service has a replica index beyond its number of replicas.
 fn check_indexes(before: &View, view: &View) {
-    // A release removes replicas only when it has completed.
+    // A changeover removes replicas only when it has completed.
     let is_complete = |deployment: &&Deployment| {
         deployment.outcomes.baseline.is_none_or(|baseline| baseline == deployment.active_revision)
     };

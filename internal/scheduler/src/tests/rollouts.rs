@@ -3,16 +3,16 @@
 use super::*;
 use crate::intent::RolloutCommand;
 
-fn release(image: &str, update_config: RolloutPolicy) -> DeploymentSpec {
+fn shop(image: &str, update_config: RolloutPolicy) -> DeploymentSpec {
     spec("shop", [("web", ServiceSpec { update_config, ..with_image(service(4), image) })])
 }
 
 /// Revision 1 runs, and the first batch of revision 2 is on trial.
 fn rolling(policy: RolloutPolicy) -> World {
     let world = World::current(&["a", "b"]);
-    world.apply(release("web:1", policy));
+    world.apply(shop("web:1", policy));
     world.settle();
-    world.apply(release("web:2", policy));
+    world.apply(shop("web:2", policy));
     world.plan_all();
     world
 }
@@ -77,15 +77,15 @@ fn a_failed_step_brings_back_the_revision_before_for_good() {
 }
 
 #[test]
-fn many_bad_releases_in_a_row_do_not_lose_the_good_one() {
+fn many_bad_revisions_in_a_row_do_not_lose_the_good_one() {
     let world = rolling(RolloutPolicy::default());
     for number in 3..20 {
-        world.apply(release(&format!("web:{number}"), RolloutPolicy::default()));
+        world.apply(shop(&format!("web:{number}"), RolloutPolicy::default()));
         assert_eq!(revisions(&world), [number, 1, 1, 1]);
     }
     world.fail("shop-web-0");
     world.settle();
-    world.apply(release("good:1", RolloutPolicy::default()));
+    world.apply(shop("good:1", RolloutPolicy::default()));
     world.settle();
     assert_eq!(roll_back(&world), 1);
     // The image of revision 1 is gone.
@@ -104,7 +104,7 @@ fn the_way_back_and_the_repair_of_a_broken_service_are_never_aborted() {
 
     let world = World::current(&["a"]);
     for image in ["bad:1", "bad:2"] {
-        world.apply(release(image, RolloutPolicy::default()));
+        world.apply(shop(image, RolloutPolicy::default()));
         world.fail("shop-web-0");
     }
     assert_eq!(revisions(&world), [2; 4]);
@@ -187,7 +187,7 @@ fn a_restart_does_not_resume_a_paused_rollout() {
 }
 
 #[test]
-fn a_release_removes_replicas_and_services_only_when_it_has_completed() {
+fn a_changeover_removes_replicas_and_services_only_when_it_has_completed() {
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("cache", service(1)), ("web", service(2))]));
     world.settle();
@@ -212,7 +212,7 @@ fn a_constraint_that_no_node_meets_leaves_a_global_service_running() {
 }
 
 #[test]
-fn a_new_dependency_that_cannot_start_aborts_the_release() {
+fn a_new_dependency_that_cannot_start_aborts_the_changeover() {
     let world = rolling(RolloutPolicy::default());
     world.settle();
     world.apply(spec(
@@ -225,7 +225,7 @@ fn a_new_dependency_that_cannot_start_aborts_the_release() {
 }
 
 #[test]
-fn a_command_during_a_release_keeps_the_services_that_an_abort_needs() {
+fn a_command_during_a_changeover_keeps_the_services_that_an_abort_needs() {
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("cache", service(1)), ("web", service(1))]));
     world.settle();
@@ -243,7 +243,7 @@ fn a_replica_that_is_created_during_a_pause_gets_the_baseline() {
 }
 
 #[test]
-fn a_bad_release_in_the_middle_of_a_move_is_aborted() {
+fn a_bad_revision_in_the_middle_of_a_move_is_aborted() {
     let stop_first = ServiceSpec { reschedule: Reschedule::Always, ..with_volume(service(1)) };
     for web in [service(1), stop_first] {
         let world = World::current(&["a", "b"]);
@@ -287,7 +287,7 @@ fn a_broken_service_does_not_hold_back_the_baseline_of_the_others() {
 fn a_revision_that_never_ran_is_no_baseline() {
     let world = World::current(&["a"]);
     for image in ["bad:1", "bad:2"] {
-        world.apply(release(image, RolloutPolicy::default()));
+        world.apply(shop(image, RolloutPolicy::default()));
         world.fail("shop-web-0");
     }
     assert_eq!(world.deployment("shop").outcomes.baseline, None);
@@ -345,7 +345,7 @@ fn a_service_that_stays_broken_does_not_hold_back_the_baseline_of_the_others() {
 }
 
 #[test]
-fn a_release_without_any_replica_completes() {
+fn a_changeover_without_any_replica_completes() {
     let world = World::current(&["a"]);
     for replicas in [1, 0] {
         world.apply(spec("shop", [("web", service(replicas))]));

@@ -100,7 +100,7 @@ fn a_hot_node_gives_up_one_replica_or_says_why_not() {
 }
 
 #[test]
-fn an_aborted_release_without_autoscale_leaves_the_replicas_that_the_load_needs() {
+fn an_aborted_changeover_without_autoscale_leaves_the_replicas_that_the_load_needs() {
     let world = World::current(&["a"]);
     let scaled =
         ServiceSpec { autoscale: Some(Autoscale { max: 8, cpu: Some(50), ..Autoscale::default() }), ..service(8) };

@@ -75,21 +75,21 @@ async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
     assert_eq!(bytes(&read.machine.view()), bytes(&machine.view()));
 
     let mut committed = machine.view().index();
-    for round in 0..3u32 {
+    for start in 0..3u32 {
         let store = open(folder.path(), old.node.id, Some(0xbeef)).await;
         let view = store.ready().await.unwrap();
         assert_eq!(store.phase(), Phase::InCluster);
         assert!(view.index() >= committed);
         let status = store.status();
         assert_eq!((status.leader, status.voters), (Some(old.node.id), vec![old.node.id]));
-        let commit = store.propose(port(round)).await.unwrap();
+        let commit = store.propose(port(start)).await.unwrap();
         assert!(commit.index > committed && commit.index > INDEX_GAP);
         committed = commit.index;
-        if round == 1 {
+        if start == 1 {
             store.compact().await.unwrap();
         }
         assert!(store.view().term() > old.view().term());
-        assert_eq!(store.view().count::<Claim>(), round as usize + 1);
+        assert_eq!(store.view().count::<Claim>(), start as usize + 1);
         store.shutdown().await;
     }
     // A certificate of the old incarnation does not open the new state.

@@ -84,7 +84,7 @@ async fn a_decision_is_void_when_the_owner_has_got_a_lease_since() {
 }
 
 #[test]
-fn only_a_slot_that_its_owner_has_not_released_needs_a_handover() {
+fn only_a_slot_that_its_owner_has_not_given_back_needs_a_handover() {
     let (_table, store, _clock) = table();
     let view = |slot: ExclusiveSlot| {
         let mut transaction = Transaction::new("test");

@@ -11,7 +11,7 @@ use crate::intent::{AllowedBinds, judge_host_access};
 use crate::resources::Need;
 
 /// The change from the baseline to the active revision.
-pub(crate) struct Release<'a> {
+pub(crate) struct Changeover<'a> {
     baseline: Option<&'a DeploymentSpec>,
     /// The active revision is the baseline itself.
     is_baseline: bool,
@@ -25,13 +25,13 @@ pub(crate) struct Release<'a> {
     pub(crate) is_from_command: bool,
 }
 
-impl<'a> Release<'a> {
+impl<'a> Changeover<'a> {
     pub(crate) fn of(view: &'a View, deployment: &Deployment, active: &DeploymentRevision) -> Self {
         let outcomes = &deployment.outcomes;
         let has_open_repair = view
             .of_deployment::<Rollout>(&deployment.name)
             .any(|rollout| rollout.is_open() && !rollout.worked_before && rollout.target_revision == active.revision);
-        Release {
+        Changeover {
             baseline: outcomes.baseline.and_then(|revision| view.spec(&deployment.name, revision)),
             is_baseline: outcomes.baseline == Some(active.revision),
             is_returning: outcomes.is_returning,
@@ -46,7 +46,7 @@ impl<'a> Release<'a> {
         self.baseline.is_some() && !self.is_baseline
     }
 
-    /// Whether a replica that the release removes stays until the release has completed, so that an abort finds it still running.
+    /// Whether a replica that the changeover removes stays until the changeover has completed, so that an abort finds it still running.
     ///
     /// It goes at once if a new container may need its name, its ports or its room.
     pub(crate) fn keeps(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
@@ -108,7 +108,7 @@ impl<'a> Release<'a> {
         !self.is_baseline && self.before(name).is_none_or(|before| before.container_hash() != service.container_hash())
     }
 
-    /// The ports that an existing service publishes only since this release.
+    /// The ports that an existing service publishes only since this changeover.
     pub(crate) fn new_ports<'s>(
         &self,
         name: &ServiceName,
