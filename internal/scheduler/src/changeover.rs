@@ -1,4 +1,6 @@
 //! Compares the active revision of a deployment with its baseline, the last revision whose rollouts completed.
+//!
+//! The top of `rollout.rs` explains what a changeover is a part of.
 
 use jaco_state::View;
 use jaco_types::{

@@ -9,6 +9,8 @@
 //! - [`NodeOperations`], [`judge`] and [`membership_step`]: drains and removals of nodes, their liveness, and raft's
 //!   membership.
 //!
+//! The top of `rollout.rs` explains rollouts as a whole, with the parts of the runtime and the API in them.
+//!
 //! Nothing here reads a clock, draws a random number or waits: the same input gives the same transactions. Each
 //! transaction checks the records that its decision relied on, so a transaction from an old view is refused and
 //! computed again.
