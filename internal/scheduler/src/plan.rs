@@ -6,7 +6,7 @@ use std::time::Duration;
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId, NodeMark,
-    NodeStatus, ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
+    NodeStatus, Part, ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
 };
 
 use crate::cluster::Cluster;
@@ -118,25 +118,26 @@ impl Planner {
 
     /// Updates the planner's memory with the changes between the last view and this one.
     fn follow(&mut self, view: &View) {
-        let (mut nodes_changed, mut fell_silent, mut paths_changed) = (false, false, false);
+        let mut concerns_all = false;
+        let mut fell_silent = false;
+        let mut paths_changed = false;
         for change in view.changes_since(&self.last_view) {
             let Some(kind) = change.known_kind() else { continue };
             match kind {
-                Kind::ClusterMeta | Kind::HostPaths | Kind::Node | Kind::NodeOperation => nodes_changed = true,
                 Kind::NodeStatus | Kind::NodeSchedulability
                     if view.get::<NodeStatus>(&change.key).is_some_and(NodeStatus::is_silent) =>
                 {
                     fell_silent = true
                 }
-                Kind::NodeSchedulability => nodes_changed = true,
+                Kind::NodeSchedulability => concerns_all = true,
                 // The details of a status change often, and no decision depends on them.
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| status.map(|status| status.state);
-                    nodes_changed |= state(change.before()) != state(change.after());
+                    concerns_all |= state(change.before()) != state(change.after());
                 }
                 Kind::NodeMark => {
                     let data_waits = |record: Option<&NodeMark>| record.is_some_and(|record| record.data_waits);
-                    nodes_changed |= data_waits(change.before()) != data_waits(change.after());
+                    concerns_all |= data_waits(change.before()) != data_waits(change.after());
                 }
                 Kind::ExclusiveSlot => {
                     self.reopen_by_slot(&change, view);
@@ -165,55 +166,37 @@ impl Planner {
                 }
                 Kind::Preview => self.reopen::<jaco_types::Preview>(&change, |preview| &preview.name),
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
-                Kind::Route
-                | Kind::LatePin
-                | Kind::PushedImage
-                | Kind::BackupSettings
-                | Kind::BackupResult
-                | Kind::AlertTarget
-                | Kind::AlertSilence
-                | Kind::AlertState
-                | Kind::DashboardSite
-                | Kind::DashboardLogin
-                | Kind::Sandbox
-                | Kind::PortRoute
-                | Kind::Subnet
-                | Kind::AddressBlock
-                | Kind::MeshPeer
-                | Kind::ExternalNetwork
-                | Kind::ManagedCertificate
-                | Kind::CustomCertificate
-                | Kind::AcmeAccount
-                | Kind::AcmeSettings
-                | Kind::InternalAuthority
-                | Kind::TicketSecrets
-                | Kind::Secret
-                | Kind::RegistryCredential
-                | Kind::Claim
-                | Kind::Upgrade
-                | Kind::Token
-                | Kind::JoinToken
-                | Kind::Tombstone
-                | Kind::Authority
-                | Kind::DataKey
-                | Kind::RecoveryRecipient => {}
+                // The table of kinds says which others the scheduler decides by, such as nodes. These may concern every deployment.
+                other => concerns_all |= other.wakes(Part::Scheduler),
             }
         }
-        if nodes_changed {
+        if concerns_all {
             self.open.extend(view.list::<Deployment>().map(|deployment| deployment.name.clone()));
         }
-        // A replica follows the paths that other deployments write to.
-        for deployment in view.list::<Deployment>().take_while(|_| paths_changed) {
+        if paths_changed {
+            self.reopen_users_of_paths(view);
+        }
+        if fell_silent {
+            self.reopen_by_silent_nodes(view);
+        }
+        self.last_view = view.clone();
+    }
+
+    /// A replica follows the paths that other deployments write to.
+    fn reopen_users_of_paths(&mut self, view: &View) {
+        for deployment in view.list::<Deployment>() {
             let mut services = view.active_spec(&deployment.name).into_iter().flat_map(|spec| spec.services.values());
             if services.any(|service| service.data_paths().next().is_some()) {
                 self.open.insert(deployment.name.clone());
             }
         }
-        // A silent node offers nothing new, so only the deployments with replicas on such nodes have work to do.
-        for status in view.list::<NodeStatus>().take_while(|_| fell_silent).filter(|status| status.is_silent()) {
+    }
+
+    /// A silent node offers nothing new, so only the deployments with replicas on such nodes have work to do.
+    fn reopen_by_silent_nodes(&mut self, view: &View) {
+        for status in view.list::<NodeStatus>().filter(|status| status.is_silent()) {
             self.open.extend(view.on_node::<ReplicaDesired>(status.id).map(|replica| replica.deployment.clone()));
         }
-        self.last_view = view.clone();
     }
 
     fn reopen<T: jaco_types::Stored>(&mut self, change: &Change, deployment_of: impl Fn(&T) -> &DeploymentName) {
