@@ -5,7 +5,7 @@
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentSpec, PublishedPort, ReplicaDesired, Requester, RevisionKind, Rights,
-    Role, Rollout, RolloutPolicy, RolloutState, ServiceName, ServiceSpec,
+    Role, Rollout, RolloutPolicy, RolloutState, RouteSpec, ServiceName, ServiceSpec,
 };
 
 use crate::cluster::{Availability, Cluster};
@@ -44,6 +44,7 @@ impl<'a> Changeover<'a> {
         }
     }
 
+    /// Whether there is a baseline, and it is another revision than the active one.
     pub(crate) fn has_way_back(&self) -> bool {
         self.baseline.is_some() && !self.is_baseline
     }
@@ -65,17 +66,24 @@ impl<'a> Changeover<'a> {
 
     /// Whether a new service gets a route or a published port that the baseline serves.
     pub(crate) fn takes_over(&self, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
-        let Some(baseline) = self.baseline.filter(|_| self.before(name).is_none()) else { return false };
+        let Some(baseline) = self.baseline else { return false };
+        if baseline.services.contains_key(name) {
+            return false;
+        }
         let mut routes = spec.routes.iter().filter(|route| route.service == *name);
         let mut old_ports = baseline.services.values().flat_map(|old| &old.ports);
-        routes.any(|route| baseline.routes.iter().any(|old| (&old.domain, &old.path) == (&route.domain, &route.path)))
-            || old_ports.any(|old| {
-                service.ports.iter().any(|port| (port.protocol, port.host_port) == (old.protocol, old.host_port))
-            })
+        let takes_route =
+            |route: &RouteSpec| baseline.routes.iter().any(|old| old.domain == route.domain && old.path == route.path);
+        let is_taken = |old: &PublishedPort| {
+            service.ports.iter().any(|port| port.protocol == old.protocol && port.host_port == old.host_port)
+        };
+        routes.any(takes_route) || old_ports.any(is_taken)
     }
 
+    /// The pace of the service's rollout: its `update_config`, or on the way back its `rollback_config`.
     pub(crate) fn policy(&self, service: &ServiceSpec) -> RolloutPolicy {
-        let (update, rollback) = (service.update_config, service.rollback_config);
+        let update = service.update_config;
+        let rollback = service.rollback_config;
         // A service that must not overlap on the way there must not overlap on the way back.
         let inherited = RolloutPolicy {
             order: rollback.order.or(update.order),
@@ -91,13 +99,23 @@ impl<'a> Changeover<'a> {
         if let Some(name) = stopped.find(|name| self.before(name).is_some_and(|before| before.stopped.is_none())) {
             return Some(format!("it would start {name}, which was stopped"));
         }
-        // The failed containers may have put code into a volume, which the baseline would run with its rights.
+        if self.would_regain_host_access(view) {
+            return Some(
+                "the revision before reaches the host, and the identity that made this one may not".to_owned(),
+            );
+        }
+        None
+    }
+
+    /// Whether the baseline reaches the host, while the identity that made the active revision may not. The failed containers may have put
+    /// code into a volume, which the baseline would run with its rights.
+    fn would_regain_host_access(&self, view: &View) -> bool {
+        if !self.is_unprivileged {
+            return false;
+        }
+        let Some(baseline) = self.baseline else { return false };
         let deployer = Requester::unlimited("", Rights { role: Role::Deployer, allows_privileged: false });
-        let judged =
-            judge_host_access(self.baseline.filter(|_| self.is_unprivileged)?, &deployer, &AllowedBinds::of(view));
-        judged
-            .err()
-            .map(|_| "the revision before reaches the host, and the identity that made this one may not".to_owned())
+        judge_host_access(baseline, &deployer, &AllowedBinds::of(view)).is_err()
     }
 
     /// The service in the baseline.
@@ -116,7 +134,7 @@ impl<'a> Changeover<'a> {
         name: &ServiceName,
         service: &'s ServiceSpec,
     ) -> impl Iterator<Item = &'s PublishedPort> {
-        let before = self.before(name).filter(|_| !self.is_baseline);
+        let before = if self.is_baseline { None } else { self.before(name) };
         service.ports.iter().filter(move |port| before.is_some_and(|before| !before.ports.contains(port)))
     }
 

@@ -55,12 +55,12 @@ pub(crate) fn plan_deployment(
     else {
         // The revision is lost, or this version cannot read it: leave the running replicas alone.
         let (status, status_details) = status::pending(ErrorCode::RevisionNotFound.as_str());
-        let record =
-            Some(Deployment { status, status_details, ..deployment.clone() }).filter(|record| record != deployment);
-        let transactions = Vec::from_iter(
-            record.map(|record| draft::transaction(pass.view, pass.term, &deployment.name, &[Change::put(record)])),
-        );
-        return Planned { transactions, ..Planned::default() };
+        let record = Deployment { status, status_details, ..deployment.clone() };
+        if record == *deployment {
+            return Planned::default();
+        }
+        let transaction = draft::transaction(pass.view, pass.term, &deployment.name, &[Change::put(record)]);
+        return Planned { transactions: vec![transaction], ..Planned::default() };
     };
     let spec = &with_autoscaled_counts(deployment, &revision.spec);
     let changeover = Changeover::of(pass.view, deployment, revision);
@@ -149,12 +149,12 @@ impl<'a> DeploymentPlanner<'a> {
         let keeps_until_migrated =
             !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.changeover);
         let stays = |record: &ReplicaDesired| {
-            self.changeover.before(&record.service).is_some_and(|service| {
-                let mut added = self.spec.services.iter().filter(|(name, _)| self.changeover.before(name).is_none());
-                let may_have_heir =
-                    service.has_named_data() || added.any(|(_, new)| data::unnamed::write_same_file(service, new));
-                keeps_until_migrated || (!may_have_heir && self.changeover.keeps(cluster, record))
-            })
+            let Some(service) = self.changeover.before(&record.service) else { return false };
+            let mut added = self.spec.services.iter().filter(|(name, _)| self.changeover.before(name).is_none());
+            let may_have_heir =
+                service.has_named_data() || added.any(|(_, new)| data::unnamed::write_same_file(service, new));
+            let keeps_for_abort = !may_have_heir && self.changeover.keeps(cluster, record);
+            keeps_until_migrated || keeps_for_abort
         };
         let removed: Vec<_> = replicas.iter().filter(|record| is_dropped(&record.service) && !stays(record)).collect();
         let mut changes: Vec<Change> = view
@@ -174,10 +174,14 @@ impl<'a> DeploymentPlanner<'a> {
         let without_spares: Vec<_> =
             replicas.iter().copied().filter(|record| record.role != ReplicaRole::Spare).collect();
         let mut ties = Ties::of_services(view, cluster, spec, &without_spares);
-        let (by_service, mut planned) = (by_service(replicas), BTreeMap::new());
+        let by_service = by_service(replicas);
+        let mut planned = BTreeMap::new();
         for name in dependencies::planning_order(spec) {
             let Some(service) = spec.services.get(name) else { continue };
-            let job = self.pre_deploy.awaited_by(name).filter(|_| self.changeover.changes(name, service));
+            let mut job = self.pre_deploy.awaited_by(name);
+            if job.is_some() && !self.changeover.changes(name, service) {
+                job = None;
+            }
             let own = by_service.get(name).map_or(&[][..], Vec::as_slice);
             let serves = own.iter().any(|record| {
                 view.get::<ReplicaObserved>(record.id.as_str()).is_some_and(|seen| seen.state == ReplicaState::Running)
@@ -248,8 +252,9 @@ impl<'a> DeploymentPlanner<'a> {
                 .get(&rollout.service)
                 .is_some_and(|service| self.changeover.policy(service).failure_action == FailureAction::Rollback);
             if goes_back && rollout.worked_before && rollout.state == RolloutState::InProgress {
-                (rollout.state, rollout.reason, rollout.details) =
-                    (RolloutState::Aborted, failure.reason.clone(), failure.details.clone());
+                rollout.state = RolloutState::Aborted;
+                rollout.reason = failure.reason.clone();
+                rollout.details = failure.details.clone();
             }
         }
     }
@@ -289,29 +294,32 @@ impl<'a> DeploymentPlanner<'a> {
         aborted.ok()
     }
 
-    /// The deployment's record with its status and outcomes after the pass.
-    fn updated_record(&self, cluster: &Cluster<'_>, services: &ServicePlans<'_>) -> Deployment {
-        let (status, status_details) = status::judge(services, &self.pre_deploy);
-        let (mut outcomes, active) = (self.deployment.outcomes.clone(), self.deployment.active_revision);
+    /// Whether the changeover has completed, so that the active revision becomes the baseline.
+    fn has_completed(&self, services: &ServicePlans<'_>) -> bool {
         // The failing repair of a broken service must not make a later abort undo the changeovers of the others.
         let is_failed_repair = |rollout: &Rollout| {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
         let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
-        // The replicas that a changeover scales away go only when it is the baseline.
+        let is_under_way =
+            |plan: &ServicePlan<'_>| plan.rollout.as_ref().is_some_and(is_undecided) || plan.has_no_eligible_node;
+        // The replicas that a changeover scales away go only when its revision is the baseline.
         let has_nothing_to_run = |plan: &ServicePlan<'_>| {
             plan.replicas.is_empty() && plan.obstacle.is_none() && (!plan.has_leftovers || plan.wanted == Some(0))
         };
         let has_run = services.values().flat_map(|plan| &plan.replicas).any(PlannedReplica::works)
             || services.values().all(has_nothing_to_run);
-        if cluster.has_rollouts
-            && has_run
-            && self.pre_deploy.awaited.is_empty()
-            && !services
-                .values()
-                .any(|plan| plan.rollout.as_ref().is_some_and(is_undecided) || plan.has_no_eligible_node)
-        {
-            (outcomes.baseline, outcomes.is_returning) = (Some(active), false);
+        has_run && self.pre_deploy.awaited.is_empty() && !services.values().any(is_under_way)
+    }
+
+    /// The deployment's record with its status and outcomes after the pass.
+    fn updated_record(&self, cluster: &Cluster<'_>, services: &ServicePlans<'_>) -> Deployment {
+        let (status, status_details) = status::judge(services, &self.pre_deploy);
+        let active = self.deployment.active_revision;
+        let mut outcomes = self.deployment.outcomes.clone();
+        if cluster.has_rollouts && self.has_completed(services) {
+            outcomes.baseline = Some(active);
+            outcomes.is_returning = false;
         }
         if cluster.has_rollouts && status == DeploymentStatus::Active {
             outcomes.ran.retain(|revision| *revision != active);
@@ -348,16 +356,13 @@ impl<'a> DeploymentPlanner<'a> {
             .of_deployment::<DeploymentRevision>(&deployment.name)
             .map(|revision| revision.revision)
             .collect();
-        numbers
-            .iter()
-            .copied()
-            .take(numbers.len().saturating_sub(REVISIONS_KEPT))
-            .filter(|number| !needed.contains(number))
-            .collect()
+        let older = numbers.len().saturating_sub(REVISIONS_KEPT);
+        numbers.into_iter().take(older).filter(|number| !needed.contains(number)).collect()
     }
 
     fn transactions(&self, changes: &[Change], of_jobs: &[Vec<Change>], mut record: Deployment) -> Vec<Transaction> {
-        let (Pass { view, term, .. }, name) = (self.pass, &self.deployment.name);
+        let Pass { view, term, .. } = self.pass;
+        let name = &self.deployment.name;
         let groups = draft::chunks(changes).into_iter().chain(of_jobs.iter().map(Vec::as_slice));
         let mut transactions: Vec<Transaction> =
             groups.map(|changes| draft::transaction(view, *term, name, changes)).collect();
@@ -375,6 +380,6 @@ impl<'a> DeploymentPlanner<'a> {
         if record != *self.deployment {
             only.put(record);
         }
-        Vec::from_iter((!only.is_empty()).then_some(only))
+        if only.is_empty() { Vec::new() } else { vec![only] }
     }
 }

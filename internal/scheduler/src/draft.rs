@@ -87,7 +87,9 @@ pub(crate) fn chunks(changes: &[Change]) -> Vec<&[Change]> {
         Change::Record(_) => WEIGHT_OF_A_RECORD,
         Change::Put(_) | Change::Delete { .. } | Change::Audit { .. } => 1,
     };
-    let (mut chunks, mut rest, mut weight) = (Vec::new(), changes, 0);
+    let mut chunks = Vec::new();
+    let mut rest = changes;
+    let mut weight = 0;
     let mut end = 0;
     for change in changes {
         if weight + weight_of(change) > CHANGES_PER_TRANSACTION {
@@ -115,10 +117,12 @@ pub(crate) fn remove_orphans(
     deployment: &DeploymentName,
     replicas: &[&ReplicaDesired],
 ) -> Vec<Transaction> {
+    // A record that this version cannot read is not a deleted one.
+    if view.version::<Deployment>(deployment.as_str()).is_some() {
+        return Vec::new();
+    }
     let mut changes: Vec<Change> = replicas.iter().map(|replica| Change::Delete { id: replica.id.clone() }).collect();
     changes.extend(view.of_deployment::<jaco_types::Rollout>(deployment).map(Change::delete));
     changes.extend(view.of_deployment::<jaco_types::Job>(deployment).map(Change::delete));
-    // A record that this version cannot read is not a deleted one.
-    changes.retain(|_| view.version::<Deployment>(deployment.as_str()).is_none());
     chunks(&changes).into_iter().map(|changes| transaction(view, term, deployment, changes)).collect()
 }

@@ -127,10 +127,11 @@ fn check_opened_volumes(
     rules: &PreviewRules,
     by: &Requester,
 ) -> Result<(), UserError> {
-    let opened = view.active_spec(name).map(rules_of).unwrap_or_default().volumes;
-    let Some(added) = rules.volumes.difference(&opened).next().filter(|_| !by.rights.may_reach_host()) else {
+    if by.rights.may_reach_host() {
         return Ok(());
-    };
+    }
+    let opened = view.active_spec(name).map(rules_of).unwrap_or_default().volumes;
+    let Some(added) = rules.volumes.difference(&opened).next() else { return Ok(()) };
     let text =
         format!("{} may not reach the host, as the external volume {added} in `previews.volumes` does", by.identity);
     Err(UserError::new(ErrorCode::PrivilegeDenied, text).with("fields", "previews.volumes"))
@@ -146,7 +147,8 @@ pub(crate) fn record_apply(
     nodes_without_data: &BTreeSet<NodeId>,
     now_ms: u64,
 ) -> Result<(), UserError> {
-    let (Some(mark), name) = (&spec.preview, &spec.name) else { return Ok(()) };
+    let Some(mark) = &spec.preview else { return Ok(()) };
+    let name = &spec.name;
     // The clock of this node may be behind.
     let expires_at_ms = now_ms.max(view.now_ms()).saturating_add(mark.ttl_ms);
     let preview = match view.preview(name) {
@@ -164,7 +166,8 @@ pub(crate) fn record_apply(
         }
         None => {
             check_name_is_unused(view, spec)?;
-            let (original, slot) = (mark.original.clone(), take_slot(transaction, view, &mark.original)?);
+            let original = mark.original.clone();
+            let slot = take_slot(transaction, view, &mark.original)?;
             Preview {
                 name: name.clone(),
                 original,
@@ -207,7 +210,9 @@ fn take_slot(transaction: &mut Transaction, view: &View, of: &DeploymentName) ->
     for slot in 0..Preview::SLOTS {
         let key = Preview::key_of(of, slot);
         let version = view.version::<Preview>(&key);
-        free = free.or(version.is_none().then_some(slot));
+        if free.is_none() && version.is_none() {
+            free = Some(slot);
+        }
         transaction.check_unchanged::<Preview>(key, version);
     }
     if living >= limit as usize {

@@ -111,7 +111,8 @@ fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, 
         return Ok(());
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
-    let (name, mode) = (Domain::new(domain)?, RouteTls::ALL.into_iter().find(|mode| mode.as_str() == tls));
+    let name = Domain::new(domain)?;
+    let mode = RouteTls::ALL.into_iter().find(|mode| mode.as_str() == tls);
     if view.get::<DashboardSite>(CLUSTER_KEY).is_some_and(|site| site.collides_with(&name, mode.unwrap_or_default())) {
         let text =
             format!("a route on {domain} would get the requests for the cluster's dashboard; use another domain");

@@ -23,21 +23,30 @@ pub fn judge_exec(
     if by.rights == Rights::ALL {
         return Ok(());
     }
-    let desired = view.get::<ReplicaDesired>(replica.id.as_str());
-    // The settings are known only for the container of the current generation. An older one may reach the host where
-    // the new one does not.
-    let revision = desired
-        .filter(|desired| desired.generation == replica.generation)
-        .filter(|_| replica.container_id.as_deref() == Some(container_id))
-        .and_then(|desired| {
-            view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&desired.deployment, desired.revision))
-        })
-        .ok_or_else(|| being_replaced(replica))?;
+    let Some(revision) = revision_of_container(view, replica, container_id) else {
+        return Err(being_replaced(replica));
+    };
     // The nodes' lists of allowed paths count only for revisions whose binds each node checks itself. The leader judges
     // an apply in the same way.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     let spec = with_lenders(&revision.spec, &replica.service);
     judge_host_access(&spec, by, &allowed).map(|_admitted| ()).map_err(|refusal| denied(refusal, replica, by))
+}
+
+/// The revision with the settings of a container. That is known only for the container of the current generation: an older one may reach the
+/// host where the new one does not.
+fn revision_of_container<'v>(
+    view: &'v View,
+    replica: &ReplicaObserved,
+    container_id: &str,
+) -> Option<&'v DeploymentRevision> {
+    let desired = view.get::<ReplicaDesired>(replica.id.as_str())?;
+    let is_current_generation = desired.generation == replica.generation;
+    let is_reported_container = replica.container_id.as_deref() == Some(container_id);
+    if !is_current_generation || !is_reported_container {
+        return None;
+    }
+    view.get(&DeploymentRevision::key_of(&desired.deployment, desired.revision))
 }
 
 fn being_replaced(replica: &ReplicaObserved) -> UserError {
@@ -66,7 +75,8 @@ fn denied(refusal: UserError, replica: &ReplicaObserved, by: &Requester) -> User
 
 /// The spec, reduced to this service and those that lend it volumes or namespaces, directly or through another service.
 fn with_lenders(spec: &DeploymentSpec, service: &ServiceName) -> DeploymentSpec {
-    let (mut found, mut waiting) = (BTreeSet::new(), vec![service.clone()]);
+    let mut found = BTreeSet::new();
+    let mut waiting = vec![service.clone()];
     while let Some(name) = waiting.pop() {
         if let Some(known) = spec.services.get(&name)
             && found.insert(name)

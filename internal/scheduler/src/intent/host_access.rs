@@ -56,14 +56,17 @@ pub fn judge_host_access(
     by: &Requester,
     allowed: &AllowedBinds,
 ) -> Result<Vec<Admitted>, UserError> {
-    let (mut admitted, mut refused) = (Vec::new(), Vec::new());
+    let mut admitted = Vec::new();
+    let mut refused = Vec::new();
     for (name, access) in host_access(spec, |service| allowed.for_service(service)) {
         if spec.services.get(name).is_some_and(|service| service.container.lacks_privileged_label()) {
             return Err(missing_label(name));
         }
-        match denied(&access, by) {
-            Some(denied) => refused.push((name, denied)),
-            None => admitted.push(Admitted { service: name.clone(), fields: access.fields() }),
+        let denied = denied(&access, by);
+        if denied.is_empty() {
+            admitted.push(Admitted { service: name.clone(), fields: access.fields() });
+        } else {
+            refused.push((name, denied));
         }
     }
     match refusal(&refused, by) {
@@ -75,7 +78,7 @@ pub fn judge_host_access(
 /// Whether the requester could apply this service of the spec.
 pub(super) fn could_apply(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, by: &Requester) -> bool {
     let access = HostAccess::of(service, spec, &AllowedBinds::of(view).for_service(service));
-    by.deployments.allows(&spec.name) && denied(&access, by).is_none()
+    by.deployments.allows(&spec.name) && denied(&access, by).is_empty()
 }
 
 /// Writes an audit event for each admitted service.
@@ -99,13 +102,11 @@ pub(super) fn audit(
 }
 
 /// The settings of a service that the requester may not use.
-fn denied(access: &HostAccess, by: &Requester) -> Option<HostAccess> {
-    let unless = |allowed: bool, settings: &HostSettings| if allowed { HostSettings::new() } else { settings.clone() };
-    let denied = HostAccess {
-        host: unless(by.rights.may_reach_host(), &access.host),
-        privileged: unless(by.rights.allows_privileged, &access.privileged),
-    };
-    (!denied.is_empty()).then_some(denied)
+fn denied(access: &HostAccess, by: &Requester) -> HostAccess {
+    HostAccess {
+        host: if by.rights.may_reach_host() { HostSettings::new() } else { access.host.clone() },
+        privileged: if by.rights.allows_privileged { HostSettings::new() } else { access.privileged.clone() },
+    }
 }
 
 fn missing_label(service: &ServiceName) -> UserError {

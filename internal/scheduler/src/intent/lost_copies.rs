@@ -24,7 +24,8 @@ pub struct NewHomes {
 pub fn new_homes(view: &View, spec: &DeploymentSpec, volume: &str) -> NewHomes {
     let cluster = Cluster::new(view, &Default::default(), &Facts::default());
     let mut nodes = Vec::from_iter(cluster.eligible().filter(|node| !view.data_waits(node.id)));
-    let (services, mut pinned_to) = (tied_services(view, spec, volume), BTreeSet::new());
+    let services = tied_services(view, spec, volume);
+    let mut pinned_to = BTreeSet::new();
     for service in services.iter().filter_map(|name| spec.services.get(name)) {
         let excluded = crate::admission::excluded(view, &cluster, spec, service);
         nodes.retain(|node| !excluded.contains_key(&node.id));

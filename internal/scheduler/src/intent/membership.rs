@@ -264,7 +264,8 @@ fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -
 pub fn cordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transaction, UserError> {
     super::rollouts::check_level(view)?;
     let node = find_node(view, hostname)?;
-    let (mut transaction, key) = (Transaction::new(actor), node.id.to_string());
+    let mut transaction = Transaction::new(actor);
+    let key = node.id.to_string();
     transaction
         .check_unchanged::<Node>(key.as_str(), view.version::<Node>(&key))
         .put(Node { cordoned: true, ..node.clone() });

@@ -41,14 +41,20 @@ impl Pinning {
     /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that fits no node.
     pub fn pin(self, view: &View, spec: &mut DeploymentSpec, lookups: &Lookups) -> Result<Vec<UserError>, UserError> {
         self.take_pushed_images(view, spec);
-        let (asked, mut warnings) = (spec.clone(), Vec::new());
+        let asked = spec.clone();
+        let mut warnings = Vec::new();
         for (name, service) in &mut spec.services {
             let before = active_service(view, &asked, name);
             if service.image_source == ImageSource::Cluster {
                 check_fits(view, (&asked.name, name), service)?;
                 continue;
             }
-            match lookups.get(&service.container.image).filter(|_| self.looks_up(view, &asked, name, service)) {
+            let mut lookup = lookups.get(&service.container.image);
+            // The tag may have been looked up for another service.
+            if lookup.is_some() && !self.looks_up(view, &asked, name, service) {
+                lookup = None;
+            }
+            match lookup {
                 Some(Ok(found)) => {
                     set_pin(service, Some(found.clone()));
                     check_fits(view, (&asked.name, name), service)?;
@@ -169,8 +175,10 @@ fn follow_services(view: &View, asked: &DeploymentSpec, spec: &mut DeploymentSpe
             active_service(view, asked, name).is_none_or(|before| before.container.digest != service.container.digest)
         };
         let is_changed = is_replaced(job, active_service(view, asked, name));
-        let followed = services_of_job(spec, job).find(has_new_pin);
-        let followed = followed.or_else(|| services_of_job(spec, job).next().filter(|_| is_changed));
+        let mut followed = services_of_job(spec, job).find(has_new_pin);
+        if followed.is_none() && is_changed {
+            followed = services_of_job(spec, job).next();
+        }
         if let Some(pin) = followed.map(|(_, service)| pin_for(job, service))
             && let Some(job) = spec.services.get_mut(name)
         {
@@ -190,7 +198,8 @@ fn is_replaced(service: &ServiceSpec, before: Option<&ServiceSpec>) -> bool {
 
 /// The pin of `other`, if `service` can use it.
 fn pin_for(service: &ServiceSpec, other: &ServiceSpec) -> Option<ImageInfo> {
-    let (own, others) = (&service.container, &other.container);
+    let own = &service.container;
+    let others = &other.container;
     // A change to `missing` or `never` asks for the image that the nodes have.
     let wants_local = match service.pull_policy {
         PullPolicy::Never => true,

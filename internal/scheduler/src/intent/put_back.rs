@@ -10,12 +10,11 @@ use super::membership::find_node;
 /// Errors: `node_not_found`.
 pub fn accept_data(view: &View, hostname: &Hostname, actor: &str) -> Result<Option<Transaction>, UserError> {
     let key = find_node(view, hostname)?.id.to_string();
-    Ok(view.get::<NodeMark>(&key).filter(|record| record.data_waits).map(|record| {
-        let mut transaction = Transaction::new(actor);
-        transaction
-            .check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key))
-            .put(NodeMark { data_waits: false, ..record.clone() })
-            .audit("node_accept_data", [("hostname", hostname.to_string())]);
-        transaction
-    }))
+    let Some(record) = view.get::<NodeMark>(&key).filter(|record| record.data_waits) else { return Ok(None) };
+    let mut transaction = Transaction::new(actor);
+    transaction
+        .check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key))
+        .put(NodeMark { data_waits: false, ..record.clone() })
+        .audit("node_accept_data", [("hostname", hostname.to_string())]);
+    Ok(Some(transaction))
 }

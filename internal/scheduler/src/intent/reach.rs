@@ -51,7 +51,10 @@ impl<'a> Reach<'a> {
     /// `None` for a requester without a limit.
     fn of(view: &'a View, spec: &'a DeploymentSpec, by: &'a Requester) -> Result<Option<Self>, UserError> {
         by.deployments.check(&by.identity, spec.name.as_str())?;
-        Ok(by.deployments.is_limited().then_some(Reach { view, spec, by }))
+        if !by.deployments.is_limited() {
+            return Ok(None);
+        }
+        Ok(Some(Reach { view, spec, by }))
     }
 
     /// The active specs within the limit. The requester reaches what they use anyway, by a command in their containers. A preview may
@@ -125,8 +128,12 @@ impl<'a> Reach<'a> {
 
     /// The paths that nodes allow are the same for all deployments.
     fn binds(&self) -> Result<(), UserError> {
-        for (path, writes) in binds(self.spec).filter(|(path, writes)| *writes || !is_time_zone_path(path)) {
-            if !self.granted().flat_map(binds).any(|granted| granted == (path, writes) || granted == (path, true)) {
+        for wanted in binds(self.spec) {
+            let path = wanted.path;
+            if !wanted.writes && is_time_zone_path(path) {
+                continue;
+            }
+            if !self.granted().flat_map(binds).any(|granted| granted.covers(wanted)) {
                 return Err(self.refusal("volumes", &format!("this mount of the node's path {path}")));
             }
         }
@@ -183,10 +190,23 @@ fn id_prefixes(spec: &DeploymentSpec) -> impl Iterator<Item = String> {
     spec.services.keys().map(|service| format!("{}-{service}-", spec.name))
 }
 
-/// The paths of nodes that a spec mounts, and whether for writing.
-fn binds(spec: &DeploymentSpec) -> impl Iterator<Item = (&str, bool)> {
+/// The mount of a node's path.
+#[derive(Clone, Copy)]
+struct Bind<'a> {
+    path: &'a str,
+    writes: bool,
+}
+
+impl Bind<'_> {
+    /// Whether this mount gives all the access that the other one needs.
+    fn covers(self, other: Bind<'_>) -> bool {
+        self.path == other.path && (self.writes || !other.writes)
+    }
+}
+
+fn binds(spec: &DeploymentSpec) -> impl Iterator<Item = Bind<'_>> {
     spec.services.values().flat_map(|service| &service.container.mounts).filter_map(|mount| match mount {
-        Mount::Bind { source, read_only, .. } => Some((source.as_str(), !read_only)),
+        Mount::Bind { source, read_only, .. } => Some(Bind { path: source, writes: !read_only }),
         Mount::Volume { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
     })
 }

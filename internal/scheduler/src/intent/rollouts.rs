@@ -24,6 +24,16 @@ pub enum RolloutCommand {
     },
 }
 
+/// The effect of a pause or a resume.
+struct Transition {
+    /// The type of its audit event.
+    event: &'static str,
+    state: RolloutState,
+    reason: String,
+    /// Added to the deployment's attempt. A failed trial counts only in the attempt in which it was reported.
+    new_attempts: u64,
+}
+
 pub(super) fn check_level(view: &View) -> Result<(), UserError> {
     let text = "a node runs a version without rollout settings, jobs, autoscaling, placeholders and cordons: upgrade every node first";
     view.cluster()
@@ -84,14 +94,19 @@ pub fn command_rollouts(
     let first = *open.first().ok_or_else(|| {
         conflict(format!("no such rollout is under way; `jaco rollout status {name}` shows how the last one ended"))
     })?;
-    let (event, state, reason, new_attempts) = match command {
-        RolloutCommand::Pause => (
-            "rollout_paused",
-            RolloutState::Paused,
-            format!("paused by {}; `jaco rollout resume {name}` or an apply goes on", by.identity),
-            0,
-        ),
-        RolloutCommand::Resume => ("rollout_resumed", RolloutState::InProgress, String::new(), 1),
+    let Transition { event, state, reason, new_attempts } = match command {
+        RolloutCommand::Pause => Transition {
+            event: "rollout_paused",
+            state: RolloutState::Paused,
+            reason: format!("paused by {}; `jaco rollout resume {name}` or an apply goes on", by.identity),
+            new_attempts: 0,
+        },
+        RolloutCommand::Resume => Transition {
+            event: "rollout_resumed",
+            state: RolloutState::InProgress,
+            reason: String::new(),
+            new_attempts: 1,
+        },
         RolloutCommand::Abort { .. } => {
             let transaction = begin(view, name, deployment.outcomes.baseline.unwrap_or_default(), by)?;
             return abort(
@@ -122,7 +137,8 @@ pub(crate) fn abort(
     deployment: &Deployment,
     cause: Rollout,
 ) -> Result<Transaction, UserError> {
-    let (name, aborted) = (&deployment.name, deployment.active_revision);
+    let name = &deployment.name;
+    let aborted = deployment.active_revision;
     let baseline = deployment.outcomes.baseline.filter(|baseline| *baseline != aborted);
     let (revision, spec) =
         baseline.and_then(|revision| Some((revision, view.spec(name, revision)?))).ok_or_else(|| {

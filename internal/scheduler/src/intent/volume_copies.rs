@@ -49,7 +49,8 @@ pub(super) fn replace_copy(transaction: &mut Transaction, view: &View, old: &Vol
 ///
 /// Errors: `conflict` if an operator has given one up meanwhile.
 pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &str) -> Result<Transaction, UserError> {
-    let (mut transaction, mut replicas) = (Transaction::new(actor), BTreeSet::new());
+    let mut transaction = Transaction::new(actor);
+    let mut replicas = BTreeSet::new();
     for (lost, node) in restored {
         let Some(lost) = view.copy_on(&lost.volume, lost.node).filter(|copy| copy.awaits_restore) else {
             let text = format!("{} was given up or restored meanwhile; see `jaco volume list`", lost.name());
@@ -72,7 +73,8 @@ pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &st
 
 /// Deletes the record of a copy that is gone; `None` if there is none.
 pub fn forget_copy(view: &View, volume: &str, node: NodeId, actor: &str) -> Option<Transaction> {
-    let (mut transaction, key) = (Transaction::new(actor), VolumeCopy::key_of(volume, node));
+    let mut transaction = Transaction::new(actor);
+    let key = VolumeCopy::key_of(volume, node);
     transaction.check_version::<VolumeCopy>(&key, view.version::<VolumeCopy>(&key)?).delete::<VolumeCopy>(key);
     Some(transaction)
 }
@@ -147,7 +149,8 @@ impl CopyChoice {
             let text = format!("the copy on {} is a valid one already", node_name(view, taken.node));
             return Err(UserError::new(ErrorCode::Conflict, text));
         }
-        let (mut transaction, old) = (Transaction::new(actor), self.to_give_up(view, &cluster)?);
+        let mut transaction = Transaction::new(actor);
+        let old = self.to_give_up(view, &cluster)?;
         if let Some(taken) = taken {
             check_keeps_volumes(view, taken.node)?;
             let key = taken.node.to_string();
@@ -178,7 +181,8 @@ impl CopyChoice {
     }
 
     fn other_valid<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v VolumeCopy> + use<'v> {
-        let (volume, unnamed) = (self.volume.clone(), view.unnamed_copy(&self.volume));
+        let volume = self.volume.clone();
+        let unnamed = view.unnamed_copy(&self.volume);
         let taken = self.take.as_ref().map(Stored::key);
         let new_node = self.take.as_ref().map(|taken| taken.node);
         let is_rival = move |copy: &&VolumeCopy| {
@@ -256,11 +260,9 @@ impl CopyChoice {
             view.active_spec(&deployment.name)
                 .is_some_and(|spec| spec.services.keys().any(|name| view.has_data_in(spec, name, &old.volume)))
         });
-        if self.take.is_none()
-            && cluster.availability(old.node).is_alive()
-            && !self.is_absent(old)
-            && !users.any(waits_for_data)
-        {
+        let starts_empty = self.take.is_none();
+        let is_there = cluster.availability(old.node).is_alive() && !self.is_absent(old);
+        if starts_empty && is_there && !users.any(waits_for_data) {
             let way = if old.is_host_path() { "delete its files" } else { "run `jaco volume remove`" };
             let text = format!(
                 "the copy on {} is there, and no replica waits for it; to empty it, stop its services and {way}",
@@ -272,11 +274,12 @@ impl CopyChoice {
             view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &old.volume)),
         );
         // Nothing is in the way of a new volume there, so the replicas stay, and are its writers.
-        if self.is_absent(old) && self.take.is_none() && replicas.iter().any(|replica| belongs_there(view, replica)) {
+        if self.is_absent(old) && starts_empty && replicas.iter().any(|replica| belongs_there(view, replica)) {
             put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
             return Ok(());
         }
-        if is_removed || self.is_absent(old) || old.is_host_path() {
+        let is_gone = is_removed || self.is_absent(old);
+        if is_gone || old.is_host_path() {
             transaction
                 .check_unchanged::<VolumeCopy>(old.key(), view.version::<VolumeCopy>(&old.key()))
                 .delete::<VolumeCopy>(old.key());

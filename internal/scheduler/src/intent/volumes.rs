@@ -152,7 +152,8 @@ impl VolumeMove {
             return Err(unused());
         }
         let services = tied_services(view, spec, volume);
-        let (mut volumes, mut data_keys) = (BTreeSet::new(), BTreeSet::new());
+        let mut volumes = BTreeSet::new();
+        let mut data_keys = BTreeSet::new();
         for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
             if let Some(reason) = obstacle(view, spec, (name, service), from, to) {
                 return Err(conflict(format!("service {name} cannot move to {}: {reason}", to.hostname)));
@@ -173,7 +174,8 @@ impl VolumeMove {
             return Err(conflict(format!("{} has data in {volume} already", to.hostname)));
         }
         if let Some(rival) = planned.rivals(view).find(|rival| rival.is_written) {
-            let (host, name) = (&to.hostname, rival.name());
+            let host = &to.hostname;
+            let name = rival.name();
             return Err(conflict(format!(
                 "{host} has other data of {name}; if you do not need it, run `jaco volume remove {} --node {host}`",
                 rival.volume
@@ -251,7 +253,8 @@ impl VolumeMove {
 
     /// Records that the data is on the new node, and deletes the replicas. The scheduler creates them again beside their data.
     pub fn transaction(&self, view: &View, actor: &str) -> Transaction {
-        let (mut transaction, name) = (Transaction::new(actor), self.deployment.as_str());
+        let mut transaction = Transaction::new(actor);
+        let name = self.deployment.as_str();
         transaction.check_unchanged::<Deployment>(name, view.version::<Deployment>(name));
         transaction.check_unchanged::<RevisionCounter>(name, view.version::<RevisionCounter>(name));
         if let Some(mut counter) = view.get::<RevisionCounter>(name).cloned() {
@@ -284,7 +287,8 @@ impl VolumeMove {
     /// A transaction that changes nothing but a version that [`VolumeMove::transaction`] checks. Of the two, only the first to arrive is
     /// committed. `None` when the deployment's records are gone, which has the same effect.
     pub fn call_off(&self, view: &View, actor: &str) -> Option<Transaction> {
-        let (mut transaction, name) = (Transaction::new(actor), self.deployment.as_str());
+        let mut transaction = Transaction::new(actor);
+        let name = self.deployment.as_str();
         transaction.check_unchanged::<RevisionCounter>(name, view.version::<RevisionCounter>(name));
         transaction.put(view.get::<RevisionCounter>(name)?.clone());
         Some(transaction)

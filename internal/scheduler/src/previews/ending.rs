@@ -73,7 +73,8 @@ fn forget(view: &View, preview: &Preview) -> Option<Transaction> {
 /// Notes that a node has no volume under the name of a preview. `None` if that is known, or if the preview has ended.
 pub fn note_empty(view: &View, name: &DeploymentName, node: NodeId) -> Option<Transaction> {
     let present = view.preview(name).filter(|preview| !preview.has_ended && !preview.began_empty_on.contains(&node))?;
-    let (mut transaction, mut noted) = (Transaction::new(Actor::System), present.clone());
+    let mut transaction = Transaction::new(Actor::System);
+    let mut noted = present.clone();
     check_unchanged(&mut transaction, view, present);
     noted.began_empty_on.insert(node);
     transaction.put(noted);
@@ -86,7 +87,8 @@ pub fn note_cleared(view: &View, preview: &Preview, node: NodeId) -> Option<Tran
     if !present.has_ended || present.expires_at_ms != preview.expires_at_ms || present.cleared_by.contains(&node) {
         return None;
     }
-    let (mut transaction, mut cleared) = (Transaction::new(Actor::System), present.clone());
+    let mut transaction = Transaction::new(Actor::System);
+    let mut cleared = present.clone();
     check_unchanged(&mut transaction, view, present);
     cleared.cleared_by.insert(node);
     transaction.put(cleared);

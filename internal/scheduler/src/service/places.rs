@@ -44,7 +44,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         });
         let mut places: BTreeMap<NodeId, Place<'a>> = kept
             .map(|record| {
-                let (index, id) = (record.index.clone(), record.id.clone());
+                let index = record.index.clone();
+                let id = record.id.clone();
                 (record.node, Place { index, id, number: 0, pinned: Some(record.node), replica: None })
             })
             .collect();
@@ -109,9 +110,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 && !self.input.changeover.is_from_command
                 && matches!(self.input.spec.placement, Placement::Spread | Placement::Pack)
                 && self.input.changeover.keeps(cluster, record);
-            if !(keeps_until_migrated || has_no_eligible_node || awaits_changeover)
-                && (same_mode || replaced || self.order == ReplaceOrder::StopFirst)
-            {
+            let must_stay = keeps_until_migrated || has_no_eligible_node || awaits_changeover;
+            let serves_for_successors = !same_mode && !replaced && self.order != ReplaceOrder::StopFirst;
+            if !must_stay && !serves_for_successors {
                 self.delete(cluster, record);
             } else {
                 self.plan.has_leftovers = true;

@@ -159,7 +159,7 @@ impl<'a> Reach<'a> {
         }
         if let Some(push) = self.view.pushes_of(image).into_iter().find(|push| push.deployments.allows(&self.spec.name))
         {
-            return (!push.deployments.is_limited()).then_some("which was pushed for all deployments");
+            return if push.deployments.is_limited() { None } else { Some("which was pushed for all deployments") };
         }
         if self.granted_services().any(|service| is_in_repository(service, &repository)) {
             return None;
@@ -169,8 +169,10 @@ impl<'a> Reach<'a> {
         }
         let needs_login = !repository.starts_with(OFFICIAL_IMAGES)
             && RegistryCredential::for_image(self.view.list(), image).is_some();
-        (needs_login && self.foreign_services().any(|service| is_in_repository(service, &repository)))
-            .then_some("whose repository is behind a login of the cluster, and another deployment's")
+        if needs_login && self.foreign_services().any(|service| is_in_repository(service, &repository)) {
+            return Some("whose repository is behind a login of the cluster, and another deployment's");
+        }
+        None
     }
 
     /// Whether an address is one of containers. A node reaches all of them.
