@@ -35,7 +35,7 @@ pub(crate) fn excluded<'a>(
 ) -> Excluded<'a> {
     // Without a choice of nodes the replica itself reports a missing path.
     let has_choice = service.placement != Placement::Global && view.count::<Node>() > 1;
-    let paths: Vec<&String> = spec.host_paths(service).filter(|_| has_choice).collect();
+    let paths: Vec<&String> = if has_choice { spec.host_paths(service).collect() } else { Vec::new() };
     let mut excluded = Excluded::new();
     for key in service.container.volumes() {
         let copies =

@@ -135,8 +135,10 @@ pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&Service
     let mut groups = first_of_group(services().map(|(name, service)| {
         let mut common = BTreeSet::from([Common::Containers(units.get(name).copied().unwrap_or(name))]);
         common.extend(volumes(spec, service).map(Common::Volume));
-        for (own, _) in service.data_paths().filter(|_| follows_paths(service)) {
-            common.extend(written.iter().filter(|path| paths_overlap(own, path)).map(|path| Common::Path(path)));
+        if follows_paths(service) {
+            for (own, _) in service.data_paths() {
+                common.extend(written.iter().filter(|path| paths_overlap(own, path)).map(|path| Common::Path(path)));
+            }
         }
         let is_on_one_node =
             |key: &&NetworkName| !has_mesh || spec.networks.get(*key).is_some_and(|network| network.fixed.is_some());

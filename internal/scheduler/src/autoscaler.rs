@@ -60,16 +60,21 @@ impl Autoscaler {
 
     /// Returns the changes that are due at `now`, on the leader's monotonic clock.
     pub fn pass(&mut self, view: &View, term: u64, now: Duration, usage: &Usage) -> Vec<Transaction> {
-        let (before, mut transactions) = (std::mem::take(&mut self.trends), Vec::new());
+        let before = std::mem::take(&mut self.trends);
+        let mut transactions = Vec::new();
         for deployment in view.list::<Deployment>() {
-            let (mut due, of_preview) = (Vec::new(), Demand::of_preview(view, deployment, usage));
+            let mut due = Vec::new();
+            let of_preview = Demand::of_preview(view, deployment, usage);
             for (name, service) in view.active_spec(&deployment.name).into_iter().flat_map(|spec| &spec.services) {
                 let Some(settings) = service.autoscaling() else { continue };
-                let (key, current) = (service_key(&deployment.name, name), deployment.replicas_of(name, service));
+                let key = service_key(&deployment.name, name);
+                let current = deployment.replicas_of(name, service);
                 let demand = of_preview.unwrap_or_else(|| Demand::of(view, deployment, name, usage));
                 let (wanted, reason) = demand.recommendation(service, settings, current);
                 let trend = Trend::continued(before.get(&key), current, wanted, now);
-                due.extend(trend.is_due(settings, now).then_some((name, trend, reason)));
+                if trend.is_due(settings, now) {
+                    due.push((name, trend, reason));
+                }
                 self.trends.insert(key, trend);
             }
             transactions.extend((!due.is_empty()).then(|| scale(view, term, deployment, due)));
@@ -79,7 +84,8 @@ impl Autoscaler {
 }
 
 fn scale(view: &View, term: u64, deployment: &Deployment, due: Vec<(&ServiceName, Trend, String)>) -> Transaction {
-    let (mut transaction, mut scaled) = (crate::draft::begin(view, term, &deployment.name), deployment.clone());
+    let mut transaction = crate::draft::begin(view, term, &deployment.name);
+    let mut scaled = deployment.clone();
     for (name, Trend { from, to, .. }, reason) in due {
         scaled.autoscaled.insert(name.clone(), to);
         let subject = [("deployment", deployment.name.to_string()), ("service", name.to_string())];

@@ -251,11 +251,11 @@ fn read_node<'a>(view: &'a View, node: &'a Node, facts: &Facts) -> ClusterNode<'
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
         unsteady_until_ms: status.and_then(|status| status.short_silences.unsteady_until_ms(facts.wall_ms)),
         lacks_mesh: status.is_some_and(|status| status.details.contains_key(jaco_types::MESH_DETAIL)),
-        capacity: match facts.capacity.get(&node.id).filter(|_| node.resources.is_empty()) {
-            Some(reported) => {
+        capacity: match facts.capacity.get(&node.id) {
+            Some(reported) if node.resources.is_empty() => {
                 Cow::Owned([(CPUS.to_owned(), reported.nano_cpus), (MEMORY.to_owned(), reported.memory)].into())
             }
-            None => Cow::Borrowed(&node.resources),
+            Some(_) | None => Cow::Borrowed(&node.resources),
         },
         load: Load::default(),
     }

@@ -98,12 +98,14 @@ pub(crate) fn nodes_after(
 ) -> DataNodes {
     let entries_of = |key: &String| before.get(key).into_iter().flatten();
     let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
-    let (mut abandoned, mut room) = (BTreeSet::new(), REMEMBERED);
+    let mut abandoned = BTreeSet::new();
+    let mut room = REMEMBERED;
     for (name, service) in &spec.services {
         let Some(plan) = plans.get(name) else { continue };
         for mount in data_mounts(spec, service).filter(|mount| mount.is_written) {
             let is_stored = mount.recorded.is_none() || !view.records_volumes();
-            let (common, known) = (mount.key, entries.len());
+            let common = mount.key;
+            let known = entries.len();
             let own = own_key(&common, name);
             for key in [&common, &own] {
                 let left = entries_of(key).filter(|(number, node)| plan.abandoned_data.get(number) == Some(node));

@@ -99,7 +99,8 @@ fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool 
 /// The services that get new containers only because of `depends_on.restart`, when `spec` follows `before`.
 pub(crate) fn to_restart(before: &DeploymentSpec, spec: &DeploymentSpec) -> Vec<ServiceName> {
     let runs = |service: &ServiceSpec| service.replicas > 0 || service.placement == jaco_types::Placement::Global;
-    let (mut replaced, mut following) = (BTreeSet::new(), Vec::new());
+    let mut replaced = BTreeSet::new();
+    let mut following = Vec::new();
     for name in planning_order(spec) {
         let Some((old, new)) = before.services.get(name).zip(spec.services.get(name)) else { continue };
         if !runs(old) || !runs(new) || new.job.is_some() {

@@ -33,9 +33,10 @@ pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     }
     // No leader of this incarnation has given a lease to a node of an earlier one, so the end of that lease is not
     // known.
-    let Some(leases) = facts.leases.as_ref().filter(|_| slot.owner != ExclusiveSlot::OLD_INCARNATION) else {
+    if slot.owner == ExclusiveSlot::OLD_INCARNATION {
         return MayStart::WhenGivenBack;
-    };
+    }
+    let Some(leases) = &facts.leases else { return MayStart::WhenGivenBack };
     let leased_at = leases.leased_at.get(&slot.owner).copied();
     let until = leased_at
         .map_or(leases.elected, |at| at.max(leases.elected))

@@ -51,9 +51,11 @@ pub(crate) fn plan_jobs(
     replicas: &[&ReplicaDesired],
     data: &mut DataNodes,
 ) -> JobsPlan {
-    let (view, deployment) = (input.pass.view, input.deployment);
+    let view = input.pass.view;
+    let deployment = input.deployment;
     let jobs = view.jobs_of(deployment);
-    let (mut plan, mut kept) = (JobsPlan::default(), BTreeSet::new());
+    let mut plan = JobsPlan::default();
+    let mut kept = BTreeSet::new();
     for (name, spec) in &jobs {
         let before = record(view, deployment, name);
         let service = input.spec.services.get(*name).filter(|service| service.job.is_some());
@@ -153,8 +155,8 @@ impl JobPlanner<'_> {
 
     /// Adds a run when the timer is due. After an outage one run makes up for all that were missed.
     fn follow_schedule(&mut self) {
-        let schedule =
-            self.spec.schedule.as_ref().filter(|_| self.service.is_some_and(|service| service.stopped.is_none()));
+        let is_in_service = self.service.is_some_and(|service| service.stopped.is_none());
+        let schedule = if is_in_service { self.spec.schedule.as_ref() } else { None };
         self.job
             .timer
             .take_if(|timer| Some(&timer.schedule) != schedule || timer.set_at_ms > self.now_ms + WRONG_CLOCK_MS);
@@ -185,7 +187,10 @@ impl JobPlanner<'_> {
     }
 
     fn deadline_of(&self, run: &JobRun) -> Option<u64> {
-        Some(run.created_at_ms.saturating_add(crate::facts::millis(self.spec.deadline?))).filter(|_| run.is_active())
+        if !run.is_active() {
+            return None;
+        }
+        Some(run.created_at_ms.saturating_add(crate::facts::millis(self.spec.deadline?)))
     }
 
     fn deadlines(&self) -> impl Iterator<Item = u64> {

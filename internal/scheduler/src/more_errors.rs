@@ -53,7 +53,8 @@ pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transactio
 }
 
 fn rise(route: &Route, deployment: &Deployment, answers: RouteAnswers) -> Option<MoreErrors> {
-    let (before_permille, permille) = (answers.before.permille(), answers.since.permille());
+    let before_permille = answers.before.permille();
+    let permille = answers.since.permille();
     let crosses_limit =
         route.options.max_5xx_permille.is_some_and(|limit| before_permille <= limit && limit < permille);
     let has_risen = crosses_limit || permille >= before_permille + before_permille.clamp(RISE.0, RISE.1);
@@ -72,10 +73,11 @@ fn is_worse(found: &MoreErrors, known: &MoreErrors) -> bool {
 }
 
 fn transaction(view: &View, term: u64, rollout: Rollout) -> Transaction {
-    let (key, mut transaction) = (rollout.key(), draft::begin(view, term, &rollout.deployment));
+    let key = rollout.key();
+    let mut transaction = draft::begin(view, term, &rollout.deployment);
     transaction.check_unchanged::<Rollout>(key.clone(), view.version::<Rollout>(&key));
     let is_first = view.get::<Rollout>(&key).is_some_and(|stored| stored.more_errors.is_none());
-    if let Some(found) = rollout.more_errors.as_ref().filter(|_| is_first) {
+    if is_first && let Some(found) = &rollout.more_errors {
         let subject = [("deployment", rollout.deployment.to_string()), ("service", rollout.service.to_string())];
         transaction.audit("rollout_more_errors", subject.into_iter().chain([("reason", found.to_string())]));
     }

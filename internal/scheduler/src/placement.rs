@@ -226,10 +226,10 @@ pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, un
         (Some(lack), _) => Some(not_enough(lack, bound.as_deref())),
         (None, _) if ready.is_empty() && !refused.is_empty() => Some(exclusions(cluster, excluded)),
         (None, Some(node)) if ready.is_empty() => Some(format!("it waits for {node}")),
-        (None, Some(_) | None) => service
+        (None, _) if ready.is_empty() => None,
+        (None, _) => service
             .node_rules
             .max_replicas_per_node
-            .filter(|_| !ready.is_empty())
             .map(|most| format!("max_replicas_per_node is {most}, and each possible node has that many")),
     };
     let (requested, eligible, missing) = match &service.placement {

@@ -135,7 +135,10 @@ impl Rebalancer {
         self.begin_cycle(now, usage);
         let hot = self.hot_node()?;
         let cluster = Cluster::with_load(view);
-        let src = cluster.get(hot).filter(|_| cluster.has_rollouts)?;
+        if !cluster.has_rollouts {
+            return None;
+        }
+        let src = cluster.get(hot)?;
         // An allowed move ranks above every skip.
         let rank = |skip: &Option<Skip>| (skip.is_none(), *skip);
         let best = self
@@ -188,14 +191,15 @@ impl Rebalancer {
     ) -> Vec<(Move<'a>, Option<Skip>)> {
         let moves_of = |replica: &'a ReplicaDesired| {
             let used = *usage.replicas.get(&replica.id)?;
-            view.get::<Deployment>(replica.deployment.as_str())
-                .filter(|deployment| deployment.status == DeploymentStatus::Active)?;
+            if view.get::<Deployment>(replica.deployment.as_str())?.status != DeploymentStatus::Active {
+                return None;
+            }
             let survey = Survey::of(view, cluster, &replica.deployment)?;
             let request = survey.request(&replica.service, &replica.index)?;
-            survey
-                .ties
-                .get(&replica.service)
-                .filter(|ties| ties.is_free(request.service) && !cluster.has_anonymous_volumes(replica))?;
+            let is_free = survey.ties.get(&replica.service)?.is_free(request.service);
+            if !is_free || cluster.has_anonymous_volumes(replica) {
+                return None;
+            }
             let src = self.end(src, -1.0, used)?;
             let ends =
                 cluster.nodes().filter(|node| node.id != replica.node).filter_map(|node| self.end(node, 1.0, used));
@@ -225,7 +229,9 @@ impl Rebalancer {
     }
 
     fn check(&self, cluster: &Cluster<'_>, request: &PlacementRequest<'_>, option: &Move<'_>) -> Option<Skip> {
-        let (service, src, dst) = (request.service, option.src.node, option.dst.node);
+        let service = request.service;
+        let src = option.src.node;
+        let dst = option.dst.node;
         let count = |node: NodeId| request.counts.get(&node).copied().unwrap_or(0);
         // Levelling would undo a move that makes the spread worse.
         let keeps_placement = count(dst.id) < count(src.id)

@@ -153,5 +153,8 @@ fn by_state(cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<Refusal> {
             format!("jaco node uncordon {host}"),
         );
     }
-    refused(format!("its status is {}", node.state), format!("see `jaco doctor` on {host}")).filter(|_| !node.eligible)
+    if node.eligible {
+        return None;
+    }
+    refused(format!("its status is {}", node.state), format!("see `jaco doctor` on {host}"))
 }

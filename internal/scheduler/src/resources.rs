@@ -14,7 +14,7 @@ impl Need {
     /// node up to their limits.
     pub(crate) fn of(service: &ServiceSpec) -> Self {
         let declared = &service.container.resources;
-        let if_packed = |limit: Option<u64>| limit.filter(|_| service.placement == Placement::Pack);
+        let if_packed = |limit: Option<u64>| if service.placement == Placement::Pack { limit } else { None };
         let built_in = [
             (CPUS, declared.reserved_nano_cpus.or(if_packed(declared.nano_cpus))),
             (MEMORY, declared.memory_reservation.or(if_packed(declared.memory))),
@@ -25,7 +25,10 @@ impl Need {
 
     /// The need of a desired replica, by the revision that it is to run.
     pub(crate) fn of_replica(view: &View, replica: &ReplicaDesired) -> Self {
-        let spec = view.spec(&replica.deployment, replica.revision).filter(|_| replica.role != ReplicaRole::EndedRun);
+        if replica.role == ReplicaRole::EndedRun {
+            return Need::default();
+        }
+        let spec = view.spec(&replica.deployment, replica.revision);
         spec.and_then(|spec| spec.services.get(&replica.service)).map(Need::of).unwrap_or_default()
     }
 

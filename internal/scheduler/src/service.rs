@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{
     Deployment, ExclusiveSlot, NodeId, Placement, ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex,
-    ReplicaObserved, ReplicaRole, ReplicaState, RolloutPolicy, ServiceName, ServiceSpec, SpecHash,
+    ReplicaObserved, ReplicaRole, ReplicaState, RolloutPolicy, ServiceName, ServiceSpec, SpecHash, Trial,
 };
 
 use self::companion::Bonds;
@@ -150,8 +150,8 @@ pub(crate) fn plan_service<'a>(
         .map(|replica| replica.record.node);
     // The replica of a lost node may take the room of its spare, which ends as soon as the replica serves.
     let has_lost = existing.iter().any(|record| !cluster.availability(record.node).is_alive());
-    let lent: Vec<_> =
-        spares.iter().filter(|_| has_lost).map(|spare| (spare.node, Need::of_replica(input.view, spare))).collect();
+    let lenders = if has_lost { &spares[..] } else { &[] };
+    let lent: Vec<_> = lenders.iter().map(|spare| (spare.node, Need::of_replica(input.view, spare))).collect();
     lent.iter().for_each(|(node, need)| cluster.remove_load(*node, need));
     let mut placer = Placer::new(input.spec, cluster, kept);
     planner.plan_places(cluster, &mut placer, &places);
@@ -252,7 +252,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn create(&mut self, cluster: &Cluster<'_>, place: &Place<'a>, node: NodeId) {
         let Some(hostname) = cluster.get(node).map(|node| node.hostname.clone()) else { return };
         let from_baseline = self.baseline_while_frozen(place);
-        let trial = self.trial().filter(|_| from_baseline.is_none());
+        let trial = if from_baseline.is_some() { None } else { self.trial() };
         let waiting_on = if from_baseline.is_some() { Vec::new() } else { self.input.unmet.clone() };
         let (revision, spec_hash) =
             from_baseline.unwrap_or_else(|| (self.input.deployment.active_revision, self.hash.clone()));
@@ -336,7 +336,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             order: self.replace_order(),
             waiting_on: self.input.unmet.clone(),
             trial: self.trial(),
-            outgoing_revision: replica.serving_revision().filter(|_| cluster.has_rollouts),
+            outgoing_revision: if cluster.has_rollouts { replica.serving_revision() } else { None },
             ..replica.record.clone()
         }
     }
@@ -357,16 +357,23 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             attempt: self.input.deployment.attempt,
             order: self.replace_order(),
             waiting_on: self.waiting_on(replica),
-            trial: replica
-                .record
-                .trial
-                .and_then(|trial| self.trial().or(Some(trial).filter(|_| replica.is_on_trial()))),
+            trial: self.remaining_trial(replica),
             ..replica.record.clone()
         };
         if record == *replica.record && self.changed_exclusive_slot(&record).is_none() {
             self.plan.replicas.push(self.planned(cluster, Cow::Borrowed(replica.record), replica.stays));
         } else {
             self.put(cluster, Put { record, placed: None, old_copy: None, slot: None }, replica.stays);
+        }
+    }
+
+    /// The trial of a container that stays. One that has none gets none, and one that has passed it loses it when the rollout is over.
+    fn remaining_trial(&self, replica: &ExistingReplica<'a>) -> Option<Trial> {
+        let own = replica.record.trial?;
+        match self.trial() {
+            Some(of_rollout) => Some(of_rollout),
+            None if replica.is_on_trial() => Some(own),
+            None => None,
         }
     }
 
@@ -406,7 +413,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             awaits_health: observed.is_some_and(ReplicaObserved::awaits_health),
             node_lost: !cluster.availability(record.node).is_alive() && !is_completed(observed),
             state: observed.map(|observed| observed.state),
-            code: observed.filter(|_| is_fresh).and_then(|observed| observed.code),
+            code: if is_fresh { observed.and_then(|observed| observed.code) } else { None },
             is_fresh,
             record,
         }

@@ -54,9 +54,11 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
     }
     let groups = groups(spec, true);
     for (name, service) in spec.services.iter().filter(|(_, service)| is_placed_freely(service)) {
-        let Some(group) = groups.get(name).filter(|_| service.replicas > 1 || service.autoscale.is_some()) else {
+        let may_have_several = service.replicas > 1 || service.autoscale.is_some();
+        if !may_have_several {
             continue;
-        };
+        }
+        let Some(group) = groups.get(name) else { continue };
         let mut others = spec.services.iter().filter(|(other, _)| *other != name && groups.get(other) == Some(group));
         let cause = others.find_map(|(other_name, other)| {
             let volume = service.container.volumes().find(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
@@ -127,7 +129,8 @@ fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     };
     let mut warnings = Vec::new();
     for ((name, one), (other_name, other), path) in pairs(spec) {
-        let (here, there) = (hosts(name), hosts(other_name));
+        let here = hosts(name);
+        let there = hosts(other_name);
         if follows_paths(one) && follows_paths(other) && !here.is_empty() && !there.is_empty() && here != there {
             let [here, there] = [here, there].map(|hosts| Vec::from_iter(hosts).join(", "));
             warnings.push(format!(

@@ -28,7 +28,7 @@ pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_depl
             })
         })
         .or_else(|| first_replica(services, failure))
-        .or_else(|| first_replica(services, |replica| replica.code.filter(|_| !runs(replica)).map(ErrorCode::as_str)))
+        .or_else(|| first_replica(services, holdup))
         .or_else(|| services.iter().find_map(|(name, plan)| waiting(name, plan)))
         .or_else(|| Some(details([("reason", WAITING), ("waiting_on", pre_deploy.awaited.first()?.as_str())])));
     match reason {
@@ -104,7 +104,10 @@ fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
     if replica.node_lost {
         return Some(ErrorCode::NodeDown.as_str());
     }
-    match replica.state.filter(|_| replica.is_fresh)? {
+    if !replica.is_fresh {
+        return None;
+    }
+    match replica.state? {
         state @ (ReplicaState::Failed | ReplicaState::Degraded) => {
             Some(replica.code.map_or(state.as_str(), ErrorCode::as_str))
         }
@@ -115,6 +118,11 @@ fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
         | ReplicaState::Stopped
         | ReplicaState::Completed => None,
     }
+}
+
+/// The code of a replica that does not run yet.
+fn holdup(replica: &PlannedReplica<'_>) -> Option<&'static str> {
+    if runs(replica) { None } else { replica.code.map(ErrorCode::as_str) }
 }
 
 fn waiting(service: &ServiceName, plan: &ServicePlan<'_>) -> Option<BTreeMap<String, String>> {

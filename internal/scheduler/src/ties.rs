@@ -38,7 +38,8 @@ impl<'a> Ties<'a> {
         existing: &[&ReplicaDesired],
     ) -> BTreeMap<&'a ServiceName, Self> {
         let by_service = by_service(existing);
-        let (mut data, mut excluded) = (BTreeMap::new(), BTreeMap::new());
+        let mut data = BTreeMap::new();
+        let mut excluded = BTreeMap::new();
         for (name, service) in &spec.services {
             let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
             let own = data::nodes_of(view, (spec, name, service), cluster, existing);
@@ -62,7 +63,8 @@ impl<'a> Ties<'a> {
         let all_companions: BTreeSet<ServiceName> = spec.services.values().flat_map(companions).collect();
         let of_service = |(name, excluded)| {
             let data = data.remove(name).unwrap_or_default();
-            let (is_companion, is_awaited) = (all_companions.contains(name), spec.awaits_end_of(name));
+            let is_companion = all_companions.contains(name);
+            let is_awaited = spec.awaits_end_of(name);
             let waiting_nodes = data::awaited::waiting_nodes(view, spec, name);
             (name, Ties { is_companion, is_awaited, shared_node: shared.of(name), excluded, data, waiting_nodes })
         };

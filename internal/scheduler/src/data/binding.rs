@@ -186,9 +186,12 @@ impl Binding<'_> {
 
     fn add_mount(&mut self, mount: &DataMount<'_>) {
         let homes = homes(self.view, self.spec, self.name, mount);
+        if homes.is_empty() {
+            return;
+        }
         // The numbers are those of the replicas that write. A reader with another number goes to the data of the first of them.
-        let first = homes.values().next().filter(|_| !mount.is_written);
-        for number in (0..self.service.replicas).take_while(|_| !homes.is_empty()) {
+        let first = if mount.is_written { None } else { homes.values().next() };
+        for number in 0..self.service.replicas {
             if let Some(home) = homes.get(&number).or(first) {
                 self.add_home(mount, number, *home);
             }
@@ -199,19 +202,25 @@ impl Binding<'_> {
         let awaited = mount.recorded.filter(|data| self.waits_for(node) || self.awaits_restore(*data, number, node));
         // Below feature level 7 nobody could give up a copy that is there.
         let is_own = mount.is_written && matches!(whose, Whose::Own | Whose::Former) && self.view.records_volumes();
-        let own = awaited.filter(|_| is_own);
+        let own = if is_own { awaited } else { None };
         // Only a volume can be brought along, so only a volume holds a replica against its `hosts`.
         let own_volume = own.filter(|data| data.holds_its_data(self.spec));
-        if let Some(data) = awaited.filter(|_| self.cluster.is_leaving(node)) {
+        if let Some(data) = awaited
+            && self.cluster.is_leaving(node)
+        {
             self.missing.insert(number, Missing::Lost(self.copy_of(data, number, node)));
-        } else if let Some(data) = own_volume.filter(|_| !self.is_in_manifest(node)) {
+        } else if let Some(data) = own_volume
+            && !self.is_in_manifest(node)
+        {
             let copy = self.copy_of(data, number, node);
             self.missing.entry(number).or_insert(Missing::LeftOut(copy));
         } else if !self.binds(node) || (whose == Whose::OtherDeployment && !self.meets_constraints(node)) {
             return;
         }
         // An external volume is left out, as it may be the same share on the node of the other data.
-        if let Some(data) = own_volume.or(own.filter(|_| mount.path().is_some())) {
+        if let Some(data) = own
+            && (own_volume.is_some() || mount.path().is_some())
+        {
             self.indispensable.push((number, self.copy_of(data, number, node)));
         }
         self.bind(number, node, mount.is_written);
@@ -241,8 +250,8 @@ impl Binding<'_> {
             return;
         }
         let is_unknown_loss = self.waits_for(node) && self.cluster.is_leaving(node) && !self.data.contains_key(&number);
-        let lost =
-            data_mounts(spec, service).find_map(|mount| mount.recorded.filter(|_| is_unknown_loss && mount.is_written));
+        let mut written = data_mounts(spec, service).filter(|mount| mount.is_written);
+        let lost = if is_unknown_loss { written.find_map(|mount| mount.recorded) } else { None };
         if self.binds(node) || lost.is_some() {
             self.data.entry(number).or_default().written = vec![node];
         }
@@ -308,7 +317,10 @@ pub(crate) fn ambiguous(
     name: &ServiceName,
     service: &ServiceSpec,
 ) -> Option<Missing> {
-    data_mounts(spec, service).filter(|_| service.reschedule != Reschedule::Always).find_map(|mount| {
+    if service.reschedule == Reschedule::Always {
+        return None;
+    }
+    data_mounts(spec, service).find_map(|mount| {
         let copies = without_writers(view, spec, &mount);
         (copies.len() > 1 && homes(view, spec, name, &mount).is_empty())
             .then(|| Missing::Ambiguous(copies.into_iter().cloned().collect()))

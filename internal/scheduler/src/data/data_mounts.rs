@@ -153,13 +153,14 @@ pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpe
 /// The record that the writers of a copy would have on another node, if that is named differently: its name has that of its node.
 pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
     let of_writer = |writer: &Writer| {
-        let (spec, replica) = (view.active_spec(&writer.deployment)?, (&writer.service, writer.number));
+        let spec = view.active_spec(&writer.deployment)?;
+        let replica = (&writer.service, writer.number);
         // The service may have been renamed since.
         let mounts = spec.services.values().flat_map(|service| data_mounts(spec, service));
         let data = mounts.filter_map(|mount| mount.recorded).find(|data| data.is_copy(view, spec, replica, copy))?;
         Some(data.unused_copy(view, spec, replica, node))
     };
-    let of_host = || renamed_for_host(view, copy, node).filter(|_| copy.awaits_restore);
+    let of_host = || if copy.awaits_restore { renamed_for_host(view, copy, node) } else { None };
     copy.writers.iter().find_map(of_writer).or_else(of_host).filter(|other| other.volume != copy.volume)
 }
 
@@ -194,9 +195,10 @@ pub fn namesake_on(view: &View, volume: &str, node: NodeId) -> Option<VolumeCopy
 
 /// Whether a volume has its name from placeholders.
 pub(crate) fn has_filled_name(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(&copy.deployment).filter(|_| view.unnamed_copy(&copy.volume).is_none()) else {
+    let Some(spec) = view.active_spec(&copy.deployment) else { return false };
+    if view.unnamed_copy(&copy.volume).is_some() {
         return false;
-    };
+    }
     let keys = Vec::from_iter(spec.volumes.keys().filter(|key| spec.is_volume_of(key, &copy.volume)));
     !keys.is_empty() && keys.iter().all(|key| spec.engine_volume(key) != copy.volume)
 }

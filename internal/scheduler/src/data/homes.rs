@@ -117,10 +117,12 @@ fn stored_homes(
         };
         let is_foreign_path = mount.path().is_some() && whose == Whose::OtherDeployment;
         let counts = mount.recorded.is_none_or(is_of_replica) && (!is_foreign_path || is_drawn());
-        found.extend(counts.then_some((whose, copy.generation, writer.number, copy.node)));
+        if counts {
+            found.push((whose, copy.generation, writer.number, copy.node));
+        }
     }
-    if let Some(counter) =
-        view.get::<RevisionCounter>(spec.name.as_str()).filter(|_| !is_recorded(view, spec, mount, &copies))
+    if let Some(counter) = view.get::<RevisionCounter>(spec.name.as_str())
+        && !is_recorded(view, spec, mount, &copies)
     {
         for (whose, key) in [(Whose::OtherService, &mount.key), (Whose::Own, &own_key(&mount.key, service))] {
             found.extend(
@@ -136,8 +138,11 @@ fn stored_homes(
         let chosen = copies.iter().filter(|copy| copy.is_written && !copy.is_older && copy.generation > 0);
         found.extend(chosen.map(|copy| (Whose::Former, copy.generation, 0, copy.node)));
     }
-    let (name, service) = (service, spec.services.get(service));
-    if let Some(path) = mount.path().filter(|_| service.is_some_and(follows_paths)) {
+    let name = service;
+    let service = spec.services.get(service);
+    if let Some(path) = mount.path()
+        && service.is_some_and(follows_paths)
+    {
         let foreign = foreign_writers(view, spec, (name, path));
         found.extend(foreign.map(|(writer, node)| (Whose::OtherDeployment, 0, writer.number, node)));
     }
@@ -198,7 +203,10 @@ pub(crate) fn exchanges(
     mount: &DataMount<'_>,
 ) -> Vec<[(u32, NodeId); 2]> {
     let can_exchange = !mount.recorded.is_some_and(|data| data.is_numbered(spec));
-    let Some(service) = spec.services.get(name).filter(|_| can_exchange) else { return Vec::new() };
+    if !can_exchange {
+        return Vec::new();
+    }
+    let Some(service) = spec.services.get(name) else { return Vec::new() };
     let own = stored_homes(view, spec, name, mount).into_iter().filter(|(_, home)| home.whose == Whose::Own);
     let own = Vec::from_iter(own.map(|(number, home)| (number, home.node)));
     let wanted = Vec::from_iter(own.iter().copied().filter(|(number, _)| *number < service.replicas));

@@ -42,7 +42,8 @@ pub fn lost_data(view: &View, replica: &ReplicaDesired) -> Option<String> {
 impl Missing {
     pub(crate) fn described(&self, view: &View) -> String {
         let elsewhere = |copy: &VolumeCopy, obstacle: &str| {
-            let (name, host) = (copy.name(), node_name(view, copy.node));
+            let name = copy.name();
+            let host = node_name(view, copy.node);
             if has_filled_name(view, copy) {
                 return format!(
                     "the volume {name} is on {host}, {obstacle}; save it with `jaco volume backup {name} FILE`, leave it with \
@@ -70,7 +71,8 @@ impl Missing {
             }
             Missing::LeftOut(copy) => elsewhere(copy, "which the service's `hosts` leave out"),
             Missing::Apart(copy) if copy.is_host_path() => {
-                let (path, host) = (copy.name(), node_name(view, copy.node));
+                let path = copy.name();
+                let host = node_name(view, copy.node);
                 format!(
                     "the path {path} is on {host}, and the replica's other data is not; bring all of it to one node, with \
                      `jaco volume use PATH --node NODE` for each path and `jaco volume move` for volumes, or leave \

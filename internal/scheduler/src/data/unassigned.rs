@@ -20,7 +20,9 @@ pub fn question_about_copies(view: &View, spec: &DeploymentSpec) -> Option<Strin
             return None;
         }
         let other = view.copies_of(&used.volume).filter(is_on_member).find(|copy| is_left_behind(view, copy))?;
-        let (name, used, other) = (used.name(), node_name(view, used.node), node_name(view, other.node));
+        let name = used.name();
+        let used = node_name(view, used.node);
+        let other = node_name(view, other.node);
         Some(format!(
             "{name} is used on {used}, and {other} has data under that name too. If that is the right one, run \
              `jaco volume use {name} --node {other}`; if not, `jaco volume remove {name} --node {other}`"

@@ -66,7 +66,10 @@ pub(crate) fn record(
             common.entry(0).or_insert(only.node);
         }
         for (number, node) in common {
-            if let Some(first) = first.filter(|_| !edit.has_writer(number) && !cluster.gives_up_volumes(node)) {
+            if let Some(first) = first
+                && !edit.has_writer(number)
+                && !cluster.gives_up_volumes(node)
+            {
                 edit.add(*first, number, node);
             }
         }

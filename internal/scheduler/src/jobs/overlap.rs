@@ -17,9 +17,10 @@ pub(super) struct Unfinished<'a> {
 impl Unfinished<'_> {
     /// The end of a sentence that begins with "it waits for".
     pub(super) fn awaited(&self, cluster: &Cluster<'_>) -> String {
-        match cluster.get(self.node).filter(|_| !cluster.availability(self.node).is_alive()) {
-            Some(node) => format!("the end of {} on {}", self.replica, silent(node.hostname.as_str())),
-            None => format!("the end of {}", self.replica),
+        let is_alive = cluster.availability(self.node).is_alive();
+        match cluster.get(self.node) {
+            Some(node) if !is_alive => format!("the end of {} on {}", self.replica, silent(node.hostname.as_str())),
+            Some(_) | None => format!("the end of {}", self.replica),
         }
     }
 }

@@ -50,7 +50,8 @@ impl<'a> PreDeploy<'a> {
         let jobs = planning_order(spec).into_iter().filter(is_pre_deploy);
         let awaited: Vec<_> =
             jobs.filter(|name| run_of(name).is_none_or(|run| run.state != RunState::Succeeded)).collect();
-        let (mut needed, mut unvisited) = (BTreeSet::new(), Vec::from_iter(awaited.first().copied()));
+        let mut needed = BTreeSet::new();
+        let mut unvisited = Vec::from_iter(awaited.first().copied());
         while let Some(name) = unvisited.pop() {
             unvisited.extend(
                 spec.services
@@ -65,7 +66,7 @@ impl<'a> PreDeploy<'a> {
 
     /// The job that a changed service must wait for.
     pub(crate) fn awaited_by(&self, service: &ServiceName) -> Option<&'a ServiceName> {
-        self.awaited.first().copied().filter(|_| !self.needed.contains(service))
+        if self.needed.contains(service) { None } else { self.awaited.first().copied() }
     }
 
     /// Whether the next job depends on a service that the baseline does not have.

@@ -112,7 +112,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// The node for all new replicas of the service, if it has one. `None` for a service with companions, as its
     /// replicas follow those.
     pub(super) fn shared_node(&self) -> Option<NodeId> {
-        self.input.ties.shared_node.filter(|_| self.bonds.is_empty())
+        if self.bonds.is_empty() { self.input.ties.shared_node } else { None }
     }
 
     /// The node that has the slot of an exclusive replica, if it can take the replica. Any other node would have to
@@ -132,7 +132,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if self.bonds.is_empty() {
             return data.node();
         }
-        data.written_node().filter(|_| self.input.spec.reschedule != Reschedule::Always)
+        if self.input.spec.reschedule == Reschedule::Always {
+            return None;
+        }
+        data.written_node()
     }
 
     /// The only node for a place's replica, if there is one: the node with its data, else the node of the services that
@@ -163,7 +166,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             && elsewhere.is_some_and(|observed| {
                 cluster.is_missed(observed.node) && !observed.has_ended() && observed.state != ReplicaState::Stopped
             });
-        let slot = view.get::<ExclusiveSlot>(id.as_str()).filter(|_| self.input.spec.exclusive);
+        let slot = if self.input.spec.exclusive { view.get::<ExclusiveSlot>(id.as_str()) } else { None };
         still_there
             || may_still_work
             || self.may_write_beside_another(id, node)

@@ -1,6 +1,6 @@
 //! Keeps the rollout record of a service, and chooses the replicas that are replaced in a pass.
 
-use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, Trial, TrialState, service_key};
+use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, TrialState, service_key};
 
 use super::*;
 use crate::failure::{self, Failure};
@@ -66,7 +66,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         has_outdated || (!self.has_rollout_for_revision() && (has_new_port || self.worked_without_replicas(records)))
     }
 
-    /// Whether the service worked, though no replica can show it: it was renamed, sleeps, or is in the middle of a stop-first move.
+    /// Whether the service worked in the baseline, when no replica is left to prove it: it was renamed, sleeps, or is in the middle of a
+    /// stop-first move. Only a service that worked is taken back after a failure.
     fn worked_without_replicas(&self, records: &[&ReplicaDesired]) -> bool {
         let ServiceInput { deployment, changeover, name, spec, takes_over, .. } = self.input;
         let baseline_ran =
@@ -87,9 +88,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// `None` for a replica with data, which the new version may have converted already.
     pub(super) fn baseline_while_frozen(&self, place: &Place<'a>) -> Option<(u64, SpecHash)> {
         let is_frozen = self.is_paused() || (self.input.awaits_migration && self.input.spec.autoscale.is_some());
-        let before = self.input.changeover.before(self.input.name).filter(|_| is_frozen)?;
+        if !is_frozen {
+            return None;
+        }
+        let hash = self.input.changeover.before(self.input.name)?.hash();
         let baseline = self.input.deployment.outcomes.baseline?;
-        Some((baseline, before.hash())).filter(|(_, hash)| *hash != self.hash && self.data_node(place).is_none())
+        if hash == self.hash || self.data_node(place).is_some() {
+            return None;
+        }
+        Some((baseline, hash))
     }
 
     fn is_paused(&self) -> bool {
@@ -121,7 +128,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let all_serve = missing == 0 && replicas.iter().all(|replica| replica.is_good());
         let moves_at_once = usize::from(all_serve);
         let batch = self.advance_rollout(cluster, &replicas, missing).unwrap_or(moves_at_once);
-        let (mut chosen, mut for_batches) = (BTreeSet::new(), Vec::new());
+        let mut chosen = BTreeSet::new();
+        let mut for_batches = Vec::new();
         for (position, place) in places.iter().enumerate() {
             match self.timing_of(place) {
                 Timing::Keep => {}
@@ -197,7 +205,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             && view.active_spec(&rollout.deployment).is_some_and(DeploymentSpec::limits_errors);
         let errors = rollout.more_errors.as_ref().filter(|found| found.is_over_limit && found.attempt == attempt);
         let taken = changeover.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
-        let failure = taken.or(errors.filter(|_| watches_answers).map(failure::of_answers));
+        let failure = if watches_answers { taken.or(errors.map(failure::of_answers)) } else { taken };
         match self.policy.failure_action {
             FailureAction::Rollback if failure.is_some() => return (Decision::Abort, failure),
             FailureAction::Pause if failure.is_some() => return (Decision::Pause, failure),
@@ -211,19 +219,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             self.plan.wake_at(ports_tried_ms);
             return (Decision::Wait, None);
         }
-        let since_ms = rollout.batch_ended_at_ms.filter(|_| rollout.reason == WATCHING).unwrap_or(facts.wall_ms);
-        let until_ms = since_ms.min(facts.wall_ms) + ANSWERS_WATCHED_MS;
+        let since_ms = match rollout.batch_ended_at_ms {
+            Some(ended_ms) if rollout.reason == WATCHING => ended_ms.min(facts.wall_ms),
+            Some(_) | None => facts.wall_ms,
+        };
+        let until_ms = since_ms + ANSWERS_WATCHED_MS;
         if decision == Decision::Complete && watches_answers && facts.wall_ms < until_ms {
-            return (Decision::Delay { since_ms: since_ms.min(facts.wall_ms), until_ms }, None);
+            return (Decision::Delay { since_ms, until_ms }, None);
         }
-        (
-            decision,
-            replicas
-                .iter()
-                .find(|replica| self.has_failed(replica))
-                .and_then(|replica| replica.observed)
-                .map(failure::of_replica),
-        )
+        let first_failed = replicas.iter().find(|replica| self.has_failed(replica));
+        (decision, first_failed.and_then(|replica| replica.observed).map(failure::of_replica))
     }
 
     /// Updates the record, and returns how many serving replicas may be replaced. `None` when no rollout is in progress.
@@ -235,8 +240,12 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     ) -> Option<usize> {
         let health = self.health(cluster, replicas, missing);
         let record = self.plan.rollout.as_mut()?;
-        (record.step, record.total) = (health.good, health.total());
-        let before = Some(record.clone()).filter(|rollout| rollout.state == RolloutState::InProgress)?;
+        record.step = health.good;
+        record.total = health.total();
+        if record.state != RolloutState::InProgress {
+            return None;
+        }
+        let before = record.clone();
         let (decision, failure) = self.decide(&before, health, replicas);
         let Failure { reason, details } = failure.unwrap_or_default();
         let mut rollout = Rollout { reason, details, batch_ended_at_ms: None, ..before.clone() };
@@ -265,8 +274,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Decision::Abort | Decision::Wait => {}
             Decision::Complete => rollout.state = RolloutState::Completed,
         }
-        if let (Some(awaited), true) =
-            (self.input.unmet.first().or(self.input.unsettled.first()), rollout.is_open() && rollout.reason.is_empty())
+        if rollout.is_open()
+            && rollout.reason.is_empty()
+            && let Some(awaited) = self.input.unmet.first().or(self.input.unsettled.first())
         {
             rollout.reason = format!("it waits for {awaited}");
         }

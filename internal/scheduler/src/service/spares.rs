@@ -47,11 +47,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             if !is_as_planned {
                 continue;
             }
-            let id =
-                place.id.spare().ok().filter(|id| self.input.view.version::<ReplicaDesired>(id.as_str()).is_none());
-            let Some(id) = id.filter(|_| !cluster.has_anonymous_volumes(replica.record)) else {
+            let Ok(id) = place.id.spare() else { continue };
+            let is_id_taken = self.input.view.version::<ReplicaDesired>(id.as_str()).is_some();
+            if is_id_taken || cluster.has_anonymous_volumes(replica.record) {
                 continue;
-            };
+            }
             let Some(node) =
                 placer.place(cluster, place.number, |node| node != own && self.may_go_to(None, place, node))
             else {
@@ -93,8 +93,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
         // The spare of an unsteady node stays, or it would start and stop with each silence.
         let can_stand_in = spare.spec_hash == replica.record.spec_hash && spare.node != replica.record.node;
-        let until_ms = node.unsteady_until_ms.filter(|_| can_stand_in);
-        let Some(until_ms) = until_ms else { return false };
+        if !can_stand_in {
+            return false;
+        }
+        let Some(until_ms) = node.unsteady_until_ms else { return false };
         self.plan.wake_at(until_ms);
         true
     }
