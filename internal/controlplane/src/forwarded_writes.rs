@@ -131,9 +131,7 @@ fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change
     if change.put::<ReplicaDesired>().is_some() && !by.rights.role.allows(Role::Admin) {
         return Err(format!("{:?} may not write {}: replicas are placed by the leader", by.identity, describe(change)));
     }
-    let sandboxes = [view.get::<Sandbox>(change.key), change.put()].into_iter().flatten();
-    let mut sandboxes = sandboxes.filter(|_| change.kind == Some(Kind::Sandbox));
-    if by.rights.role == Role::Sandbox && sandboxes.any(|sandbox| sandbox.owner != by.identity) {
+    if by.rights.role == Role::Sandbox && writes_foreign_sandbox(view, by, change) {
         return Err(format!("{:?} may write only its own sandboxes", by.identity));
     }
     if let Some(token) = change.put::<Token>().filter(|token| token.revoked_at_ms.is_none())
@@ -147,22 +145,31 @@ fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change
     if change.put::<DashboardLogin>().is_some_and(|login| login.identity != by.identity) {
         return Err(format!("{:?} may log a browser in only with its own name", by.identity));
     }
-    let judge = |revision: &DeploymentRevision| {
-        // The lists of allowed binds count only if the nodes check them again before they start a container.
-        let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
-        judge_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(|refusal| refusal.message)
-    };
-    if let Some(revision) = change.put::<DeploymentRevision>() {
-        judge(revision)?;
+    let Some(revision) = revision_to_judge(view, change, all) else { return Ok(()) };
+    // The lists of allowed binds count only if the nodes check them again before they start a container.
+    let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
+    judge_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(|refusal| refusal.message)
+}
+
+/// Whether a change is of a sandbox that has another owner, before or after it.
+fn writes_foreign_sandbox(view: &View, by: &Requester, change: &Change<'_>) -> bool {
+    if change.kind != Some(Kind::Sandbox) {
+        return false;
     }
-    // A deployment can also switch to a revision that is already stored.
-    if let Some(deployment) = change.put::<Deployment>() {
-        let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
-        let is_written = all.iter().any(|change| change.put::<DeploymentRevision>().is_some() && change.key == key);
-        let stored = view.get::<DeploymentRevision>(&key).filter(|_| !is_written);
-        stored.map_or(Ok(()), judge)?;
+    let before_and_after = [view.get::<Sandbox>(change.key), change.put()];
+    before_and_after.into_iter().flatten().any(|sandbox| sandbox.owner != by.identity)
+}
+
+/// The revision that a change writes, or the stored one that it makes the active revision of a deployment.
+fn revision_to_judge<'a>(view: &'a View, change: &'a Change<'_>, all: &[Change<'_>]) -> Option<&'a DeploymentRevision> {
+    if let Some(written) = change.put::<DeploymentRevision>() {
+        return Some(written);
     }
-    Ok(())
+    let deployment = change.put::<Deployment>()?;
+    let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
+    // A revision that the command writes is judged with its own change.
+    let is_written = all.iter().any(|change| change.put::<DeploymentRevision>().is_some() && change.key == key);
+    if is_written { None } else { view.get(&key) }
 }
 
 fn describe(change: &Change<'_>) -> String {
@@ -201,54 +208,15 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
     let Some(kind) = change.kind else { return false };
     match kind {
         Kind::NodeStatus | Kind::NodeSchedulability | Kind::HostPaths => own_key() && change.record.is_some(),
-        // Only an operator accepts data that has gone back.
-        Kind::NodeMark => change.put::<NodeMark>().is_some_and(|put| {
-            let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::unmarked(from));
-            own_key() && put.is_ahead == before.is_ahead && (put.data_waits || !before.data_waits)
-        }),
-        Kind::ReplicaObserved => {
-            let before = view.get::<ReplicaObserved>(change.key).map(|observed| observed.node);
-            let desired = view.get::<ReplicaDesired>(change.key).map(|desired| desired.node);
-            match change.put::<ReplicaObserved>() {
-                Some(observed) => observed.node == from && [before, desired].contains(&Some(from)),
-                None => change.is_delete && before.is_none_or(|node| node == from),
-            }
-        }
-        Kind::Subnet => match change.put::<Subnet>() {
-            Some(subnet) => subnet.node == from && is_in_own_range(view, subnet, all),
-            None => change.is_delete && view.get::<Subnet>(change.key).is_none_or(|subnet| subnet.node == from),
-        },
-        Kind::AddressBlock => {
-            let is_block = |cidr| {
-                AddressBlock::around(cidr) == cidr
-                    && view.cluster().is_some_and(|cluster| cluster.ipam_pool.contains(&cidr))
-            };
-            let is_valid = change
-                .put::<AddressBlock>()
-                .map_or(change.is_delete, |block| block.node == from && is_block(block.cidr));
-            is_valid && may_take(view, from, change, view.get::<AddressBlock>(change.key).map(|block| block.node))
-        }
-        Kind::MeshPeer => {
-            change.put::<MeshPeer>().is_some_and(|peer| peer.node == from && is_valid_peer(view, peer))
-                && may_take(view, from, change, view.get::<MeshPeer>(change.key).map(|peer| peer.node))
-        }
+        Kind::NodeMark => own_key() && is_allowed_mark(view, from, change),
+        Kind::ReplicaObserved => is_own_observation(view, from, change),
+        Kind::Subnet => is_own_subnet(view, from, change, all),
+        Kind::AddressBlock => is_own_block(view, from, change),
+        Kind::MeshPeer => is_own_mesh_peer(view, from, change),
         Kind::Claim => is_own_range(view, from, change, all),
         Kind::VolumeCopy => is_own_copy(view, from, change),
-        Kind::Preview => view.get::<Preview>(change.key).is_some_and(|before| {
-            let mut noted = before.clone();
-            if before.has_ended {
-                noted.cleared_by.insert(from);
-            } else {
-                noted.began_empty_on.insert(from);
-            }
-            change.put::<Preview>() == Some(&noted)
-        }),
-        Kind::Sandbox => {
-            let before = view.get::<Sandbox>(change.key).filter(|before| before.node == from);
-            before.zip(change.put::<Sandbox>()).is_some_and(|(before, put)| {
-                put.stopped.is_some() && *put == Sandbox { stopped: put.stopped.clone(), ..before.clone() }
-            })
-        }
+        Kind::Preview => is_own_note_on_preview(view, from, change),
+        Kind::Sandbox => is_end_of_own_sandbox(view, from, change),
         // The time of the view stands still in an idle cluster, so the node's clock decides about the age.
         Kind::PushedImage => {
             change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
@@ -257,11 +225,7 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
             Some(pin) => change.is_new && view.needs_late_pin(pin),
             None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),
         },
-        Kind::ExclusiveSlot => {
-            let held = view.get::<ExclusiveSlot>(change.key).filter(|slot| slot.owner == from);
-            let put = change.put::<ExclusiveSlot>();
-            held.zip(put).is_some_and(|(held, put)| *put == ExclusiveSlot { released: true, ..held.clone() })
-        }
+        Kind::ExclusiveSlot => gives_back_own_slot(view, from, change),
         Kind::ClusterMeta
         | Kind::Node
         | Kind::Deployment
@@ -297,6 +261,73 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         | Kind::DashboardLogin
         | Kind::NodeOperation => false,
     }
+}
+
+/// Only an operator accepts data that has gone back, and a node does not say itself whether it is ahead.
+fn is_allowed_mark(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let Some(put) = change.put::<NodeMark>() else { return false };
+    let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::unmarked(from));
+    let accepts_data = before.data_waits && !put.data_waits;
+    put.is_ahead == before.is_ahead && !accepts_data
+}
+
+fn is_own_observation(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let observed_on = view.get::<ReplicaObserved>(change.key).map(|observed| observed.node);
+    let Some(put) = change.put::<ReplicaObserved>() else {
+        return change.is_delete && observed_on.is_none_or(|node| node == from);
+    };
+    let desired_on = view.get::<ReplicaDesired>(change.key).map(|desired| desired.node);
+    put.node == from && (observed_on == Some(from) || desired_on == Some(from))
+}
+
+/// A node adds only itself to those that began empty or, after the end, to those that have deleted the data.
+fn is_own_note_on_preview(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let Some(before) = view.get::<Preview>(change.key) else { return false };
+    let mut noted = before.clone();
+    if before.has_ended {
+        noted.cleared_by.insert(from);
+    } else {
+        noted.began_empty_on.insert(from);
+    }
+    change.put::<Preview>() == Some(&noted)
+}
+
+fn is_end_of_own_sandbox(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let Some(before) = view.get::<Sandbox>(change.key) else { return false };
+    let Some(put) = change.put::<Sandbox>() else { return false };
+    let changes_nothing_else = *put == Sandbox { stopped: put.stopped.clone(), ..before.clone() };
+    before.node == from && put.stopped.is_some() && changes_nothing_else
+}
+
+fn gives_back_own_slot(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let Some(held) = view.get::<ExclusiveSlot>(change.key) else { return false };
+    let given_back = ExclusiveSlot { released: true, ..held.clone() };
+    held.owner == from && change.put::<ExclusiveSlot>() == Some(&given_back)
+}
+
+fn is_own_subnet(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
+    match change.put::<Subnet>() {
+        Some(subnet) => subnet.node == from && is_in_own_range(view, subnet, all),
+        None => change.is_delete && view.get::<Subnet>(change.key).is_none_or(|subnet| subnet.node == from),
+    }
+}
+
+fn is_own_block(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let is_block = |cidr| {
+        AddressBlock::around(cidr) == cidr && view.cluster().is_some_and(|cluster| cluster.ipam_pool.contains(&cidr))
+    };
+    let is_valid = match change.put::<AddressBlock>() {
+        Some(block) => block.node == from && is_block(block.cidr),
+        None => change.is_delete,
+    };
+    let owner = view.get::<AddressBlock>(change.key).map(|block| block.node);
+    is_valid && may_take(view, from, change, owner)
+}
+
+fn is_own_mesh_peer(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let Some(peer) = change.put::<MeshPeer>() else { return false };
+    let owner = view.get::<MeshPeer>(change.key).map(|known| known.node);
+    peer.node == from && is_valid_peer(view, peer) && may_take(view, from, change, owner)
 }
 
 /// Whether a node may write a record of addresses that has this owner now. A command that expects the record to be absent passes, and is
@@ -340,12 +371,12 @@ fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     if put.node != from {
         return false;
     }
+    if put.owner.is_some() {
+        let keeps_standing = before.is_none_or(|before| before.owner.is_some() && before.is_older == put.is_older);
+        let has_only_owner_as_writer = put.writers.is_empty() || (!put.is_older && *put == put.clone().attached());
+        return jaco_types::is_random_name(&put.volume) && keeps_standing && has_only_owner_as_writer;
+    }
     match before {
-        _ if put.owner.is_some() => {
-            jaco_types::is_random_name(&put.volume)
-                && before.is_none_or(|before| before.owner.is_some() && before.is_older == put.is_older)
-                && (put.writers.is_empty() || (!put.is_older && *put == put.clone().attached()))
-        }
         Some(before) => *put == VolumeCopy { is_written: true, seed: put.seed.clone(), ..before.clone() },
         None => put.writers.is_empty(),
     }

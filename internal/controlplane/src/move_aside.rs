@@ -41,7 +41,8 @@ pub fn finish_moving_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<Pa
     let newest = left(data_dir)?.last().map_or(0, |(time, _)| time.saturating_add(1));
     let kept = data_dir.join(format!("{LEFT}{}", now_ms.max(newest)));
     for part in PARTS {
-        let (from, to) = (data_dir.join(part), leaving.join(part));
+        let from = data_dir.join(part);
+        let to = leaving.join(part);
         if from.try_exists()? {
             to.parent().map(std::fs::create_dir_all).transpose()?;
             std::fs::rename(&from, &to)?;

@@ -141,7 +141,10 @@ impl Renewal {
             return Ok(());
         }
         let view = self.store.linearizable_view().await.map_err(|error| error.to_string())?;
-        let Some(wanted) = authorities(&view).filter(|_| !is_current(&view)) else { return Ok(()) };
+        if is_current(&view) {
+            return Ok(());
+        }
+        let Some(wanted) = authorities(&view) else { return Ok(()) };
         let wanted: Result<Vec<Certificate>, _> = wanted.iter().map(|pem| Certificate::from_pem(pem)).collect();
         let mut wanted = wanted.map_err(|error| error.to_string())?;
         // The authority that signed the present certificate stays trusted until the renewal that follows. Without it

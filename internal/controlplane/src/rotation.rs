@@ -89,7 +89,8 @@ pub fn rotate(view: &View, sealing: &Sealing, actor: impl Into<Actor>) -> Result
         copies: copies.collect::<Result<_, UserError>>()?,
         recovery: copy(&recovery.public_key)?,
     };
-    let (old, new) = (Record::key_of(present.epoch), Record::key_of(record.epoch));
+    let old = Record::key_of(present.epoch);
+    let new = Record::key_of(record.epoch);
     let mut transaction = Transaction::new(actor);
     transaction.check_unchanged::<Record>(old.clone(), view.version::<Record>(&old)).check_absent::<Record>(new);
     transaction.audit("key_rotated", [("epoch", record.epoch.to_string())]);

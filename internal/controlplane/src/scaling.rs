@@ -41,7 +41,8 @@ impl LoopBody for ScalingPass {
         if std::mem::replace(&mut self.term, term) != term {
             (self.autoscaler, self.rebalancer) = Default::default();
         }
-        let (view, now) = (self.store.view(), self.table.now());
+        let view = self.store.view();
+        let now = self.table.now();
         let usage = usage(&view, self.table.reports(), now);
         let mut transactions = self.autoscaler.pass(&view, term, now, &usage);
         transactions.extend(self.rebalancer.pass(&view, term, now, &usage));
@@ -63,9 +64,10 @@ fn usage(view: &View, reports: BTreeMap<NodeId, NodeReport>, now: Duration) -> U
         let stale_after = Duration::from_millis(report.hello.pressure_interval_ms.saturating_mul(STALE_INTERVALS));
         let fresh = report.pressure.filter(|(.., at)| now.saturating_sub(*at) <= stale_after);
         usage.nodes.extend(fresh.map(|(cpu, memory, _)| (node, Pressure { cpu, memory })));
-        let Some(demand) = report.demand.filter(|_| now.saturating_sub(report.heard) < UNREACHABLE_AFTER) else {
+        if now.saturating_sub(report.heard) >= UNREACHABLE_AFTER {
             continue;
-        };
+        }
+        let Some(demand) = report.demand else { continue };
         for (id, used) in demand.replicas {
             let own = view.get::<ReplicaDesired>(&id).filter(|replica| replica.node == node);
             usage.replicas.extend(own.map(|replica| {

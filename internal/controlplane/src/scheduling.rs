@@ -149,7 +149,8 @@ impl LoopBody for SchedulingPass {
             if transactions.is_empty() {
                 return Ok(());
             }
-            let (mut committed, mut refused) = (0, None);
+            let mut committed = 0;
+            let mut refused = None;
             for transaction in transactions {
                 match self.scheduling.commit(&view, &facts, transaction).await {
                     Ok(()) => committed += 1,

@@ -58,7 +58,8 @@ pub(crate) fn step<'a>(
             break;
         }
         let Some(sealed) = seal(record, entity)? else { continue };
-        let (kind, key) = (entity.kind(), record.key.to_string());
+        let kind = entity.kind();
+        let key = record.key.to_string();
         transaction.check(Check::Version { kind, key, version: record.version });
         transaction.writes.push(Write::Put(sealed));
     }

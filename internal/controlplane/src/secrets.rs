@@ -68,7 +68,7 @@ impl RecordChange {
             if let Some(request) = request {
                 edit.transaction.request_id(request);
             }
-            Ok(Some(edit.transaction).filter(|transaction| !transaction.is_empty()))
+            Ok(if edit.transaction.is_empty() { None } else { Some(edit.transaction) })
         };
         update(store, Retry::default(), plan).await.map(drop).map_err(UpdateError::<UserError>::into_user_error)
     }

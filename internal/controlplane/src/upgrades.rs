@@ -61,7 +61,8 @@ impl UpgradeStep {
         }
         let (UpgradeStep::Request { id, .. } | UpgradeStep::Begin { id, .. } | UpgradeStep::Finish { id, .. }) = *self;
         let stored = view.get::<Upgrade>(CLUSTER_KEY);
-        let (same, open) = (stored.filter(|stored| stored.id == id), stored.filter(|stored| stored.is_open()));
+        let same = stored.filter(|stored| stored.id == id);
+        let open = stored.filter(|stored| stored.is_open());
         let new = |node, state| Upgrade {
             id,
             node,
@@ -86,10 +87,8 @@ impl UpgradeStep {
             }
             (UpgradeStep::Begin { node, .. }, None) => {
                 // A lock on the node lets one program upgrade it at a time, so the one that had begun there is dead.
-                ensure_none_open(
-                    view,
-                    open.filter(|open| open.node != *node || open.state == UpgradeState::Requested),
-                )?;
+                let is_abandoned = |open: &Upgrade| open.node == *node && open.state != UpgradeState::Requested;
+                ensure_none_open(view, open.filter(|open| !is_abandoned(open)))?;
                 transaction.put(new(*node, UpgradeState::Running));
             }
             (UpgradeStep::Finish { outcome, .. }, Some(same)) if same.is_open() => {

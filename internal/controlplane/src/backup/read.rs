@@ -157,9 +157,11 @@ pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBack
 
 fn read_piece(file: io::Result<tar::Entry<'_, impl Read>>) -> Result<BlobPiece, ReadBackupError> {
     let mut file = file.map_err(not_read)?;
-    let piece = BlobPiece::named(&String::from_utf8_lossy(&file.path_bytes()))
-        .filter(|_| file.size() <= 2 * jaco_blobs::PIECE_BYTES);
-    let mut piece = piece.ok_or_else(|| damaged("there is more in it than belongs there"))?;
+    let too_much = || damaged("there is more in it than belongs there");
+    let mut piece = BlobPiece::named(&String::from_utf8_lossy(&file.path_bytes())).ok_or_else(too_much)?;
+    if file.size() > 2 * jaco_blobs::PIECE_BYTES {
+        return Err(too_much());
+    }
     file.read_to_end(&mut piece.sealed).map_err(not_read)?;
     Ok(piece)
 }
@@ -195,7 +197,8 @@ fn read_meta(file: impl Read, by: Reader<'_>) -> Result<BackupMeta, ReadBackupEr
     let unreadable = |error: serde_json::Error| damaged(format!("{META_NAME}: {error}"));
     let Schema { schema_version } = serde_json::from_slice(&text).map_err(unreadable)?;
     if schema_version > BACKUP_SCHEMA {
-        let (found, supported) = (schema_version.to_string(), BACKUP_SCHEMA.to_string());
+        let found = schema_version.to_string();
+        let supported = BACKUP_SCHEMA.to_string();
         return Err(ReadBackupError::Newer { what: "schema", found, supported });
     }
     if schema_version == 0 {
@@ -205,7 +208,8 @@ fn read_meta(file: impl Read, by: Reader<'_>) -> Result<BackupMeta, ReadBackupEr
     let no_version = || damaged(format!("{META_NAME}: {:?} is no version", meta.jaco_version));
     let found = parse_version(&meta.jaco_version).ok_or_else(no_version)?;
     if parse_version(by.version).is_some_and(|own| found > own) {
-        let (found, supported) = (meta.jaco_version, by.version.to_owned());
+        let found = meta.jaco_version;
+        let supported = by.version.to_owned();
         return Err(ReadBackupError::Newer { what: "version", found, supported });
     }
     Ok(meta)

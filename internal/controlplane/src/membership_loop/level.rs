@@ -33,7 +33,8 @@ pub(super) fn raise(view: &View, term: u64, reports: &BTreeMap<NodeId, NodeRepor
         let key = DataKey::key_of(data_key.epoch);
         transaction.check_unchanged::<DataKey>(key.clone(), view.version::<DataKey>(&key));
     }
-    let (from, to) = (cluster.feature_level.to_string(), level.to_string());
+    let from = cluster.feature_level.to_string();
+    let to = level.to_string();
     transaction.audit("feature_level_raised", [("from", from), ("to", to)]);
     transaction.put(ClusterMeta { feature_level: level, ..cluster.clone() });
     Some(transaction)

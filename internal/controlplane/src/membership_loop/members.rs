@@ -129,7 +129,8 @@ impl LoopBody for MembershipPass {
     async fn run(&mut self, context: &TaskContext) -> Result<(), MembershipPassError> {
         for _ in 0..STEPS {
             let Some((term, sessions)) = self.table.silences() else { return Ok(()) };
-            let (view, status) = (self.store.view(), self.raft.status());
+            let view = self.store.view();
+            let status = self.raft.status();
             if let Some(voters) = &status.pending_voters {
                 // An earlier leader was lost in the middle of the change. Only the present leader can finish it.
                 let changed = self.raft.change_voters(voters.iter().copied().collect()).await;

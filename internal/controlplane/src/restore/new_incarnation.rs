@@ -111,8 +111,11 @@ pub(super) fn begin_incarnation(
         let rest = writes.split_off(writes.len().min(CHUNK));
         transaction.writes = std::mem::replace(&mut writes, rest);
         if writes.is_empty() {
-            if let Some(cluster) = old.cluster().filter(|_| !unrecorded_data(&old, new).is_empty()) {
-                let (from, to) = (cluster.feature_level.to_string(), ClusterMeta::VOLUME_COPIES_LEVEL.to_string());
+            if let Some(cluster) = old.cluster()
+                && !unrecorded_data(&old, new).is_empty()
+            {
+                let from = cluster.feature_level.to_string();
+                let to = ClusterMeta::VOLUME_COPIES_LEVEL.to_string();
                 transaction.audit("feature_level_raised", [("from", from), ("to", to)]);
             }
             transaction.audit.push(event(&old, new));
@@ -255,10 +258,11 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
                 .is_some_and(|seen| (seen.has_anonymous_volumes || names_one) && seen.state != ReplicaState::Completed)
     };
     let record = |replica: &ReplicaDesired| {
-        let (service, index, path) =
-            (replica.service.clone(), replica.index.clone(), DataOwner::UNKNOWN_PATH.to_owned());
-        let (name, owner) =
-            (derived_volume_name(replica.id.as_str()), DataOwner { service, index, path, is_file: false });
+        let service = replica.service.clone();
+        let index = replica.index.clone();
+        let path = DataOwner::UNKNOWN_PATH.to_owned();
+        let name = derived_volume_name(replica.id.as_str());
+        let owner = DataOwner { service, index, path, is_file: false };
         VolumeCopy { is_written: true, ..VolumeCopy::unnamed(name, replica.node, replica.deployment.clone(), owner) }
             .attached()
     };

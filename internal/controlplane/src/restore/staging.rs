@@ -97,7 +97,8 @@ impl<'a> Staging<'a> {
         let kept = decided.join(KEPT);
         let aside = if kept.try_exists()? { kept.clone() } else { decided.join(DISCARDED) };
         for part in PARTS {
-            let (new, place) = (decided.join(part), data_dir.join(part));
+            let new = decided.join(part);
+            let place = data_dir.join(part);
             // A missing part was moved before the process died.
             if !new.try_exists()? {
                 continue;
@@ -151,7 +152,8 @@ fn link_missing(from: &Path, to: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, place) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let place = to.join(entry.file_name());
         if kind.is_dir() {
             link_missing(&entry.path(), &place)?;
         } else if kind.is_file() && !place.try_exists()? {

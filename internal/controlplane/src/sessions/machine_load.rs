@@ -126,7 +126,8 @@ fn busy(stat: &str) -> Option<Busy> {
 }
 
 fn share(before: Busy, after: Busy) -> f64 {
-    let (busy, all) = (after.busy.saturating_sub(before.busy), after.all.saturating_sub(before.all));
+    let busy = after.busy.saturating_sub(before.busy);
+    let all = after.all.saturating_sub(before.all);
     // The differences are small enough for a float to hold them exactly.
     if all == 0 { 0.0 } else { (busy as f64 / all as f64).clamp(0.0, 1.0) }
 }
@@ -141,7 +142,8 @@ fn memory(meminfo: &str) -> Option<(u64, f64)> {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
         line.split_whitespace().next()?.parse::<u64>().ok()
     };
-    let (total, available) = (field("MemTotal")?, field("MemAvailable")?);
+    let total = field("MemTotal")?;
+    let available = field("MemAvailable")?;
     let used = total.checked_sub(available)?;
     (total > 0).then(|| (total.saturating_mul(1024), used as f64 / total as f64))
 }

@@ -105,7 +105,8 @@ fn full(status: &NodeStatus, is_full: bool) -> Option<Option<String>> {
 /// The change of the condition for a wrong clock, in the same form. The condition ends only when the clock is well
 /// within the limit. Otherwise a clock near the limit would cause one write after another.
 fn skew(status: &NodeStatus, offset_ms: i64) -> Option<Option<String>> {
-    let (off, limit) = (offset_ms.unsigned_abs(), super::millis(CLOCK_SKEW));
+    let off = offset_ms.unsigned_abs();
+    let limit = super::millis(CLOCK_SKEW);
     let known = status.details.contains_key(CLOCK_SKEW_CONDITION);
     if off > limit && !known {
         let direction = if offset_ms > 0 { "ahead of" } else { "behind" };

@@ -130,7 +130,8 @@ impl SessionTable {
     /// An empty table.
     pub fn new(options: SessionTableOptions) -> Self {
         let SessionTableOptions { store, predecessor, own, clock, terms } = options;
-        let (state, arrived) = (Mutex::default(), Notify::new());
+        let state = Mutex::default();
+        let arrived = Notify::new();
         SessionTable { inner: Arc::new(Inner { store, predecessor, own, clock, terms, state, arrived }) }
     }
 
@@ -156,7 +157,8 @@ impl SessionTable {
         let now = self.now();
         let mut state = self.state();
         if state.term != term {
-            let (waiting, sessions) = (std::mem::take(&mut state.waiting), std::mem::take(&mut state.sessions));
+            let waiting = std::mem::take(&mut state.waiting);
+            let sessions = std::mem::take(&mut state.sessions);
             *state = State { term, since: now, elected: now, sessions, waiting, ..State::default() };
         }
         Some(term)
@@ -274,7 +276,9 @@ impl SessionTable {
             authorities: heartbeat.authorities.iter().take(MAX_AUTHORITIES).cloned().collect(),
         };
         state.reports.insert(session.node, report);
-        let (node, sequence, answers) = (session.node, heartbeat.sequence, session.answers.clone());
+        let node = session.node;
+        let sequence = heartbeat.sequence;
+        let answers = session.answers.clone();
         state.waiting.push(Waiting { node, sequence, receives_answers, offset_ms, answers });
         drop(state);
         self.inner.arrived.notify_one();
@@ -346,13 +350,15 @@ impl SessionTable {
 
     /// The facts that the scheduler needs besides the view.
     pub fn facts(&self) -> Facts {
-        let (now, wall_ms) = (self.now(), self.inner.clock.now_ms());
+        let now = self.now();
+        let wall_ms = self.inner.clock.now_ms();
         if self.leading_term().is_none() {
             return Facts { now, wall_ms, ..Facts::default() };
         }
         let state = self.state();
         let capacity = |report: &NodeReport| {
-            let (nano_cpus, memory) = (report.hello.nano_cpus, report.hello.memory_bytes);
+            let nano_cpus = report.hello.nano_cpus;
+            let memory = report.hello.memory_bytes;
             let or_all = |value: u64| if value == 0 { u64::MAX } else { value };
             Capacity { nano_cpus: or_all(nano_cpus), memory: or_all(memory) }
         };
