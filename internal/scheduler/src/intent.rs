@@ -18,9 +18,11 @@ mod fit_spec;
 mod growth;
 mod host_access;
 mod init;
+mod joins;
 mod lost_copies;
 mod membership;
 mod networks;
+mod one_off;
 mod pending;
 mod pins;
 mod projects;
@@ -32,6 +34,7 @@ mod rollouts;
 mod routes;
 mod sandboxes;
 mod volume_copies;
+mod volume_users;
 mod volumes;
 
 pub use access::{Founding, NewToken, found, issue_token, revoke_token};
@@ -42,11 +45,11 @@ pub use exec::judge_exec;
 pub use fit_spec::{drop_unsupported_restarts, spare_used_paths};
 pub use host_access::{Admitted, AllowedBinds, judge_host_access};
 pub use init::init;
+pub use joins::{Admission, Joining, MAX_JOIN_TOKEN_LIFE, admit, issue_join_token, join};
 pub use lost_copies::{NewHomes, new_homes};
-pub use membership::{
-    Admission, Joining, MAX_JOIN_TOKEN_LIFE, admit, cordon, find_node, issue_join_token, join, operate, uncordon,
-};
+pub use membership::{cordon, find_node, operate, uncordon};
 pub use networks::{create_network, remove_network};
+pub use one_off::one_off_node;
 pub use pins::{Lookups, Pinning};
 pub use projects::{check_projects_level, find_secret, label_node};
 pub use pushes::{forget_pushes, judge_push, push_image, remove_image};
@@ -56,7 +59,8 @@ pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};
 pub use volume_copies::{CopyChoice, check_keeps_volumes, forget_copy, take_restored};
-pub use volumes::{VolumeMove, data_nodes, needs_copy, one_off_node};
+pub use volume_users::{data_nodes, needs_copy};
+pub use volumes::VolumeMove;
 
 pub use crate::data::awaited::{copies_to_await, has_heir, heir_on, is_awaited_by, is_of_host};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, NodeId, Placement, ServiceName};
 
-use super::volumes::tied_services;
+use super::volume_users::tied_services;
 use crate::cluster::Cluster;
 use crate::facts::Facts;
 

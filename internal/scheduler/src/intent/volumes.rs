@@ -1,19 +1,18 @@
-//! Plans the move of a volume to another node, and chooses the node of a one-off container.
+//! Plans the move of a volume to another node.
 
 use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, NodeMark, Placement,
-    ReplicaDesired, ReplicaObserved, Reschedule, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy,
-    VolumeName, Writer, is_data_path, is_socket_path, store_key,
+    ReplicaDesired, ReplicaObserved, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy, VolumeName,
+    Writer, is_data_path, is_socket_path, store_key,
 };
 
 use super::volume_copies::{put, replace_copy, waits_for_data};
+use super::volume_users::tied_services;
 use crate::cluster::Cluster;
-use crate::data::awaited::{is_awaited_by, waiting_nodes};
-use crate::data::{DataMount, data_mounts, engine_name, homes, mounts, own_key};
-use crate::dependencies::companions;
+use crate::data::{data_mounts, engine_name, mounts, own_key};
 use crate::facts::Facts;
 
 /// Everything that goes to the new node with a volume: the services that mount it, their other volumes, and so on.
@@ -32,25 +31,6 @@ pub struct VolumeMove {
 
 fn conflict(text: String) -> UserError {
     UserError::new(ErrorCode::Conflict, text)
-}
-
-/// The services that are tied to a volume, directly or through each other.
-pub(super) fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
-    let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
-    let mut tied: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
-    while let Some((name, service)) = waiting.pop() {
-        for (other_name, other) in &spec.services {
-            let shares_volume =
-                || service.container.volumes().any(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
-            if !tied.contains(other_name)
-                && (shares_volume() || companions(service).contains(other_name) || companions(other).contains(name))
-            {
-                tied.insert(other_name.clone());
-                waiting.push((other_name, other));
-            }
-        }
-    }
-    tied
 }
 
 /// Why a service cannot follow its volumes to this node.
@@ -299,78 +279,4 @@ impl VolumeMove {
 fn data_keys_of(spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> [String; 2] {
     let common = store_key(engine_name(spec, volume));
     [own_key(&common, service), common]
-}
-
-/// The nodes where a service has, or will find, the data of a volume. This includes the data of stopped replicas.
-pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {
-    nodes_by_number(view, spec, service, volume).map(|(_, node)| node).collect()
-}
-
-/// Whether a service cannot do without the copy on this node. That of a replica which was scaled away does not count.
-pub fn needs_copy(view: &View, spec: &DeploymentSpec, name: &ServiceName, volume: &VolumeName, node: NodeId) -> bool {
-    let mut here = view.on_node::<VolumeCopy>(node).filter(|copy| spec.is_volume_of(volume, &copy.volume));
-    if here.any(|copy| is_awaited_by(view, spec, name, copy)) {
-        return true;
-    }
-    let Some(service) = spec.services.get(name).filter(|service| service.reschedule != Reschedule::Always) else {
-        return false;
-    };
-    let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas);
-    nodes_by_number(view, spec, name, volume).any(|(number, home)| home == node && number < replicas.max(1))
-}
-
-fn nodes_by_number(
-    view: &View,
-    spec: &DeploymentSpec,
-    service: &ServiceName,
-    volume: &VolumeName,
-) -> impl Iterator<Item = (u32, NodeId)> {
-    let writes = |service: &ServiceSpec| {
-        service
-            .container
-            .mounts
-            .iter()
-            .any(|mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if source == volume))
-    };
-    let mount = DataMount::of_volume(spec, volume, spec.services.get(service).is_some_and(writes));
-    homes(view, spec, service, &mount).into_iter().map(|(number, home)| (number, home.node))
-}
-
-/// The node for `jaco run`: that of the service's data, else one with a replica of it, else any that it may run on.
-pub fn one_off_node(
-    view: &View,
-    spec: &DeploymentSpec,
-    name: &ServiceName,
-    service: &ServiceSpec,
-) -> Result<NodeId, UserError> {
-    if service.exclusive || !companions(service).is_empty() {
-        return Err(conflict(format!(
-            "service {name} is exclusive, or shares the namespaces or mounts of another; use `jaco exec`"
-        )));
-    }
-    let cluster = Cluster::new(view, &Default::default(), &Facts::default());
-    let excluded = crate::admission::excluded(view, &cluster, spec, service);
-    let replicas =
-        view.list::<ReplicaDesired>().filter(|replica| replica.deployment == spec.name && replica.service == *name);
-    let is_listed = |hostname| !matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(hostname));
-    let paths = data_mounts(spec, service)
-        .filter(|mount| mount.is_written && mount.path().is_some() && service.reschedule != Reschedule::Always);
-    let mut nodes = service
-        .container
-        .volumes()
-        .flat_map(|volume| data_nodes(view, spec, name, volume))
-        .chain(paths.flat_map(|mount| homes(view, spec, name, &mount).into_values().map(|home| home.node)))
-        .chain(replicas.map(|replica| replica.node))
-        .chain(
-            cluster
-                .eligible()
-                .filter(|node| !excluded.contains_key(&node.id) && is_listed(node.hostname))
-                .map(|node| node.id),
-        );
-    let waiting = waiting_nodes(view, spec, name);
-    let node = nodes.find(|node| !waiting.contains_key(node));
-    node.ok_or_else(|| match waiting.values().next() {
-        Some(why) => UserError::new(ErrorCode::DataMissing, why.clone()),
-        None => conflict(format!("no node can run service {name}; see `jaco status {}`", spec.name)),
-    })
 }

@@ -1,10 +1,9 @@
 use jaco_state::Check;
-use jaco_types::Reschedule;
-use jaco_types::{Subnet, Tombstone};
+use jaco_types::{Claim, ClaimKind, ErrorCode, ReplicaObserved, Reschedule, ServiceSpec, Subnet, Tombstone, UserError};
 
 use super::*;
-use crate::intent;
 use crate::tests::{World, host, hosts, node, node_id, service, spec, with_placement, with_volume};
+use crate::{intent, replace_by_tombstone};
 
 const TERM: u64 = 1;
 const SECOND: Duration = Duration::from_secs(1);

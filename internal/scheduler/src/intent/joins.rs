@@ -1,0 +1,158 @@
+//! Issues join tokens, and turns the request of a node to join into a transaction.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jaco_state::{Growth, Transaction, View};
+use jaco_types::{
+    Actor, ClusterMeta, DataKey, ErrorCode, JoinToken, Joiner, Node, NodeId, NodeSchedulability, NodeState, NodeStatus,
+    Stored, Tombstone, UserError,
+};
+
+use crate::tombstone::replace_by_tombstone;
+
+/// Longest lifetime of a join token.
+pub const MAX_JOIN_TOKEN_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Issues a join token whose secret has this hash.
+///
+/// Errors: `validation_failed` for a lifetime of zero or more than seven days.
+pub fn issue_join_token(
+    view: &View,
+    hash: String,
+    lifetime: Duration,
+    now_ms: u64,
+    actor: &str,
+) -> Result<(Transaction, JoinToken), UserError> {
+    if lifetime.is_zero() || lifetime > MAX_JOIN_TOKEN_LIFE {
+        return Err(UserError::new(
+            ErrorCode::ValidationFailed,
+            "a join token lives for more than nothing and at most 7 days (168h)",
+        )
+        .with("field", "ttl"));
+    }
+    let token = JoinToken {
+        hash: hash.clone(),
+        issued_by: actor.to_owned(),
+        issued_at_ms: now_ms,
+        expires_at_ms: now_ms.saturating_add(u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX)),
+        used_by: None,
+    };
+    let mut transaction = Transaction::new(actor);
+    transaction.within_quota(Growth::default());
+    transaction.check_absent::<JoinToken>(hash);
+    // Expired tokens are deleted here, because nothing else does it.
+    for expired in view.list::<JoinToken>().filter(|token| token.expires_at_ms <= now_ms) {
+        transaction.delete::<JoinToken>(expired.hash.clone());
+    }
+    transaction.audit("join_token_issued", [("expires_at_ms", token.expires_at_ms.to_string())]);
+    transaction.put(token.clone());
+    Ok((transaction, token))
+}
+
+/// The request of a node to join.
+#[derive(Debug, Clone)]
+pub struct Joining {
+    /// SHA-256 of the token's secret, lower-case hex.
+    pub token_hash: String,
+    /// The record that the node will get. `public_keys` has one key: the one that the node wants a certificate for.
+    pub node: Node,
+}
+
+/// How a node is admitted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Admission {
+    /// The node may join.
+    New,
+    /// The node has joined with this token before. Its answer may have been lost, so it gets the same answer again.
+    Again(Joiner),
+}
+
+/// Judges a request to join.
+///
+/// Errors: `join_token_invalid`, `join_token_expired`, `join_token_consumed`, `node_already_member`.
+pub fn admit(view: &View, joining: &Joining, now_ms: u64) -> Result<Admission, UserError> {
+    let refused = |code, text: &str| Err(UserError::new(code, text));
+    let Some(token) = view.get::<JoinToken>(&joining.token_hash) else {
+        return refused(
+            ErrorCode::JoinTokenInvalid,
+            "this join token is not known; issue one with `jaco node issue-join-token`",
+        );
+    };
+    if now_ms >= token.expires_at_ms {
+        return refused(
+            ErrorCode::JoinTokenExpired,
+            "this join token has expired; issue another one with `jaco node issue-join-token`",
+        );
+    }
+    match &token.used_by {
+        Some(joiner) if joining.node.public_keys.contains(&joiner.public_key) => {
+            return Ok(Admission::Again(joiner.clone()));
+        }
+        Some(_) => {
+            return refused(
+                ErrorCode::JoinTokenConsumed,
+                "this join token was used by another node; issue another one with `jaco node issue-join-token`",
+            );
+        }
+        None => {}
+    }
+    let id = joining.node.id.to_string();
+    let hostname = &joining.node.hostname;
+    let taken = view.list::<Node>().any(|node| node.hostname == *hostname && !is_replaceable(view, node.id));
+    if taken || view.get::<Node>(&id).is_some() || view.get::<Tombstone>(&id).is_some() {
+        return Err(UserError::new(
+            ErrorCode::NodeAlreadyMember,
+            format!(
+                "a member is named {hostname} already: give this node another `hostname` in jacod.yaml, or remove the \
+                 other one first with `jaco node remove {hostname}`"
+            ),
+        )
+        .with("hostname", hostname));
+    }
+    Ok(Admission::New)
+}
+
+/// Whether a node has joined and never reported since. A new node with its name may then replace it.
+fn is_replaceable(view: &View, node: NodeId) -> bool {
+    view.get::<NodeSchedulability>(&node.to_string()).is_none()
+}
+
+/// The transaction of a join that was admitted as new. It adds the node and marks the token as used. `copies` are the
+/// data keys, each with a copy for the new node.
+///
+/// Every join writes the data keys, and checks that they are unchanged. So of two joins at the same time, with one name
+/// or with one token, one is refused and must be judged again.
+pub fn join(view: &View, joining: &Joining, certificate: String, copies: Vec<DataKey>) -> Transaction {
+    let node = joining.node.clone();
+    let id = node.id;
+    let mut transaction = Transaction::new(Actor::System);
+    transaction
+        .check_unchanged::<JoinToken>(joining.token_hash.as_str(), view.version::<JoinToken>(&joining.token_hash));
+    transaction.check_absent::<Node>(id.to_string()).check_absent::<Tombstone>(id.to_string());
+    // The caller has compared the feature level that the new node supports with the level in this record.
+    if let Some(cluster) = view.cluster() {
+        let key = cluster.key();
+        transaction.check_unchanged::<ClusterMeta>(key.clone(), view.version::<ClusterMeta>(&key));
+    }
+    if let Some(token) = view.get::<JoinToken>(&joining.token_hash) {
+        let public_key = node.public_keys.first().cloned().unwrap_or_default();
+        transaction.put(JoinToken { used_by: Some(Joiner { public_key, node: id, certificate }), ..token.clone() });
+    }
+    for copy in copies {
+        let key = DataKey::key_of(copy.epoch);
+        transaction.check_unchanged::<DataKey>(key.clone(), view.version::<DataKey>(&key)).put(copy);
+    }
+    for replaced in view.list::<Node>().filter(|known| known.hostname == node.hostname) {
+        replace_by_tombstone(&mut transaction, view, replaced, view.now_ms());
+    }
+    transaction.audit("node_join", [("hostname", node.hostname.to_string())]);
+    transaction.put(node);
+    transaction.put(NodeStatus {
+        id,
+        state: NodeState::Joining,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
+    transaction
+}

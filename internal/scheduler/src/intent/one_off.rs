@@ -1,0 +1,56 @@
+//! Chooses the node of a one-off container.
+
+use jaco_state::View;
+use jaco_types::{
+    DeploymentSpec, ErrorCode, NodeId, Placement, ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError,
+};
+
+use super::volume_users::data_nodes;
+use crate::cluster::Cluster;
+use crate::data::awaited::waiting_nodes;
+use crate::data::{data_mounts, homes};
+use crate::dependencies::companions;
+use crate::facts::Facts;
+
+fn conflict(text: String) -> UserError {
+    UserError::new(ErrorCode::Conflict, text)
+}
+
+/// The node for `jaco run`: that of the service's data, else one with a replica of it, else any that it may run on.
+pub fn one_off_node(
+    view: &View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+    service: &ServiceSpec,
+) -> Result<NodeId, UserError> {
+    if service.exclusive || !companions(service).is_empty() {
+        return Err(conflict(format!(
+            "service {name} is exclusive, or shares the namespaces or mounts of another; use `jaco exec`"
+        )));
+    }
+    let cluster = Cluster::new(view, &Default::default(), &Facts::default());
+    let excluded = crate::admission::excluded(view, &cluster, spec, service);
+    let replicas =
+        view.list::<ReplicaDesired>().filter(|replica| replica.deployment == spec.name && replica.service == *name);
+    let is_listed = |hostname| !matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(hostname));
+    let paths = data_mounts(spec, service)
+        .filter(|mount| mount.is_written && mount.path().is_some() && service.reschedule != Reschedule::Always);
+    let mut nodes = service
+        .container
+        .volumes()
+        .flat_map(|volume| data_nodes(view, spec, name, volume))
+        .chain(paths.flat_map(|mount| homes(view, spec, name, &mount).into_values().map(|home| home.node)))
+        .chain(replicas.map(|replica| replica.node))
+        .chain(
+            cluster
+                .eligible()
+                .filter(|node| !excluded.contains_key(&node.id) && is_listed(node.hostname))
+                .map(|node| node.id),
+        );
+    let waiting = waiting_nodes(view, spec, name);
+    let node = nodes.find(|node| !waiting.contains_key(node));
+    node.ok_or_else(|| match waiting.values().next() {
+        Some(why) => UserError::new(ErrorCode::DataMissing, why.clone()),
+        None => conflict(format!("no node can run service {name}; see `jaco status {}`", spec.name)),
+    })
+}

@@ -1,0 +1,64 @@
+//! Finds the services that are tied to a volume, and the nodes on which they have its data.
+
+use std::collections::BTreeSet;
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, Mount, NodeId, Reschedule, ServiceName, ServiceSpec, VolumeCopy, VolumeName};
+
+use crate::data::awaited::is_awaited_by;
+use crate::data::{DataMount, homes};
+use crate::dependencies::companions;
+
+/// The services that are tied to a volume, directly or through each other.
+pub(super) fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
+    let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
+    let mut tied: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
+    while let Some((name, service)) = waiting.pop() {
+        for (other_name, other) in &spec.services {
+            let shares_volume =
+                || service.container.volumes().any(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
+            if !tied.contains(other_name)
+                && (shares_volume() || companions(service).contains(other_name) || companions(other).contains(name))
+            {
+                tied.insert(other_name.clone());
+                waiting.push((other_name, other));
+            }
+        }
+    }
+    tied
+}
+
+/// The nodes where a service has, or will find, the data of a volume. This includes the data of stopped replicas.
+pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {
+    nodes_by_number(view, spec, service, volume).map(|(_, node)| node).collect()
+}
+
+/// Whether a service cannot do without the copy on this node. That of a replica which was scaled away does not count.
+pub fn needs_copy(view: &View, spec: &DeploymentSpec, name: &ServiceName, volume: &VolumeName, node: NodeId) -> bool {
+    let mut here = view.on_node::<VolumeCopy>(node).filter(|copy| spec.is_volume_of(volume, &copy.volume));
+    if here.any(|copy| is_awaited_by(view, spec, name, copy)) {
+        return true;
+    }
+    let Some(service) = spec.services.get(name).filter(|service| service.reschedule != Reschedule::Always) else {
+        return false;
+    };
+    let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas);
+    nodes_by_number(view, spec, name, volume).any(|(number, home)| home == node && number < replicas.max(1))
+}
+
+fn nodes_by_number(
+    view: &View,
+    spec: &DeploymentSpec,
+    service: &ServiceName,
+    volume: &VolumeName,
+) -> impl Iterator<Item = (u32, NodeId)> {
+    let writes = |service: &ServiceSpec| {
+        service
+            .container
+            .mounts
+            .iter()
+            .any(|mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if source == volume))
+    };
+    let mount = DataMount::of_volume(spec, volume, spec.services.get(service).is_some_and(writes));
+    homes(view, spec, service, &mount).into_iter().map(|(number, home)| (number, home.node))
+}

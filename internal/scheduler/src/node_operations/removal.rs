@@ -1,0 +1,76 @@
+//! Deletes the records of a node that leaves the cluster, and puts its tombstone in their place.
+
+use std::collections::BTreeSet;
+
+use jaco_state::{Transaction, View};
+use jaco_types::{
+    Actor, Claim, ClaimKind, MigratedReplica, Node, NodeOperation, NodeSchedulability, NodeState, NodeStatus,
+    ReplicaId, ReplicaObserved, Subnet,
+};
+
+use super::{NAMED, join, with_moves};
+use crate::tombstone::replace_by_tombstone;
+
+/// Maximum number of records of one kind that a transaction deletes: far below the store's limit.
+const AT_ONCE: usize = 400;
+
+/// The last transaction of a removal: replaces the node's records by its tombstone, and frees its subnets. When the
+/// node has too many records for one transaction, it only deletes a part of them, and the next pass goes on.
+pub(super) fn finish_removal(
+    view: &View,
+    mut transaction: Transaction,
+    node: &Node,
+    operation: &NodeOperation,
+) -> Transaction {
+    let observed = view.on_node::<ReplicaObserved>(node.id);
+    let observed: Vec<&ReplicaId> = observed.map(|observed| &observed.id).take(AT_ONCE).collect();
+    let subnets = view.on_node::<Subnet>(node.id);
+    let subnets: Vec<&Subnet> = subnets.take(AT_ONCE).collect();
+    let is_last = observed.len() < AT_ONCE && subnets.len() < AT_ONCE;
+    for id in observed {
+        transaction.delete::<ReplicaObserved>(id.as_str());
+    }
+    for subnet in subnets {
+        transaction.delete::<Subnet>(Subnet::key_of(&subnet.scope, subnet.node));
+        transaction.delete::<Claim>(Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()));
+    }
+    if !is_last {
+        return transaction;
+    }
+    let key = node.id.to_string();
+    transaction.check_unchanged::<Node>(key.clone(), view.version::<Node>(&key));
+    let updated = with_moves(view, operation);
+    let dropped: BTreeSet<&ReplicaId> = updated.dropped.iter().chain(&updated.replicas).collect();
+    let described = |migrated: &MigratedReplica| format!("{}:{}", migrated.replica, migrated.to);
+    let migrated: Vec<String> = updated.migrated.iter().take(NAMED).map(described).collect();
+    transaction.audit(
+        "node_remove",
+        [
+            ("hostname", node.hostname.to_string()),
+            ("requested_by", operation.requested_by.clone()),
+            ("forced", operation.force.to_string()),
+            ("migrated", migrated.join(",")),
+            ("migrated_count", updated.migrated.len().to_string()),
+            ("dropped", join(dropped.into_iter().map(ReplicaId::as_str))),
+        ],
+    );
+    replace_by_tombstone(&mut transaction, view, node, view.now_ms());
+    transaction
+}
+
+/// The transaction that removes a node which joined and has never reported since, so that its name is free again.
+/// `None` for any other node. The caller decides when that is due, as it has the clock.
+pub fn remove_unheard(view: &View, term: u64, node: &Node) -> Option<Transaction> {
+    let key = node.id.to_string();
+    let is_joining = view.get::<NodeStatus>(&key).is_none_or(|status| status.state == NodeState::Joining);
+    if !is_joining || view.get::<NodeSchedulability>(&key).is_some() {
+        return None;
+    }
+    let mut transaction = Transaction::new(Actor::System);
+    transaction.check_term(term).check_unchanged::<Node>(key.clone(), view.version::<Node>(&key));
+    transaction.check_absent::<NodeSchedulability>(key);
+    let payload = [("hostname", node.hostname.to_string()), ("reason", "it was never heard of".to_owned())];
+    transaction.audit("node_remove", payload);
+    replace_by_tombstone(&mut transaction, view, node, view.now_ms());
+    Some(transaction)
+}
