@@ -7,6 +7,7 @@
 //!
 //! Invariant: a command that passes unchecked (see [`is_overtaken`]) is always refused when it is applied.
 
+mod own_records;
 #[cfg(test)]
 mod tests;
 
@@ -15,10 +16,11 @@ use jaco_consensus::ForwardedWrites;
 use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
-    Actor, AddressBlock, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind,
-    LatePin, MeshPeer, Node, NodeId, NodeMark, Preview, PushedImage, ReplicaDesired, ReplicaObserved, Requester,
-    Rights, Role, Sandbox, Stored, Subnet, Token, VolumeCopy,
+    Actor, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, Kind, NodeId, PushedImage,
+    ReplicaDesired, Requester, Rights, Role, Sandbox, Stored, Token,
 };
+
+use self::own_records::{is_new_key_of_old_node, is_own};
 
 /// One write of a command: a new record, or the deletion of one.
 struct Change<'a> {
@@ -198,209 +200,4 @@ fn requester(view: &View, actor: &str) -> Result<Requester, String> {
         Some(_) => Err(format!("the identity {actor:?} was revoked")),
         None => Err(format!("there is no identity {actor:?}")),
     }
-}
-
-/// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its addresses, its marks, what it finds of its volumes, the image of a first pull, the end of its sandboxes, and that it gives
-/// back its own exclusive slots.
-fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
-    let own_key = || change.key == from.to_string();
-    let Some(kind) = change.kind else { return false };
-    match kind {
-        Kind::NodeStatus | Kind::NodeSchedulability | Kind::HostPaths => own_key() && change.record.is_some(),
-        Kind::NodeMark => own_key() && is_allowed_mark(view, from, change),
-        Kind::ReplicaObserved => is_own_observation(view, from, change),
-        Kind::Subnet => is_own_subnet(view, from, change, all),
-        Kind::AddressBlock => is_own_block(view, from, change),
-        Kind::MeshPeer => is_own_mesh_peer(view, from, change),
-        Kind::Claim => is_own_range(view, from, change, all),
-        Kind::VolumeCopy => is_own_copy(view, from, change),
-        Kind::Preview => is_own_note_on_preview(view, from, change),
-        Kind::Sandbox => is_end_of_own_sandbox(view, from, change),
-        // The time of the view stands still in an idle cluster, so the node's clock decides about the age.
-        Kind::PushedImage => {
-            change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
-        }
-        Kind::LatePin => match change.put::<LatePin>() {
-            Some(pin) => change.is_new && view.needs_late_pin(pin),
-            None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),
-        },
-        Kind::ExclusiveSlot => gives_back_own_slot(view, from, change),
-        Kind::ClusterMeta
-        | Kind::Node
-        | Kind::Deployment
-        | Kind::DeploymentRevision
-        | Kind::RevisionCounter
-        | Kind::Rollout
-        | Kind::Job
-        | Kind::Upgrade
-        | Kind::Route
-        | Kind::PortRoute
-        | Kind::ReplicaDesired
-        | Kind::Token
-        | Kind::JoinToken
-        | Kind::Tombstone
-        | Kind::Authority
-        | Kind::DataKey
-        | Kind::RecoveryRecipient
-        | Kind::ExternalNetwork
-        | Kind::ManagedCertificate
-        | Kind::CustomCertificate
-        | Kind::AcmeAccount
-        | Kind::AcmeSettings
-        | Kind::InternalAuthority
-        | Kind::TicketSecrets
-        | Kind::Secret
-        | Kind::RegistryCredential
-        | Kind::BackupSettings
-        | Kind::BackupResult
-        | Kind::AlertTarget
-        | Kind::AlertSilence
-        | Kind::AlertState
-        | Kind::DashboardSite
-        | Kind::DashboardLogin
-        | Kind::NodeOperation => false,
-    }
-}
-
-/// Only an operator accepts data that has gone back, and a node does not say itself whether it is ahead.
-fn is_allowed_mark(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let Some(put) = change.put::<NodeMark>() else { return false };
-    let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::unmarked(from));
-    let accepts_data = before.data_waits && !put.data_waits;
-    put.is_ahead == before.is_ahead && !accepts_data
-}
-
-fn is_own_observation(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let observed_on = view.get::<ReplicaObserved>(change.key).map(|observed| observed.node);
-    let Some(put) = change.put::<ReplicaObserved>() else {
-        return change.is_delete && observed_on.is_none_or(|node| node == from);
-    };
-    let desired_on = view.get::<ReplicaDesired>(change.key).map(|desired| desired.node);
-    put.node == from && (observed_on == Some(from) || desired_on == Some(from))
-}
-
-/// A node adds only itself to those that began empty or, after the end, to those that have deleted the data.
-fn is_own_note_on_preview(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let Some(before) = view.get::<Preview>(change.key) else { return false };
-    let mut noted = before.clone();
-    if before.has_ended {
-        noted.cleared_by.insert(from);
-    } else {
-        noted.began_empty_on.insert(from);
-    }
-    change.put::<Preview>() == Some(&noted)
-}
-
-fn is_end_of_own_sandbox(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let Some(before) = view.get::<Sandbox>(change.key) else { return false };
-    let Some(put) = change.put::<Sandbox>() else { return false };
-    let changes_nothing_else = *put == Sandbox { stopped: put.stopped.clone(), ..before.clone() };
-    before.node == from && put.stopped.is_some() && changes_nothing_else
-}
-
-fn gives_back_own_slot(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let Some(held) = view.get::<ExclusiveSlot>(change.key) else { return false };
-    let given_back = ExclusiveSlot { released: true, ..held.clone() };
-    held.owner == from && change.put::<ExclusiveSlot>() == Some(&given_back)
-}
-
-fn is_own_subnet(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
-    match change.put::<Subnet>() {
-        Some(subnet) => subnet.node == from && is_in_own_range(view, subnet, all),
-        None => change.is_delete && view.get::<Subnet>(change.key).is_none_or(|subnet| subnet.node == from),
-    }
-}
-
-fn is_own_block(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let is_block = |cidr| {
-        AddressBlock::around(cidr) == cidr && view.cluster().is_some_and(|cluster| cluster.ipam_pool.contains(&cidr))
-    };
-    let is_valid = match change.put::<AddressBlock>() {
-        Some(block) => block.node == from && is_block(block.cidr),
-        None => change.is_delete,
-    };
-    let owner = view.get::<AddressBlock>(change.key).map(|block| block.node);
-    is_valid && may_take(view, from, change, owner)
-}
-
-fn is_own_mesh_peer(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let Some(peer) = change.put::<MeshPeer>() else { return false };
-    let owner = view.get::<MeshPeer>(change.key).map(|known| known.node);
-    peer.node == from && is_valid_peer(view, peer) && may_take(view, from, change, owner)
-}
-
-/// Whether a node may write a record of addresses that has this owner now. A command that expects the record to be absent passes, and is
-/// refused when it is applied.
-fn may_take(view: &View, from: NodeId, change: &Change<'_>, owner: Option<NodeId>) -> bool {
-    change.is_new || owner.is_some_and(|owner| owner == from || view.get::<Node>(&owner.to_string()).is_none())
-}
-
-/// A node has one mesh address, and a key that no other node has.
-fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
-    let mut others = view.list::<MeshPeer>().filter(|other| other.address != peer.address);
-    view.cluster().is_some_and(|cluster| cluster.mesh_cidr.contains(&peer.address))
-        && peer.public_key.len() == MeshPeer::KEY_CHARACTERS
-        && peer.host_routes.len() <= MeshPeer::MAX_HOST_ROUTES
-        && others.all(|other| other.node != peer.node && other.public_key != peer.public_key)
-}
-
-/// Every node routes a subnet to its owner. So it must be in a block that the command writes, or be fixed by a revision of its deployment.
-fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
-    let Some(cluster) = view.cluster() else { return false };
-    if cluster.ipam_pool.contains(&subnet.cidr) {
-        let mut blocks = all.iter().filter_map(|change| change.put::<AddressBlock>());
-        return !cluster.has_mesh() || blocks.any(|block| block.cidr.contains(&subnet.cidr));
-    }
-    let prefix = format!("{}/", subnet.scope.owner());
-    let mut fixed = view
-        .list_prefix::<DeploymentRevision>(&prefix)
-        .filter_map(|revision| revision.spec.networks.get(&subnet.scope.network)?.fixed);
-    fixed.any(|fixed| fixed.subnet == subnet.cidr)
-}
-
-/// A node never says that a copy is valid again, or whose data a named volume is. Only it knows the owners of its data without a name.
-fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
-    let before = view.get::<VolumeCopy>(change.key);
-    let Some(put) = change.put::<VolumeCopy>() else {
-        let is_spent = |copy: &VolumeCopy| {
-            copy.is_older || (copy.owner.is_some() && !copy.is_written) || view.is_left_by_preview(copy)
-        };
-        return change.is_delete && before.is_some_and(|before| before.node == from && is_spent(before));
-    };
-    if put.node != from {
-        return false;
-    }
-    if put.owner.is_some() {
-        let keeps_standing = before.is_none_or(|before| before.owner.is_some() && before.is_older == put.is_older);
-        let has_only_owner_as_writer = put.writers.is_empty() || (!put.is_older && *put == put.clone().attached());
-        return jaco_types::is_random_name(&put.volume) && keeps_standing && has_only_owner_as_writer;
-    }
-    match before {
-        Some(before) => *put == VolumeCopy { is_written: true, seed: put.seed.clone(), ..before.clone() },
-        None => put.writers.is_empty(),
-    }
-}
-
-/// Whether a claim is for the range of a subnet that the node takes or gives back in the same command, and that no
-/// other node has. Two nodes may want the same free range at once. The later command passes here and is refused when it
-/// is applied, so that the node learns that it was overtaken.
-fn is_own_range(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
-    let claimed = |subnet: &Subnet| Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()) == change.key;
-    if !change.is_new && view.list::<Subnet>().any(|subnet| subnet.node != from && claimed(subnet)) {
-        return false;
-    }
-    let taken = all.iter().filter_map(|change| change.put::<Subnet>()).any(claimed);
-    let freed = all.iter().filter(|change| change.deletes(Kind::Subnet));
-    let freed = freed.filter_map(|change| view.get::<Subnet>(change.key)).any(claimed);
-    if change.is_delete { freed } else { taken && change.put::<Claim>().is_some() }
-}
-
-/// A node below feature level 2 renews its certificate with a new key, and writes the key into its record. It must be
-/// able to do so during a long upgrade.
-fn is_new_key_of_old_node(view: &View, changes: &[Change<'_>]) -> bool {
-    let [change] = changes else { return false };
-    let is_old = view.cluster().is_some_and(|cluster| cluster.feature_level < 2);
-    let Some((node, known)) = change.put::<Node>().zip(view.get::<Node>(change.key)) else { return false };
-    is_old && *known == Node { public_keys: known.public_keys.clone(), ..node.clone() }
 }

@@ -18,8 +18,8 @@ use jaco_scheduler::intent::{self, Founding, NewToken};
 use jaco_state::{Clock, Store, Transaction};
 use jaco_types::{ClusterMeta, ErrorCode, Node, NodeId, OperatorName, RecoveryRecipient, Role, UserError};
 
-use crate::enrolment::{sign_node, sign_operator};
 use crate::sealing::first_data_key;
+use crate::signing::{sign_node, sign_operator};
 
 /// Name of the first operator.
 const BOOTSTRAP: &str = "bootstrap";

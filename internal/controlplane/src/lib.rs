@@ -23,6 +23,7 @@ mod sealed_revisions;
 mod sealing;
 mod secrets;
 mod sessions;
+mod signing;
 #[cfg(test)]
 mod testing;
 mod upgrades;
@@ -33,10 +34,7 @@ pub use backup::{
     blobs_to_back_up, images_to_back_up, read_backup, write_backup,
 };
 pub use deployments::{Applied, ApplyCommand, Deployments, ServiceChange, ServicesCommand};
-pub use enrolment::{
-    Enrolment, JoinRequest, Joined, NODE_CERTIFICATE_VALIDITY, OPERATOR_CERTIFICATE_VALIDITY, authority_certificate,
-    has_names, sign_node, sign_operator,
-};
+pub use enrolment::{Enrolment, JoinRequest, Joined};
 pub use follow::wake_on_changes;
 pub use forwarded_writes::ClusterWrites;
 pub use founding::JoiningMachine;
@@ -68,5 +66,9 @@ pub use sessions::{
     BootClock, CLOCK_SKEW, DialError, HEARTBEAT, HostSampler, Lease, NodeReport, NodeSample, SessionClient,
     SessionDialer, SessionEvents, SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions,
     SyncMeter,
+};
+pub use signing::{
+    NODE_CERTIFICATE_VALIDITY, OPERATOR_CERTIFICATE_VALIDITY, authority_certificate, has_names, sign_node,
+    sign_operator,
 };
 pub use upgrades::{UPGRADES, UpgradeStep, spawn_upgrade_loop};

@@ -21,8 +21,9 @@ use jaco_state::{BoxFuture, Clock, Store, Transaction, View};
 use jaco_task::{Backoff, LoopSpec, Supervisor};
 use jaco_types::{Actor, Authority, Node, NodeId, Part};
 
-use crate::enrolment::{Enrolment, has_names};
+use crate::enrolment::Enrolment;
 use crate::follow::wake_on_changes;
+use crate::signing::has_names;
 
 /// The loop's name, for the supervisor's status and stop order.
 pub const CERTIFICATE: &str = "node-certificate";

@@ -6,8 +6,9 @@ use jaco_testkit::{
     replica_observed, route, service,
 };
 use jaco_types::{
-    Authority, ClusterMeta, DataKey, JoinToken, Joiner, NetworkName, NodeSchedulability, NodeState, NodeStatus,
-    OperatorName, ReplicaState, SealedValue,
+    AddressBlock, Authority, ClusterMeta, DataKey, ExclusiveSlot, JoinToken, Joiner, MeshPeer, NetworkName, Node,
+    NodeMark, NodeSchedulability, NodeState, NodeStatus, OperatorName, Preview, ReplicaObserved, ReplicaState,
+    SealedValue, Subnet, VolumeCopy,
 };
 
 use super::*;

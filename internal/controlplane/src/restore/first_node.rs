@@ -11,8 +11,8 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::new_incarnation::{NewIncarnation, begin_incarnation};
 use super::staging::Staging;
-use crate::enrolment::{NODE_CERTIFICATE_VALIDITY, sign_node};
 use crate::sealing::Sealing;
+use crate::signing::{NODE_CERTIFICATE_VALIDITY, sign_node};
 
 pub(super) fn internal(what: &str, reason: impl std::fmt::Display) -> UserError {
     UserError::internal(what.to_owned(), reason)
