@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use jaco_state::{View, Write};
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, Entity, ErrorCode, Hostname, NodeId, Placement, ReplicaDesired,
-    ReplicaId, ReplicaIndex, ReplicaRole, Reschedule, ServiceName, UserError,
+    Deployment, DeploymentName, DeploymentSpec, Entity, Hostname, NodeId, Placement, ReplicaDesired, ReplicaId,
+    ReplicaIndex, ReplicaRole, Reschedule, ServiceName, UserError,
 };
 
 use crate::cluster::{Cluster, may_move};
 use crate::dependencies::{companions, planning_order};
 use crate::deployment::plan_deployment;
+use crate::error::DeploymentError;
 use crate::facts::Facts;
 use crate::pass::Pass;
 use crate::refusal::{BoundBy, PlacementRequest, Refusal};
@@ -105,12 +106,7 @@ fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, S
 ///
 /// Errors: `replica_not_found`.
 pub fn explain(view: &View, target: &str) -> Result<Explanation, UserError> {
-    let not_found = || {
-        let text = format!(
-            "{target:.300} names no replica; give an id of `jaco status`, or deployment/service for the first replica of a service"
-        );
-        UserError::new(ErrorCode::ReplicaNotFound, text)
-    };
+    let not_found = || DeploymentError::NoSuchReplica(target.to_owned());
     let (id, deployment, service, index) = find_place(view, target).ok_or_else(not_found)?;
     let cluster = Cluster::with_load(view);
     let survey = Survey::of(view, &cluster, &deployment).ok_or_else(not_found)?;

@@ -65,17 +65,13 @@ pub use volumes::VolumeMove;
 pub use crate::data::awaited::{copies_to_await, has_heir, heir_on, is_awaited_by, is_of_host};
 
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentName, ErrorCode, UserError};
+use jaco_types::{Deployment, DeploymentName, UserError};
+
+use crate::error::DeploymentError;
 
 /// The deployment of this name.
 ///
 /// Errors: `deployment_not_found`.
 pub fn find_deployment<'a>(view: &'a View, name: &DeploymentName) -> Result<&'a Deployment, UserError> {
-    view.get::<Deployment>(name.as_str()).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::DeploymentNotFound,
-            format!("there is no deployment {name:?}; `jaco status` lists those there are"),
-        )
-        .with("deployment", name)
-    })
+    view.get::<Deployment>(name.as_str()).ok_or_else(|| DeploymentError::NotFound(name.clone()).into())
 }

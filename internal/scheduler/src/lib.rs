@@ -47,6 +47,7 @@ mod data;
 mod dependencies;
 mod deployment;
 mod draft;
+mod error;
 pub mod exclusive;
 mod explain;
 mod facts;

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    Authority, ClusterMeta, DataKey, DeploymentLimit, ErrorCode, OperatorName, PushedImage, RecoveryRecipient,
-    Requester, Rights, Role, SealedValue, Stored, Token, UserError,
+    Authority, ClusterMeta, DataKey, DeploymentLimit, OperatorName, PushedImage, RecoveryRecipient, Requester, Rights,
+    Role, SealedValue, Stored, Token, UserError,
 };
+
+use crate::error::{MissingFeature, TokenError};
 
 /// How long the record of a revoked token is kept. Until then the token is listed, and refused with an error code of
 /// its own.
@@ -82,7 +84,7 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
     let key = token.identity.to_string();
     let wanted = Rights { role: token.role, allows_privileged: token.allows_privileged };
     if !by.rights.covers(wanted) {
-        return Err(too_many_rights(&by.identity, wanted));
+        return Err(TokenError::MoreRights { requester: by.identity.clone(), wanted }.into());
     }
     if wanted.role == Role::Sandbox {
         check_sandboxes_level(view)?;
@@ -92,13 +94,7 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
         check_no_namesake(view, &token.deployments)?;
     }
     if view.get::<Token>(&key).is_some_and(|known| known.revoked_at_ms.is_none()) {
-        return Err(UserError::new(
-            ErrorCode::IdentityExists,
-            format!(
-                "{key} has a token already: revoke it first with `jaco token revoke {key}`, or choose another name"
-            ),
-        )
-        .with("identity", &key));
+        return Err(TokenError::Exists(key).into());
     }
     let mut transaction = Transaction::new(by.identity.as_str());
     transaction.within_quota(Growth::default());
@@ -110,32 +106,24 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
 }
 
 /// A token for previews goes by their names, and must not reach a deployment that only has such a name.
-fn check_no_namesake(view: &View, limit: &DeploymentLimit) -> Result<(), UserError> {
+fn check_no_namesake(view: &View, limit: &DeploymentLimit) -> Result<(), TokenError> {
     let mut names = view.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
     let Some(name) = names.find(|name| limit.original_of(name).is_some() && view.preview(name).is_none()) else {
         return Ok(());
     };
-    let text = format!("{name} is no preview but is named like one, so this token would reach it; delete it first");
-    Err(UserError::new(ErrorCode::Conflict, text))
+    Err(TokenError::NamedLikePreview(name.clone()))
 }
 
-pub(super) fn check_sandboxes_level(view: &View) -> Result<(), UserError> {
-    if view.cluster().is_some_and(ClusterMeta::has_sandboxes) {
-        return Ok(());
-    }
-    let text = "a node runs a version without sandboxes: upgrade every node first";
-    Err(UserError::new(ErrorCode::VersionIncompatible, text))
+pub(super) fn check_sandboxes_level(view: &View) -> Result<(), MissingFeature> {
+    if view.cluster().is_some_and(ClusterMeta::has_sandboxes) { Ok(()) } else { Err(MissingFeature::Sandboxes) }
 }
 
 fn check_limited(view: &View, wanted: Rights) -> Result<(), UserError> {
     if wanted.may_reach_host() {
-        let text = "a token with --deployment can have neither the role admin nor --allow-privileged: both reach the \
-                    host, and so every deployment on it";
-        return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "deployments"));
+        return Err(TokenError::LimitedButReachesHost.into());
     }
     if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::LIMITED_TOKENS_LEVEL) {
-        let text = "a node runs a version that would not keep a token within its deployments: upgrade every node first";
-        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        return Err(MissingFeature::LimitedTokens.into());
     }
     Ok(())
 }
@@ -158,22 +146,6 @@ fn remove_revoked(view: &View, transaction: &mut Transaction, issued: &str, now_
     }
 }
 
-fn too_many_rights(identity: &str, wanted: Rights) -> UserError {
-    let rights = if wanted.allows_privileged {
-        "with --allow-privileged".to_owned()
-    } else {
-        format!("of role {}", wanted.role)
-    };
-    UserError::new(
-        ErrorCode::PermissionDenied,
-        format!(
-            "{identity:?} may not issue a token {rights}, as its own has less; issue it by the control socket of a \
-             node, or with a token that has these rights"
-        ),
-    )
-    .with("identity", identity)
-}
-
 fn audit_issue(transaction: &mut Transaction, token: &NewToken) {
     transaction.audit(
         "token_issue",
@@ -193,11 +165,7 @@ fn audit_issue(transaction: &mut Transaction, token: &NewToken) {
 /// Errors: `identity_not_found`.
 pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Result<(Transaction, u64), UserError> {
     let Some(known) = view.get::<Token>(identity) else {
-        return Err(UserError::new(
-            ErrorCode::IdentityNotFound,
-            format!("there is no identity {identity:?}; `jaco token list` shows those there are"),
-        )
-        .with("identity", identity));
+        return Err(TokenError::NotFound(identity.to_owned()).into());
     };
     let mut transaction = Transaction::new(actor);
     if let Some(revoked_at_ms) = known.revoked_at_ms {

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, Hostname, Node, NodeId, Placement, Requester,
-    RevisionCounter, RevisionKind, UserError,
+    Deployment, DeploymentRevision, DeploymentSpec, Hostname, Node, NodeId, Placement, Requester, RevisionCounter,
+    RevisionKind, UserError,
 };
 
 use super::pending::{keep_counts, pending_deployment};
 use super::{AllowedBinds, claims, growth, host_access, judge_host_access, judge_reach, networks, routes};
+use crate::error::ServiceError;
 
 /// A request to apply a spec, after the manifests were read and checked.
 #[derive(Debug, Clone)]
@@ -117,21 +118,12 @@ fn with_restarts(view: &View, request: &ApplyRequest) -> Arc<DeploymentSpec> {
 }
 
 /// Refuses a pinned host that is not in the cluster. It need not be ready.
-fn check_hosts(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+fn check_hosts(view: &View, spec: &DeploymentSpec) -> Result<(), ServiceError> {
     let is_in_cluster = |host: &Hostname| view.list::<Node>().any(|node| node.hostname == *host);
     for (name, service) in &spec.services {
         let Placement::Hosts(hosts) = &service.placement else { continue };
         let Some(unknown) = hosts.iter().find(|host| !is_in_cluster(host)) else { continue };
-        return Err(UserError::new(
-            ErrorCode::UnknownHost,
-            format!(
-                "service {name:?} is pinned to host {unknown:?}, which is no member of this cluster; \
-                 `jaco cluster status` shows those that are"
-            ),
-        )
-        .with("service", name)
-        .with("host", unknown)
-        .with("field", "hosts"));
+        return Err(ServiceError::UnknownHost { service: name.clone(), host: unknown.clone() });
     }
     Ok(())
 }

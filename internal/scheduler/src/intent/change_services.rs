@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentName, DeploymentSpec, ErrorCode, Placement, ReplicaDesired, ReplicaObserved, RevisionKind, ServiceName,
-    ServiceSpec, SpecHash, StoppedService, UserError,
+    DeploymentName, DeploymentSpec, Placement, ReplicaDesired, ReplicaObserved, RevisionKind, ServiceName, ServiceSpec,
+    SpecHash, StoppedService, UserError,
 };
+
+use crate::error::ServiceError;
 
 /// A change of existing services. An empty set of names means every service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,19 +55,14 @@ impl ServiceChange {
             .filter(|record| !record.is_run())
             .find(|record| record.deployment == *deployment && (names.is_empty() || names.contains(&record.service)));
         let Some(ReplicaDesired { service, .. }) = with_data else { return Ok(()) };
-        Err(invalid(
-            service,
-            format!(
-                "service {service:?} keeps data in a project file or a volume without a name, which a stop would delete: name the volume in \
-                 the manifest, or delete the data with `jaco scale {deployment}/{service}=0`"
-            ),
-        ))
+        Err(ServiceError::StopDeletesData { deployment: deployment.clone(), service: service.clone() }.into())
     }
 
     /// The spec after the change. `skipped` are the one-shot services that the way back has left out; a restart runs them only by name.
     /// All services together may have `max_replicas`.
     ///
-    /// # Errors `unknown_service`; `validation_failed` and `replicas_exceed_pinned_hosts` for a number of replicas that
+    /// # Errors
+    /// `unknown_service`; `validation_failed` and `replicas_exceed_pinned_hosts` for a number of replicas that
     /// a service cannot have; `request_too_large`.
     pub fn apply_to(
         &self,
@@ -76,11 +73,7 @@ impl ServiceChange {
         let mut changed = spec.clone();
         match self {
             ServiceChange::Scale(_) if spec.preview.is_some() => {
-                let text = format!(
-                    "{} is a preview, with one replica of each service; `jaco stop` and `jaco start` work",
-                    spec.name
-                );
-                return Err(UserError::new(ErrorCode::ValidationFailed, text));
+                return Err(ServiceError::ScalesPreview(spec.name.clone()).into());
             }
             ServiceChange::Scale(numbers) => {
                 let names = numbers.keys().cloned().collect();
@@ -114,9 +107,10 @@ impl ServiceChange {
 fn chosen<'a>(
     spec: &'a mut DeploymentSpec,
     names: &BTreeSet<ServiceName>,
-) -> Result<Vec<(&'a ServiceName, &'a mut ServiceSpec)>, UserError> {
+) -> Result<Vec<(&'a ServiceName, &'a mut ServiceSpec)>, ServiceError> {
     if let Some(missing) = names.iter().find(|name| !spec.services.contains_key(*name)) {
-        return Err(unknown(spec, missing));
+        let known = spec.services.keys().cloned().collect();
+        return Err(ServiceError::Unknown { deployment: spec.name.clone(), service: missing.clone(), known });
     }
     Ok(spec.services.iter_mut().filter(|(name, _)| names.is_empty() || names.contains(*name)).collect())
 }
@@ -140,57 +134,30 @@ fn start(service: &mut ServiceSpec) {
     }
 }
 
-fn scale(name: &ServiceName, service: &mut ServiceSpec, replicas: u32) -> Result<(), UserError> {
+fn scale(name: &ServiceName, service: &mut ServiceSpec, replicas: u32) -> Result<(), ServiceError> {
     if service.job.is_some() {
-        return Err(invalid(name, format!("{name:?} is a job and has no replicas; `jaco job run` starts it")));
+        return Err(ServiceError::ScalesJob(name.clone()));
     }
     if service.sandbox.is_some() {
-        return Err(invalid(name, format!("{name:?} is a template of sandboxes; change its `pool` in jaco.yaml")));
+        return Err(ServiceError::ScalesTemplate(name.clone()));
     }
     if service.autoscale.is_some() {
-        return Err(invalid(
-            name,
-            format!("service {name:?} has `autoscale`; change its `min` and `max` in jaco.yaml"),
-        ));
+        return Err(ServiceError::ScalesAutoscaled(name.clone()));
     }
     start(service);
     match &service.placement {
-        Placement::Global => {
-            return Err(invalid(
-                name,
-                format!("service {name:?} runs once on every node: it has no number of replicas"),
-            ));
-        }
+        Placement::Global => return Err(ServiceError::ScalesGlobal(name.clone())),
         Placement::Hosts(hosts) if usize::try_from(replicas).is_ok_and(|replicas| replicas > hosts.len()) => {
-            let message = format!(
-                "{replicas} replicas of {name:?} do not fit its {} hosts, one on each; add hosts in jaco.yaml",
-                hosts.len()
-            );
-            return Err(UserError::new(ErrorCode::ReplicasExceedPinnedHosts, message).with("service", name));
+            return Err(ServiceError::TooFewHosts { service: name.clone(), replicas, hosts: hosts.len() });
         }
         Placement::Hosts(_) | Placement::Spread | Placement::Pack => service.replicas = replicas,
     }
     Ok(())
 }
 
-fn check_total(spec: &DeploymentSpec, limit: u64) -> Result<(), UserError> {
+fn check_total(spec: &DeploymentSpec, limit: u64) -> Result<(), ServiceError> {
     let total: u64 = spec.services.values().map(|service| u64::from(service.replicas)).sum();
-    if total <= limit {
-        return Ok(());
-    }
-    let message = format!("the deployment would have {total} replicas, and the limit is {limit}");
-    let error = UserError::new(ErrorCode::RequestTooLarge, message);
-    Err(error.with("limit", limit).with("unit", "replicas"))
-}
-
-fn invalid(name: &ServiceName, message: String) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, message).with("service", name)
-}
-
-fn unknown(spec: &DeploymentSpec, name: &ServiceName) -> UserError {
-    let services = spec.services.keys().take(20).map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    let message = format!("deployment {:?} has no service {name:?}; it has {services}", spec.name);
-    UserError::new(ErrorCode::UnknownService, message).with("service", name)
+    if total <= limit { Ok(()) } else { Err(ServiceError::TooManyReplicas { total, limit }) }
 }
 
 #[cfg(test)]

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardSite, DeploymentName, DeploymentSpec, Domain, ErrorCode,
-    Placement, Protocol, ReplicaDesired, Route, RouteTls, Scope, UserError,
+    CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardSite, DeploymentName, DeploymentSpec, Domain, Placement,
+    Protocol, ReplicaDesired, Route, RouteTls, Scope, ServiceName,
 };
+
+use crate::error::ClaimError;
 
 /// Claims by kind and key, with their detail.
 pub(super) type Wanted = BTreeMap<(ClaimKind, String), String>;
@@ -61,7 +63,7 @@ pub(super) fn exchange(
     view: &View,
     deployment: &DeploymentName,
     wanted: &Wanted,
-) -> Result<(), UserError> {
+) -> Result<(), ClaimError> {
     for ((kind, key), detail) in wanted {
         match kind {
             ClaimKind::Domain => {
@@ -87,11 +89,11 @@ fn take(
     deployment: &DeploymentName,
     kind: ClaimKind,
     key: &str,
-) -> Result<(), UserError> {
+) -> Result<(), ClaimError> {
     let stored = Claim::key_of(kind, key);
     match view.get::<Claim>(&stored) {
         Some(claim) if claim.owner == *deployment => {}
-        Some(claim) => return Err(conflict(kind, key, &claim.owner)),
+        Some(claim) => return Err(taken(kind, key, &claim.owner)),
         None => {
             transaction.check_absent::<Claim>(stored);
             transaction.put(claim(kind, key, deployment, ""));
@@ -101,7 +103,7 @@ fn take(
 }
 
 /// Refuses a domain that would get the requests for the dashboard.
-fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, tls: &str) -> Result<(), UserError> {
+fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, tls: &str) -> Result<(), ClaimError> {
     if !view.cluster().is_some_and(ClusterMeta::has_dashboard_site) {
         return Ok(());
     }
@@ -114,9 +116,7 @@ fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, 
     let name = Domain::new(domain)?;
     let mode = RouteTls::ALL.into_iter().find(|mode| mode.as_str() == tls);
     if view.get::<DashboardSite>(CLUSTER_KEY).is_some_and(|site| site.collides_with(&name, mode.unwrap_or_default())) {
-        let text =
-            format!("a route on {domain} would get the requests for the cluster's dashboard; use another domain");
-        return Err(UserError::new(ErrorCode::RouteConflict, text).with("domain", domain));
+        return Err(ClaimError::DomainOfDashboard { domain: domain.to_owned() });
     }
     Ok(())
 }
@@ -129,24 +129,14 @@ fn take_domain(
     deployment: &DeploymentName,
     domain: &str,
     tls: &str,
-) -> Result<(), UserError> {
+) -> Result<(), ClaimError> {
     let stored = Claim::key_of(ClaimKind::Domain, domain);
     let held = view.get::<Claim>(&stored);
     let other_user = domain_users(view, domain).find(|user| *user != deployment);
     match held {
         Some(claim) if claim.detail != tls && other_user.is_some() => {
-            let owner = other_user.unwrap_or(&claim.owner);
-            return Err(UserError::new(
-                ErrorCode::RouteConflict,
-                format!(
-                    "deployment {owner:?} serves {domain} with `tls: {}`, and a domain has one TLS mode; use the same \
-                     mode or another domain",
-                    claim.detail
-                ),
-            )
-            .with("domain", domain)
-            .with("tls", &claim.detail)
-            .with("owner", owner));
+            let owner = other_user.unwrap_or(&claim.owner).clone();
+            return Err(ClaimError::OtherTlsMode { domain: domain.to_owned(), tls: claim.detail.clone(), owner });
         }
         Some(held) => {
             let joins = !domain_users(view, domain).any(|user| user == deployment);
@@ -205,7 +195,7 @@ fn domain_users<'a>(view: &'a View, domain: &'a str) -> impl Iterator<Item = &'a
 /// Refuses explicit container names that look like a replica id of another deployment, and the reverse: both are names
 /// of containers. The claims alone do not show such a conflict, because only the prefix of the replica ids is claimed,
 /// without an index.
-pub(super) fn check_container_names(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+pub(super) fn check_container_names(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     let is_index = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     // Prefixes of replica ids begin with their owner's name; an explicit name of another deployment hardly ever does.
     let is_id_prefix = |claim: &Claim| claim.key.starts_with(&format!("{}-", claim.owner));
@@ -217,82 +207,50 @@ pub(super) fn check_container_names(view: &View, spec: &DeploymentSpec) -> Resul
                 && Claim::key_of(claim.kind, &claim.key).strip_prefix(&prefix).is_some_and(is_index)
         });
         if let Some(claim) = explicit {
-            return Err(conflict(ClaimKind::ContainerName, &claim.key, &claim.owner));
+            return Err(taken(ClaimKind::ContainerName, &claim.key, &claim.owner));
         }
         let Some(name) = &settings.container.container_name else { continue };
         if let Some(replica) = view.get::<ReplicaDesired>(name).filter(|replica| replica.deployment != spec.name) {
-            return Err(conflict(ClaimKind::ContainerName, name, &replica.deployment));
+            return Err(taken(ClaimKind::ContainerName, name, &replica.deployment));
         }
         let Some((prefix, _)) = name.rsplit_once('-').filter(|(_, index)| is_index(index)) else { continue };
         let ids = view.get::<Claim>(&Claim::key_of(ClaimKind::ContainerName, prefix));
         let ids = ids.filter(|claim| claim.owner != spec.name && is_id_prefix(claim));
         if let Some(claim) = ids {
-            return Err(conflict(ClaimKind::ContainerName, name, &claim.owner));
+            return Err(taken(ClaimKind::ContainerName, name, &claim.owner));
         }
     }
     Ok(())
 }
 
-fn conflict(kind: ClaimKind, key: &str, owner: &DeploymentName) -> UserError {
-    let (code, subject, way_out) = match kind {
-        ClaimKind::Route | ClaimKind::Domain => (ErrorCode::RouteConflict, "the route", "use another domain or path"),
-        ClaimKind::Port => (ErrorCode::PortConflict, "the host port", "publish another host port"),
-        ClaimKind::ContainerName => (
-            ErrorCode::NameConflict,
-            "the container name",
-            "rename this deployment, the service, or its `container_name`",
-        ),
-        ClaimKind::NetworkName => {
-            (ErrorCode::NameConflict, "the network name", "rename this deployment or the network")
-        }
-        ClaimKind::VolumeName => (
-            ErrorCode::NameConflict,
-            "the volume name",
-            "rename the volume, or declare it `external: true` to share it",
-        ),
-        ClaimKind::Subnet | ClaimKind::FixedSubnet => (ErrorCode::NameConflict, "the subnet", "choose another one"),
-    };
-    UserError::new(
-        code,
-        format!("{subject} {key:?} belongs to deployment {owner:?}; {way_out}, or delete that deployment"),
-    )
-    .with("kind", kind.as_str())
-    .with("key", key)
-    .with("owner", owner)
+fn taken(kind: ClaimKind, key: &str, owner: &DeploymentName) -> ClaimError {
+    ClaimError::Taken { kind, key: key.to_owned(), owner: owner.clone() }
 }
 
 /// Refuses a spec that has the same port, container name or route twice: the second would silently replace the first.
-pub(super) fn check_within(spec: &DeploymentSpec) -> Result<(), UserError> {
+pub(super) fn check_within(spec: &DeploymentSpec) -> Result<(), ClaimError> {
     let mut seen: BTreeSet<(ClaimKind, String)> = BTreeSet::new();
-    let mut once = |kind: ClaimKind, key: String, service: &str| {
+    let mut once = |kind: ClaimKind, key: String, service: &ServiceName| {
         if seen.insert((kind, key.clone())) {
             Ok(())
         } else {
-            Err(conflict(kind, &key, &spec.name).with("service", service))
+            Err(ClaimError::Twice { kind, key, deployment: spec.name.clone(), service: service.clone() })
         }
     };
     for (name, service) in &spec.services {
         for port in &service.ports {
-            once(ClaimKind::Port, port_key(port.protocol, port.host_port), name.as_str())?;
+            once(ClaimKind::Port, port_key(port.protocol, port.host_port), name)?;
         }
         let many = service.replicas > 1 || service.placement == Placement::Global;
         if let Some(container_name) = &service.container.container_name {
-            once(ClaimKind::ContainerName, container_name.clone(), name.as_str())?;
+            once(ClaimKind::ContainerName, container_name.clone(), name)?;
             if many {
-                return Err(UserError::new(
-                    ErrorCode::ValidationFailed,
-                    format!(
-                        "service {name:?} has `container_name` and more than one replica, and containers cannot share \
-                         a name; remove `container_name` or set `replicas: 1`"
-                    ),
-                )
-                .with("service", name)
-                .with("field", format!("services.{name}.container_name")));
+                return Err(ClaimError::NameForSeveral(name.clone()));
             }
         }
     }
     for route in &spec.routes {
-        once(ClaimKind::Route, Route::key_of(&route.domain, &route.path), route.service.as_str())?;
+        once(ClaimKind::Route, Route::key_of(&route.domain, &route.path), &route.service)?;
     }
     Ok(())
 }

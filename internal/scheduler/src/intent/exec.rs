@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    ContainerSpec, DeploymentRevision, DeploymentSpec, ErrorCode, NetworkMode, ReplicaDesired, ReplicaObserved,
-    Requester, Rights, ServiceName, UserError,
+    ContainerSpec, DeploymentRevision, DeploymentSpec, NetworkMode, ReplicaDesired, ReplicaObserved, Requester, Rights,
+    ServiceName, UserError,
 };
 
-use super::host_access::{AllowedBinds, judge_host_access};
+use super::host_access::{AllowedBinds, admit_services};
+use crate::error::ExecError;
 
 /// Whether the requester may run commands in this container of a replica.
 ///
@@ -24,13 +25,18 @@ pub fn judge_exec(
         return Ok(());
     }
     let Some(revision) = revision_of_container(view, replica, container_id) else {
-        return Err(being_replaced(replica));
+        return Err(ExecError::BeingReplaced(replica.id.clone()).into());
     };
     // The nodes' lists of allowed paths count only for revisions whose binds each node checks itself. The leader judges
     // an apply in the same way.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     let spec = with_lenders(&revision.spec, &replica.service);
-    judge_host_access(&spec, by, &allowed).map(|_admitted| ()).map_err(|refusal| denied(refusal, replica, by))
+    match admit_services(&spec, by, &allowed) {
+        Ok(_) => Ok(()),
+        Err(cause) => {
+            Err(ExecError::ReachesHost { replica: replica.id.clone(), identity: by.identity.clone(), cause }.into())
+        }
+    }
 }
 
 /// The revision with the settings of a container. That is known only for the container of the current generation: an older one may reach the
@@ -47,30 +53,6 @@ fn revision_of_container<'v>(
         return None;
     }
     view.get(&DeploymentRevision::key_of(&desired.deployment, desired.revision))
-}
-
-fn being_replaced(replica: &ReplicaObserved) -> UserError {
-    let id = &replica.id;
-    let text = format!(
-        "the container of {id} is being replaced: try again when `jaco status` shows the replica running with its new settings"
-    );
-    UserError::new(ErrorCode::Conflict, text).with("replica_id", id)
-}
-
-/// The refusal with a message about the command instead of the manifest. The details stay.
-fn denied(refusal: UserError, replica: &ReplicaObserved, by: &Requester) -> UserError {
-    let fields = refusal.details.get("fields").map(String::as_str).unwrap_or_default();
-    let is_privileged = fields.split(',').any(|field| ["privileged", "security_opt"].contains(&field));
-    let needed = if is_privileged {
-        "a token issued with --allow-privileged"
-    } else {
-        "the role admin, or a token issued with --allow-privileged"
-    };
-    let text = format!(
-        "a command in {} can reach its node by {fields}, and {:?} may not do that: it needs {needed}, or the control socket of a node",
-        replica.id, by.identity
-    );
-    UserError { message: text, ..refusal }.with("replica_id", &replica.id)
 }
 
 /// The spec, reduced to this service and those that lend it volumes or namespaces, directly or through another service.

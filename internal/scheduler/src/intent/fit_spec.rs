@@ -1,7 +1,9 @@
 //! Takes out of a spec what this cluster must not do, before the spec is stored.
 
 use jaco_state::View;
-use jaco_types::{ClusterMeta, DeploymentSpec, ErrorCode, RevisionCounter, UserError, VolumeCopy, store_key};
+use jaco_types::{ClusterMeta, DeploymentSpec, RevisionCounter, UserError, VolumeCopy, store_key};
+
+use crate::error::MissingFeature;
 
 /// Takes `depends_on.restart` out while a node does not support it, and returns the warning about that. Earlier versions accept the key
 /// and ignore it, so it is not refused.
@@ -13,14 +15,13 @@ pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Opti
     for (name, service) in &mut spec.services {
         if service.depends_on.values().any(|dependency| dependency.restart) {
             service.depends_on.values_mut().for_each(|dependency| dependency.restart = false);
-            names.push(name.as_str());
+            names.push(name.to_string());
         }
     }
-    let text = format!(
-        "`restart` in `depends_on` of {} has no effect yet: upgrade every node, and apply again",
-        names.join(", ")
-    );
-    (!names.is_empty()).then(|| UserError::new(ErrorCode::VersionIncompatible, text))
+    if names.is_empty() {
+        return None;
+    }
+    Some(MissingFeature::DependentRestarts { services: names }.into())
 }
 
 /// Lets no node make a path that replicas have written to before its use could be recorded, such as under an earlier version.

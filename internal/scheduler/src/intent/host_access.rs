@@ -7,14 +7,11 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    DeploymentName, DeploymentSpec, ErrorCode, HostAccess, HostSettings, Hostname, Node, Placement, Requester,
-    ServiceName, ServiceSpec, UserError, host_access, label,
+    DeploymentName, DeploymentSpec, HostAccess, HostSettings, Hostname, Node, Placement, Requester, ServiceName,
+    ServiceSpec, UserError, host_access,
 };
 
-/// Maximum number of values of one setting that a refusal shows.
-const SHOWN_VALUES: usize = 4;
-/// Maximum number of services that a refusal names.
-const SHOWN_SERVICES: usize = 20;
+use crate::error::{DeniedService, HostAccessError};
 
 /// A service with settings that reach the host, all of which the requester may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,23 +53,31 @@ pub fn judge_host_access(
     by: &Requester,
     allowed: &AllowedBinds,
 ) -> Result<Vec<Admitted>, UserError> {
+    Ok(admit_services(spec, by, allowed)?)
+}
+
+/// [`judge_host_access`] with the facts of its refusal.
+pub(super) fn admit_services(
+    spec: &DeploymentSpec,
+    by: &Requester,
+    allowed: &AllowedBinds,
+) -> Result<Vec<Admitted>, HostAccessError> {
     let mut admitted = Vec::new();
     let mut refused = Vec::new();
     for (name, access) in host_access(spec, |service| allowed.for_service(service)) {
         if spec.services.get(name).is_some_and(|service| service.container.lacks_privileged_label()) {
-            return Err(missing_label(name));
+            return Err(HostAccessError::MissingLabel(name.clone()));
         }
         let denied = denied(&access, by);
         if denied.is_empty() {
             admitted.push(Admitted { service: name.clone(), fields: access.fields() });
         } else {
-            refused.push((name, denied));
+            refused.push(DeniedService { name: name.clone(), settings: denied });
         }
     }
-    match refusal(&refused, by) {
-        Some(error) => Err(error),
-        None => Ok(admitted),
-    }
+    let mut refused = refused.into_iter();
+    let Some(first) = refused.next() else { return Ok(admitted) };
+    Err(HostAccessError::Denied { identity: by.identity.clone(), first: Box::new(first), others: refused.collect() })
 }
 
 /// Whether the requester could apply this service of the spec.
@@ -95,7 +100,7 @@ pub(super) fn audit(
                 ("deployment", deployment.to_string()),
                 ("service", service.to_string()),
                 ("identity", by.identity.clone()),
-                ("fields", joined(&fields)),
+                ("fields", Vec::from_iter(fields).join(",")),
             ],
         );
     }
@@ -107,63 +112,4 @@ fn denied(access: &HostAccess, by: &Requester) -> HostAccess {
         host: if by.rights.may_reach_host() { HostSettings::new() } else { access.host.clone() },
         privileged: if by.rights.allows_privileged { HostSettings::new() } else { access.privileged.clone() },
     }
-}
-
-fn missing_label(service: &ServiceName) -> UserError {
-    let label = label::ALLOW_PRIVILEGED;
-    UserError::new(
-        ErrorCode::ValidationFailed,
-        format!("service {service:?} is privileged: it needs the label `{label}` with the text \"true\""),
-    )
-    .with("service", service)
-    .with("field", format!("services.{service}.labels"))
-}
-
-/// One error for all refused services. Its message describes the first, and `details.problems` describes all when there
-/// are several.
-fn refusal(refused: &[(&ServiceName, HostAccess)], by: &Requester) -> Option<UserError> {
-    let ((service, denied), others) = refused.split_first()?;
-    let needed = if refused.iter().all(|(_, denied)| denied.privileged.is_empty()) {
-        "the role admin, or a token issued with --allow-privileged"
-    } else {
-        "a token issued with --allow-privileged"
-    };
-    let more = if others.is_empty() { String::new() } else { format!(" (and {} more services)", others.len()) };
-    let message = format!(
-        "{}{more}, and {:?} may not use that: remove these settings, or apply with {needed}, or by the control socket of a node",
-        described(service, denied),
-        by.identity,
-    );
-    let mut error = UserError::new(ErrorCode::PrivilegeDenied, message)
-        .with("service", service)
-        .with("fields", joined(&denied.fields()))
-        .with("identity", &by.identity);
-    if !others.is_empty() {
-        let problems = refused.iter().take(SHOWN_SERVICES).map(|(service, denied)| described(service, denied));
-        error = error.with("problems", problems.collect::<Vec<_>>().join("\n"));
-    }
-    Some(error)
-}
-
-/// `service "web" reaches the host by cap_add (ALL), volumes (/)`.
-fn described(service: &ServiceName, denied: &HostAccess) -> String {
-    let settings: Vec<String> = denied
-        .host
-        .iter()
-        .chain(&denied.privileged)
-        .map(|(field, values)| {
-            let more = if values.len() > SHOWN_VALUES { ", …" } else { "" };
-            let shown: Vec<String> = values.iter().take(SHOWN_VALUES).map(|value| shortened(value)).collect();
-            format!("{field} ({}{more})", shown.join(", "))
-        })
-        .collect();
-    format!("service {service:?} reaches the host by {}", settings.join(", "))
-}
-
-fn shortened(value: &str) -> String {
-    if value.chars().count() <= 60 { value.to_owned() } else { value.chars().take(59).chain(['…']).collect() }
-}
-
-fn joined(fields: &BTreeSet<&'static str>) -> String {
-    fields.iter().copied().collect::<Vec<_>>().join(",")
 }

@@ -1,7 +1,9 @@
 //! Creates a cluster by its first transaction.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{ClusterMeta, ErrorCode, Node, NodeSchedulability, NodeState, NodeStatus, UserError};
+use jaco_types::{ClusterMeta, Node, NodeSchedulability, NodeState, NodeStatus, UserError};
+
+use crate::error::JoinError;
 
 /// Longest name of a cluster, bytes.
 const MAX_NAME: usize = 128;
@@ -12,19 +14,13 @@ const MAX_NAME: usize = 128;
 /// Errors: `cluster_already_initialized`; `validation_failed` for a name that lists could not show.
 pub fn init(view: &View, cluster: ClusterMeta, node: Node, identity: &str) -> Result<Transaction, UserError> {
     if let Some(existing) = view.cluster() {
-        return Err(UserError::new(
-            ErrorCode::ClusterAlreadyInitialized,
-            format!("this node already belongs to cluster {:?}; nothing was changed", existing.name),
-        )
-        .with("cluster_id", &existing.cluster_id));
+        return Err(
+            JoinError::AlreadyFounded { name: existing.name.clone(), cluster_id: existing.cluster_id.clone() }.into()
+        );
     }
     // Operators read the name in lists, so it must be printable and short.
     if cluster.name.len() > MAX_NAME || cluster.name.chars().any(char::is_control) {
-        return Err(UserError::new(
-            ErrorCode::ValidationFailed,
-            format!("a cluster's name has at most {MAX_NAME} bytes and no control characters"),
-        )
-        .with("field", "name"));
+        return Err(JoinError::BadClusterName { most_bytes: MAX_NAME }.into());
     }
     let id = node.id;
     let mut transaction = Transaction::new(identity);

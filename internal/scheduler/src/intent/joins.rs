@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    Actor, ClusterMeta, DataKey, ErrorCode, JoinToken, Joiner, Node, NodeId, NodeSchedulability, NodeState, NodeStatus,
-    Stored, Tombstone, UserError,
+    Actor, ClusterMeta, DataKey, JoinToken, Joiner, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Stored,
+    Tombstone, UserError,
 };
 
+use crate::error::JoinError;
 use crate::tombstone::replace_by_tombstone;
 
 /// Longest lifetime of a join token.
@@ -25,11 +26,7 @@ pub fn issue_join_token(
     actor: &str,
 ) -> Result<(Transaction, JoinToken), UserError> {
     if lifetime.is_zero() || lifetime > MAX_JOIN_TOKEN_LIFE {
-        return Err(UserError::new(
-            ErrorCode::ValidationFailed,
-            "a join token lives for more than nothing and at most 7 days (168h)",
-        )
-        .with("field", "ttl"));
+        return Err(JoinError::BadLifetime.into());
     }
     let token = JoinToken {
         hash: hash.clone(),
@@ -72,43 +69,24 @@ pub enum Admission {
 ///
 /// Errors: `join_token_invalid`, `join_token_expired`, `join_token_consumed`, `node_already_member`.
 pub fn admit(view: &View, joining: &Joining, now_ms: u64) -> Result<Admission, UserError> {
-    let refused = |code, text: &str| Err(UserError::new(code, text));
     let Some(token) = view.get::<JoinToken>(&joining.token_hash) else {
-        return refused(
-            ErrorCode::JoinTokenInvalid,
-            "this join token is not known; issue one with `jaco node issue-join-token`",
-        );
+        return Err(JoinError::UnknownToken.into());
     };
     if now_ms >= token.expires_at_ms {
-        return refused(
-            ErrorCode::JoinTokenExpired,
-            "this join token has expired; issue another one with `jaco node issue-join-token`",
-        );
+        return Err(JoinError::ExpiredToken.into());
     }
     match &token.used_by {
         Some(joiner) if joining.node.public_keys.contains(&joiner.public_key) => {
             return Ok(Admission::Again(joiner.clone()));
         }
-        Some(_) => {
-            return refused(
-                ErrorCode::JoinTokenConsumed,
-                "this join token was used by another node; issue another one with `jaco node issue-join-token`",
-            );
-        }
+        Some(_) => return Err(JoinError::UsedToken.into()),
         None => {}
     }
     let id = joining.node.id.to_string();
     let hostname = &joining.node.hostname;
     let taken = view.list::<Node>().any(|node| node.hostname == *hostname && !is_replaceable(view, node.id));
     if taken || view.get::<Node>(&id).is_some() || view.get::<Tombstone>(&id).is_some() {
-        return Err(UserError::new(
-            ErrorCode::NodeAlreadyMember,
-            format!(
-                "a member is named {hostname} already: give this node another `hostname` in jacod.yaml, or remove the \
-                 other one first with `jaco node remove {hostname}`"
-            ),
-        )
-        .with("hostname", hostname));
+        return Err(JoinError::AlreadyMember(hostname.clone()).into());
     }
     Ok(Admission::New)
 }

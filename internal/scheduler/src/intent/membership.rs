@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    ErrorCode, Hostname, Node, NodeOperation, NodeOperationKind, NodeSchedulability, NodeState, NodeStatus, UserError,
+    Hostname, Node, NodeOperation, NodeOperationKind, NodeSchedulability, NodeState, NodeStatus, UserError,
 };
 
+use crate::error::NodeError;
 use crate::node_operations::{assigned_replicas, check_drain, check_stopped_data};
 
 /// Requests that a node is drained, or drained and removed. A repeated request continues the operation under way. It
@@ -88,21 +89,13 @@ pub fn operate(
 
 /// Refuses to remove the last node. The transaction checks that another node stays, as that one could be removed at the
 /// same time.
-fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -> Result<(), UserError> {
+fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -> Result<(), NodeError> {
     let is_removed = |other: &Node| {
         let operation = view.get::<NodeOperation>(&other.id.to_string());
         operation.is_some_and(|operation| operation.kind == NodeOperationKind::Remove && !operation.timed_out)
     };
     let Some(remaining) = view.list::<Node>().find(|other| other.id != node.id && !is_removed(other)) else {
-        let hostname = &node.hostname;
-        return Err(UserError::new(
-            ErrorCode::Conflict,
-            format!(
-                "{hostname} is the last member: a cluster cannot lose it; to end the cluster, stop jacod and move its \
-                 data directory away"
-            ),
-        )
-        .with("hostname", hostname));
+        return Err(NodeError::LastMember(node.hostname.clone()));
     };
     let key = remaining.id.to_string();
     transaction.check_unchanged::<Node>(key.clone(), view.version::<Node>(&key));
@@ -149,11 +142,7 @@ pub fn uncordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transac
     }
     let Some(operation) = operation else { return Ok(transaction) };
     if operation.kind == NodeOperationKind::Remove && !operation.timed_out {
-        return Err(UserError::new(
-            ErrorCode::Conflict,
-            format!("{hostname} is being removed; once it is gone it can join again"),
-        )
-        .with("hostname", hostname));
+        return Err(NodeError::BeingRemoved(hostname.clone()).into());
     }
     transaction.check_unchanged::<NodeOperation>(key.clone(), view.version::<NodeOperation>(&key));
     transaction.delete::<NodeOperation>(key.clone());
@@ -173,11 +162,5 @@ pub fn uncordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transac
 /// Errors: `node_not_found`.
 pub fn find_node<'a>(view: &'a View, hostname: &Hostname) -> Result<&'a Node, UserError> {
     let is_named = |node: &&Node| node.hostname.as_str().eq_ignore_ascii_case(hostname.as_str());
-    view.list::<Node>().find(is_named).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::NodeNotFound,
-            format!("there is no node {hostname}; `jaco node list` shows those there are"),
-        )
-        .with("hostname", hostname)
-    })
+    view.list::<Node>().find(is_named).ok_or_else(|| NodeError::NotFound(hostname.clone()).into())
 }

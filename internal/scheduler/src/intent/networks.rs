@@ -7,9 +7,11 @@ use ipnet::Ipv4Net;
 use jaco_state::{Transaction, View};
 use jaco_types::ranges::overlap;
 use jaco_types::{
-    Claim, ClaimKind, ClusterMeta, Deployment, DeploymentSpec, ErrorCode, ExternalNetwork, Hostname, MeshPeer,
-    NetworkName, Node, Placement, ReplicaDesired, Scope, ServiceSpec, Subnet, UserError,
+    Claim, ClaimKind, ClusterMeta, Deployment, DeploymentSpec, ExternalNetwork, Hostname, MeshPeer, NetworkName, Node,
+    Placement, ReplicaDesired, Scope, ServiceSpec, Subnet, UserError,
 };
+
+use crate::error::{MissingFeature, NetworkError, RangeOwner};
 
 /// Maximum number of external networks.
 const MAX_EXTERNAL_NETWORKS: usize = 1024;
@@ -20,19 +22,15 @@ const MAX_ALIASES: usize = 2000;
 ///
 /// Errors: `name_conflict`, `validation_failed`, `request_too_large`, and `version_incompatible` during an upgrade.
 pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Transaction, UserError> {
-    require_mesh(view, "external networks")?;
+    require_mesh(view, MissingFeature::ExternalNetworks)?;
     if !name.as_str().starts_with(|first: char| first.is_ascii_alphanumeric()) {
-        return Err(invalid(format!("the network name {name:?} must start with a letter or digit")));
+        return Err(NetworkError::BadFirstCharacter(name.clone()).into());
     }
     if view.get::<ExternalNetwork>(name.as_str()).is_some() {
-        return Err(UserError::new(ErrorCode::NameConflict, format!("the network {name:?} exists already"))
-            .with("network", name));
+        return Err(NetworkError::Exists(name.clone()).into());
     }
     if view.count::<ExternalNetwork>() >= MAX_EXTERNAL_NETWORKS {
-        let text = format!(
-            "a cluster has at most {MAX_EXTERNAL_NETWORKS} external networks; remove one with `jaco network remove`"
-        );
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+        return Err(NetworkError::TooMany { limit: MAX_EXTERNAL_NETWORKS }.into());
     }
     check_bridge_names(view, [Scope::external(name)].into_iter())?;
     let mut transaction = Transaction::new(actor);
@@ -45,17 +43,11 @@ pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
 ///
 /// Errors: `unknown_network`, and `name_conflict` while a deployment names it.
 pub fn remove_network(view: &View, name: &NetworkName, actor: &str) -> Result<Transaction, UserError> {
-    let version = view
-        .version::<ExternalNetwork>(name.as_str())
-        .ok_or_else(|| unknown(name, "`jaco network list` shows those there are"))?;
+    let version = view.version::<ExternalNetwork>(name.as_str()).ok_or_else(|| NetworkError::NotFound(name.clone()))?;
     let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
     if let Some(user) = specs.find(|spec| spec.networks.values().any(|network| network.external.as_ref() == Some(name)))
     {
-        let text = format!(
-            "deployment {:?} uses the network {name:?}; take it out of that compose file, or delete the deployment",
-            user.name
-        );
-        return Err(UserError::new(ErrorCode::NameConflict, text).with("network", name).with("owner", &user.name));
+        return Err(NetworkError::InUse { network: name.clone(), user: user.name.clone() }.into());
     }
     let mut transaction = Transaction::new(actor);
     transaction.check_version::<ExternalNetwork>(name.as_str(), version).delete::<ExternalNetwork>(name.as_str());
@@ -70,50 +62,38 @@ pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &Deploymen
     for (name, service) in &spec.services {
         let attachments = || service.container.networks.values();
         if service.keep_client_address || attachments().any(|network| network.gw_priority != 0) {
-            require_mesh(view, "`keep_client_address` and `gw_priority`")?;
+            require_mesh(view, MissingFeature::ClientAddresses)?;
         }
         if service.replicas > 1 && attachments().any(|network| network.ipv4_address.is_some()) {
-            let text = format!(
-                "service {name:?} has an `ipv4_address` and more than one replica; remove the address, or set `replicas: 1`"
-            );
-            return Err(invalid(text).with("service", name));
+            return Err(NetworkError::AddressForSeveral(name.clone()).into());
         }
     }
     for (key, network) in &spec.networks {
         if let Some(name) = &network.external {
             let version = view.version::<ExternalNetwork>(name.as_str());
-            let version = version.ok_or_else(|| {
-                unknown(
-                    name,
-                    &format!(
-                        "an admin creates it with `jaco network create {name}`, and every deployment that shares it \
-                         declares it with `external: true`: the own networks of a deployment cannot be joined"
-                    ),
-                )
-            })?;
+            let version = version.ok_or_else(|| NetworkError::NotCreated(name.clone()))?;
             transaction.check_version::<ExternalNetwork>(name.as_str(), version);
         }
         if let Some(fixed) = network.fixed {
-            check_subnet(view, require_mesh(view, "`ipam` subnets")?, spec, fixed.subnet)
-                .map_err(|error| error.with("network", key))?;
+            let cluster = require_mesh(view, MissingFeature::FixedSubnets)?;
+            check_subnet(view, cluster, spec, key, fixed.subnet)?;
             check_one_node(view, spec, key)?;
         }
     }
     Ok(())
 }
 
-fn check_aliases(spec: &DeploymentSpec) -> Result<(), UserError> {
+fn check_aliases(spec: &DeploymentSpec) -> Result<(), NetworkError> {
     let attachments = spec.services.values().flat_map(|service| service.container.networks.values());
     if attachments.map(|attachment| attachment.aliases.len()).sum::<usize>() <= MAX_ALIASES {
         return Ok(());
     }
-    let text = format!("a deployment has at most {MAX_ALIASES} network aliases; remove some");
-    Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_ALIASES).with("unit", "aliases"))
+    Err(NetworkError::TooManyAliases { limit: MAX_ALIASES })
 }
 
 /// The firewall knows a scope by the name of its bridge, and that hash is short enough for an attacker to find a second scope with it.
 /// Claims keep deployments apart; external networks, and the bridges of deleted or older deployments, have none.
-fn check_bridge_names(view: &View, wanted: impl Iterator<Item = Scope>) -> Result<(), UserError> {
+fn check_bridge_names(view: &View, wanted: impl Iterator<Item = Scope>) -> Result<(), NetworkError> {
     let external = view.list::<ExternalNetwork>().map(|network| Scope::external(&network.name));
     let known = view.list::<Subnet>().map(|subnet| subnet.scope.clone()).chain(external);
     let mut by_bridge: BTreeMap<String, Scope> = known.map(|scope| (scope.bridge_name(), scope)).collect();
@@ -122,43 +102,42 @@ fn check_bridge_names(view: &View, wanted: impl Iterator<Item = Scope>) -> Resul
         let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::NetworkName, &bridge));
         let is_claimed = claim.is_some_and(|claim| claim.owner.as_str() != scope.owner());
         if is_claimed || by_bridge.insert(bridge.clone(), scope.clone()).is_some_and(|other| other != scope) {
-            let text =
-                format!("the network {scope} would get the bridge {bridge}, which another network has; rename it");
-            return Err(UserError::new(ErrorCode::NameConflict, text).with("network", &scope.network));
+            return Err(NetworkError::BridgeTaken { scope, bridge });
         }
     }
     Ok(())
 }
 
 /// Every node routes a fixed subnet, so a new one must be free on all of them.
-fn check_subnet(view: &View, cluster: &ClusterMeta, spec: &DeploymentSpec, subnet: Ipv4Net) -> Result<(), UserError> {
+fn check_subnet(
+    view: &View,
+    cluster: &ClusterMeta,
+    spec: &DeploymentSpec,
+    key: &NetworkName,
+    subnet: Ipv4Net,
+) -> Result<(), NetworkError> {
     if view
         .get::<Claim>(&Claim::key_of(ClaimKind::FixedSubnet, &subnet.to_string()))
         .is_some_and(|claim| claim.owner == spec.name)
     {
         return Ok(());
     }
-    let mut taken = vec![
-        (cluster.ipam_pool, "the cluster's ipam_pool".to_owned()),
-        (cluster.mesh_cidr, "the cluster's mesh_cidr".to_owned()),
-    ];
+    let mut taken = vec![(cluster.ipam_pool, RangeOwner::Pool), (cluster.mesh_cidr, RangeOwner::Mesh)];
     let claims = view.list::<Claim>().filter(|claim| claim.kind == ClaimKind::FixedSubnet && claim.owner != spec.name);
     taken.extend(
-        claims
-            .filter_map(|claim| Some((claim.key.parse().ok()?, format!("a network of deployment {:?}", claim.owner)))),
+        claims.filter_map(|claim| Some((claim.key.parse().ok()?, RangeOwner::Deployment(claim.owner.clone())))),
     );
     for node in view.list::<Node>() {
         let routes = view.on_node::<MeshPeer>(node.id).flat_map(|peer| peer.host_routes.iter().copied());
         let ranges = routes.chain(node.address.parse::<Ipv4Addr>().map(Ipv4Net::from));
-        taken.extend(ranges.map(|range| (range, format!("a network of host {}", node.hostname))));
+        taken.extend(ranges.map(|range| (range, RangeOwner::Host(node.hostname.clone()))));
     }
     let Some((range, owner)) = taken.into_iter().find(|(range, _)| overlap(*range, subnet)) else { return Ok(()) };
-    let text = format!("the subnet {subnet} overlaps {range}, {owner}; choose another one, or remove `ipam`");
-    Err(UserError::new(ErrorCode::NameConflict, text).with("subnet", subnet))
+    Err(NetworkError::Overlap { network: key.clone(), subnet, range, owner })
 }
 
 /// A network with a fixed subnet is on one node, and running replicas are not moved there.
-fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Result<(), UserError> {
+fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Result<(), NetworkError> {
     let active = view
         .active_spec(&spec.name)
         .filter(|active| active.networks.get(key).is_some_and(|network| network.fixed.is_some()));
@@ -171,9 +150,7 @@ fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Resu
         match &service.placement {
             Placement::Hosts(pinned) => hosts.extend(pinned),
             Placement::Global => {
-                return Err(invalid(format!(
-                    "service {name:?} is global, but network {key:?} has an `ipam` subnet and so exists on one node"
-                )));
+                return Err(NetworkError::GlobalInFixedSubnet { service: name.clone(), network: key.clone() });
             }
             Placement::Spread | Placement::Pack => {
                 let replicas = view
@@ -186,28 +163,10 @@ fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Resu
     if hosts.len() < 2 || !has_changed {
         return Ok(());
     }
-    let hosts = hosts.into_iter().map(Hostname::as_str).collect::<Vec<_>>().join(", ");
-    let text = format!(
-        "network {key:?} has an `ipam` subnet and so exists on one node, but its services are on {hosts}; pin them to one host, or remove `ipam`"
-    );
-    Err(invalid(text).with("network", key))
+    let hosts = hosts.into_iter().map(ToString::to_string).collect();
+    Err(NetworkError::FixedSubnetOnSeveralHosts { network: key.clone(), hosts })
 }
 
-fn require_mesh<'a>(view: &'a View, what: &str) -> Result<&'a ClusterMeta, UserError> {
-    let refusal = || {
-        UserError::new(
-            ErrorCode::VersionIncompatible,
-            format!("a node runs a version without {what}: upgrade every node first"),
-        )
-    };
-    view.cluster().filter(|cluster| cluster.has_mesh()).ok_or_else(refusal)
-}
-
-fn unknown(name: &NetworkName, advice: &str) -> UserError {
-    UserError::new(ErrorCode::UnknownNetwork, format!("there is no external network {name:?}; {advice}"))
-        .with("network", name)
-}
-
-fn invalid(text: String) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, text)
+fn require_mesh(view: &View, wanted: MissingFeature) -> Result<&ClusterMeta, MissingFeature> {
+    view.cluster().filter(|cluster| cluster.has_mesh()).ok_or(wanted)
 }

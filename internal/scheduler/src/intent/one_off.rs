@@ -1,20 +1,15 @@
 //! Chooses the node of a one-off container.
 
 use jaco_state::View;
-use jaco_types::{
-    DeploymentSpec, ErrorCode, NodeId, Placement, ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError,
-};
+use jaco_types::{DeploymentSpec, NodeId, Placement, ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError};
 
 use super::volume_users::data_nodes;
 use crate::cluster::Cluster;
 use crate::data::awaited::waiting_nodes;
 use crate::data::{data_mounts, homes};
 use crate::dependencies::companions;
+use crate::error::OneOffError;
 use crate::facts::Facts;
-
-fn conflict(text: String) -> UserError {
-    UserError::new(ErrorCode::Conflict, text)
-}
 
 /// The node for `jaco run`: that of the service's data, else one with a replica of it, else any that it may run on.
 pub fn one_off_node(
@@ -24,9 +19,7 @@ pub fn one_off_node(
     service: &ServiceSpec,
 ) -> Result<NodeId, UserError> {
     if service.exclusive || !companions(service).is_empty() {
-        return Err(conflict(format!(
-            "service {name} is exclusive, or shares the namespaces or mounts of another; use `jaco exec`"
-        )));
+        return Err(OneOffError::CannotRunAlone(name.clone()).into());
     }
     let cluster = Cluster::new(view, &Default::default(), &Facts::default());
     let excluded = crate::admission::excluded(view, &cluster, spec, service);
@@ -48,9 +41,12 @@ pub fn one_off_node(
                 .map(|node| node.id),
         );
     let waiting = waiting_nodes(view, spec, name);
-    let node = nodes.find(|node| !waiting.contains_key(node));
-    node.ok_or_else(|| match waiting.values().next() {
-        Some(why) => UserError::new(ErrorCode::DataMissing, why.clone()),
-        None => conflict(format!("no node can run service {name}; see `jaco status {}`", spec.name)),
-    })
+    if let Some(node) = nodes.find(|node| !waiting.contains_key(node)) {
+        return Ok(node);
+    }
+    let refusal = match waiting.values().next() {
+        Some(why) => OneOffError::DataMissing(why.clone()),
+        None => OneOffError::NoNode { deployment: spec.name.clone(), service: name.clone() },
+    };
+    Err(refusal.into())
 }

@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, ErrorCode, ImageInfo, ImageSource, Node, Placement, PullPolicy,
-    ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError,
+    Deployment, DeploymentName, DeploymentSpec, ImageInfo, ImageSource, Node, Placement, PullPolicy, ReplicaDesired,
+    Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
 use super::pushes::pushed_for;
 use crate::data::written_by;
+use crate::error::{ImageError, Misfit};
 
 /// For each tag the registry's answer, or why there is none.
 pub type Lookups = BTreeMap<String, Result<ImageInfo, String>>;
@@ -61,7 +62,11 @@ impl Pinning {
                 }
                 Some(Err(why)) => {
                     set_pin(service, fallback(view, (&asked, name), service));
-                    warnings.push(self.failed_lookup(name, service, why)?);
+                    let failure = self.failed_lookup(name, service, why).into();
+                    if self == Pinning::Pull {
+                        return Err(failure);
+                    }
+                    warnings.push(failure);
                 }
                 None => set_pin(service, before.and_then(|before| pin_for(service, before))),
             }
@@ -117,19 +122,14 @@ impl Pinning {
     }
 
     /// The warning for a service whose tag could not be looked up; with `--pull` the refusal.
-    fn failed_lookup(self, name: &ServiceName, service: &ServiceSpec, why: &str) -> Result<UserError, UserError> {
-        let image = &service.container.image;
-        let kind = if service.sandbox.is_some() { "template" } else { "service" };
-        let error = |outcome: &str| {
-            let text = format!("image {image:?} cannot be looked up, so {outcome}: {why}");
-            UserError::new(ErrorCode::ImagePullFailed, text).with("service", name).with("image", image)
-        };
-        match (self, &service.container.digest) {
-            (Pinning::Pull, _) => Err(error("nothing was applied")),
-            (_, Some(digest)) => Ok(error(&format!("{kind} {name:?} stays on {digest:.19}"))),
-            (_, None) => {
-                Ok(error(&format!("{kind} {name:?} runs what its first pull brings, or else each node's own copy")))
-            }
+    fn failed_lookup(self, name: &ServiceName, service: &ServiceSpec, why: &str) -> ImageError {
+        let image = service.container.image.clone();
+        let noun = if service.sandbox.is_some() { "template" } else { "service" };
+        let why = why.to_owned();
+        match (self, service.container.digest.clone()) {
+            (Pinning::Pull, _) => ImageError::NotLookedUp { service: name.clone(), image, why },
+            (_, Some(digest)) => ImageError::StaysOnPin { noun, service: name.clone(), image, digest, why },
+            (_, None) => ImageError::Unpinned { noun, service: name.clone(), image, why },
         }
     }
 }
@@ -226,14 +226,10 @@ fn check_fits(
     (deployment, name): (&DeploymentName, &ServiceName),
     service: &ServiceSpec,
 ) -> Result<(), UserError> {
-    let refusal = |why: String| {
-        let image = &service.container.image;
-        let text = format!(
-            "image {image:?} of service {name:?} is made for {}, and {why}; build it for that architecture, or set `platform` if \
-             there is an emulator",
-            Vec::from_iter(service.architectures.iter().map(String::as_str)).join(", ")
-        );
-        Err(UserError::new(ErrorCode::ValidationFailed, text).with("service", name).with("image", image))
+    let refusal = |misfit| {
+        let image = service.container.image.clone();
+        let made_for = service.architectures.clone();
+        Err(ImageError::OtherArchitecture { service: name.clone(), image, made_for, misfit }.into())
     };
     let is_listed = |node: &Node| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(&node.hostname),
@@ -242,7 +238,7 @@ fn check_fits(
     let is_allowed = |node: &&Node| is_listed(node) && service.node_rules.unmet_by(node).is_none();
     let of_nodes = BTreeSet::from_iter(view.list::<Node>().filter(is_allowed).map(|node| node.architecture.as_str()));
     if !of_nodes.is_empty() && !of_nodes.iter().any(|architecture| service.runs_on(architecture)) {
-        return refusal(format!("its nodes are {}", Vec::from_iter(of_nodes).join(", ")));
+        return refusal(Misfit::AllNodes { architectures: of_nodes.into_iter().map(str::to_owned).collect() });
     }
     let unfit = view.list::<Node>().filter(is_allowed).filter(|node| !service.runs_on(&node.architecture));
     for Node { id, hostname, architecture, .. } in unfit {
@@ -252,10 +248,13 @@ fn check_fits(
         };
         // Such replicas would end without a successor, and before any trial.
         if service.placement == Placement::Global {
-            return refusal(format!("it also runs on {hostname}, which is {architecture}"));
+            return refusal(Misfit::NodeOfGlobalService {
+                hostname: hostname.clone(),
+                architecture: architecture.clone(),
+            });
         }
         if service.reschedule != Reschedule::Always && !written_by(view, replica).is_empty() {
-            return refusal(format!("its data is on {hostname}, which is {architecture}"));
+            return refusal(Misfit::NodeWithData { hostname: hostname.clone(), architecture: architecture.clone() });
         }
     }
     Ok(())

@@ -3,28 +3,21 @@
 use std::collections::BTreeMap;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{ClusterMeta, DeploymentSpec, ErrorCode, Node, Secret, SecretName, UserError};
+use jaco_types::{ClusterMeta, DeploymentSpec, Node, Secret, SecretName, UserError};
+
+use crate::error::{DeploymentError, MissingFeature, NodeError};
 
 const MAX_LABELS: usize = 64;
 const MAX_LABEL_BYTES: usize = 128;
 
 /// Errors: `version_incompatible` below [`ClusterMeta::PROJECTS_LEVEL`].
 pub fn check_projects_level(view: &View) -> Result<(), UserError> {
-    let text = "a node runs a version without project files, secrets, volume commands, placement rules and services that end: upgrade every node first";
-    view.cluster()
-        .is_some_and(ClusterMeta::has_projects)
-        .then_some(())
-        .ok_or_else(|| UserError::new(ErrorCode::VersionIncompatible, text))
+    if view.cluster().is_some_and(ClusterMeta::has_projects) { Ok(()) } else { Err(MissingFeature::Projects.into()) }
 }
 
 /// Errors: `secret_not_found`.
 pub fn find_secret<'a>(view: &'a View, name: &SecretName) -> Result<&'a Secret, UserError> {
-    let text = || {
-        format!(
-            "the cluster has no secret {name}; `jaco secret set {name}` makes it; a secret from a file changes with `jaco apply`"
-        )
-    };
-    view.get(name.as_str()).ok_or_else(|| UserError::new(ErrorCode::SecretNotFound, text()).with("secret", name))
+    view.get(name.as_str()).ok_or_else(|| DeploymentError::NoSuchSecret(name.clone()).into())
 }
 
 pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
@@ -55,10 +48,7 @@ pub fn label_node(
             && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c))
     };
     if node.labels.len() > MAX_LABELS || !node.labels.iter().all(|(name, value)| is_plain(name) && is_plain(value)) {
-        let text = format!(
-            "a node has at most {MAX_LABELS} labels, whose names and values have 1 to {MAX_LABEL_BYTES} letters, digits, `.`, `_`, `-` and `/`"
-        );
-        return Err(UserError::new(ErrorCode::ValidationFailed, text));
+        return Err(NodeError::BadLabels { most: MAX_LABELS, most_bytes: MAX_LABEL_BYTES }.into());
     }
     let key = node.id.to_string();
     transaction.audit("node_label", [("hostname", node.hostname.to_string())]);

@@ -1,11 +1,10 @@
 //! Records and removes pushed images, and finds the one that a service runs. Pure.
 
 use jaco_state::{Growth, Transaction, View};
-use jaco_types::{
-    DeploymentSpec, ErrorCode, ImageInfo, ImageSource, PushedImage, Requester, ServiceSpec, Stored, UserError,
-};
+use jaco_types::{DeploymentSpec, ImageInfo, ImageSource, PushedImage, Requester, ServiceSpec, Stored, UserError};
 
 use super::host_access::could_apply;
+use crate::error::ImageError;
 
 /// Maximum number of tags that one identity has pushed.
 const MAX_TAGS: usize = 500;
@@ -25,13 +24,11 @@ pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &Se
 pub fn judge_push(view: &View, image: &str, by: &Requester) -> Result<(), UserError> {
     let container = jaco_types::ContainerSpec { image: image.to_owned(), ..Default::default() };
     if image.len() > 255 || !container.names_a_tag() || jaco_types::RegistryCredential::repository_of(image).is_none() {
-        let text = format!("{image:.80} is no name with a tag; give the image one with `docker tag`, and push that");
-        return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "image"));
+        return Err(ImageError::NoTag(image.to_owned()).into());
     }
     let is_new = view.pushes_of(image).iter().all(|push| push.identity != by.identity);
     if is_new && view.list::<PushedImage>().filter(|push| push.identity == by.identity).count() >= MAX_TAGS {
-        let text = format!("{} has pushed {MAX_TAGS} tags; remove some with `jaco image remove`", by.identity);
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_TAGS).with("unit", "tags"));
+        return Err(ImageError::TooManyTags { identity: by.identity.clone(), limit: MAX_TAGS }.into());
     }
     Ok(())
 }
@@ -66,11 +63,7 @@ pub fn remove_image(view: &View, image: &str, by: &Requester) -> Result<Transact
     let mut pushes = view.pushes_of(image);
     pushes.retain(|push| push.is_within(&by.deployments) && by.rights.covers(push.pusher().rights));
     if pushes.is_empty() {
-        let text = format!(
-            "{} may remove no image that was pushed as {image:.80}; other images go with their last revision",
-            by.identity
-        );
-        return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "image"));
+        return Err(ImageError::NothingToRemove { identity: by.identity.clone(), image: image.to_owned() }.into());
     }
     Ok(forget_pushes(view, &pushes, &by.identity))
 }

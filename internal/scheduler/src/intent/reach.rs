@@ -16,6 +16,7 @@ use jaco_types::{
 };
 
 use super::{AllowedBinds, judge_host_access};
+use crate::error::Excess;
 
 pub use images::{closed_repositories, judge_image_names, judge_unpinned_images};
 
@@ -27,17 +28,7 @@ pub fn judge_reach(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result
     crate::previews::judge(view, spec, by)?;
     let Some(reach) = reach else { return Ok(()) };
     judge_host_access(spec, by, &AllowedBinds::of(view))?;
-    // Its original has granted all that a preview shares.
-    if spec.preview.is_some() {
-        return reach.container_names();
-    }
-    reach.secrets()?;
-    reach.preview_rules()?;
-    reach.networks()?;
-    reach.volumes()?;
-    reach.binds()?;
-    reach.container_names()?;
-    spec.routes.iter().try_for_each(|route| reach.route(route))
+    reach.check().map_err(|excess| excess.refusal(by))
 }
 
 /// A spec of a requester with a limit, and the cluster around it.
@@ -64,21 +55,31 @@ impl<'a> Reach<'a> {
         limit.names().chain(limit.original_of(&self.spec.name)).filter_map(|name| self.view.active_spec(name))
     }
 
-    fn refusal(&self, field: &str, what: &str) -> UserError {
-        self.by.deployments.refusal_to_add(&self.by.identity, field, what)
+    fn check(&self) -> Result<(), Excess> {
+        // Its original has granted all that a preview shares.
+        if self.spec.preview.is_some() {
+            return self.container_names();
+        }
+        self.secrets()?;
+        self.preview_rules()?;
+        self.networks()?;
+        self.volumes()?;
+        self.binds()?;
+        self.container_names()?;
+        self.spec.routes.iter().try_for_each(|route| self.route(route))
     }
 
-    fn secrets(&self) -> Result<(), UserError> {
+    fn secrets(&self) -> Result<(), Excess> {
         for name in self.spec.external_secrets() {
             if !self.granted().flat_map(DeploymentSpec::external_secrets).any(|granted| granted == name) {
-                return Err(self.refusal("secrets", &format!("the cluster's secret {name}")));
+                return Err(Excess::Secret(name.clone()));
             }
         }
         Ok(())
     }
 
     /// Its previews would get what these rules name.
-    fn preview_rules(&self) -> Result<(), UserError> {
+    fn preview_rules(&self) -> Result<(), Excess> {
         let Some(wanted) = &self.spec.preview_rules else { return Ok(()) };
         let granted =
             self.view.active_spec(&self.spec.name).and_then(|active| active.preview_rules.clone()).unwrap_or_default();
@@ -88,24 +89,22 @@ impl<'a> Reach<'a> {
             wanted.networks.values().any(|name| !granted.networks.values().any(|known| known == name));
         let has_new_data = !wanted.paths.is_subset(&granted.paths) || !wanted.volumes.is_subset(&granted.volumes);
         if has_new_secret || has_new_domain || has_new_network || has_new_data {
-            return Err(self.refusal("previews", "a secret, a path, a volume, a network or a domain for previews"));
+            return Err(Excess::PreviewRules);
         }
         Ok(())
     }
 
     /// A new name in an external network could draw the connections of its other members.
-    fn networks(&self) -> Result<(), UserError> {
+    fn networks(&self) -> Result<(), Excess> {
         let granted: Vec<_> = self.granted().flat_map(external_names).collect();
         match external_names(self.spec).into_iter().find(|wanted| !granted.contains(wanted)) {
-            Some((network, name)) => {
-                Err(self.refusal("networks", &format!("{name} to the external network {network}")))
-            }
+            Some((network, name)) => Err(Excess::NameInNetwork { network: network.clone(), name: name.to_owned() }),
             None => Ok(()),
         }
     }
 
     /// Claims end with their deployment, and volumes do not. So the records of copies say whose data a name leads to.
-    fn volumes(&self) -> Result<(), UserError> {
+    fn volumes(&self) -> Result<(), Excess> {
         let name = &self.spec.name;
         for key in self.spec.volumes.keys() {
             let wanted = self.spec.volume_pattern(key);
@@ -114,34 +113,33 @@ impl<'a> Reach<'a> {
             }
             let prefixes = [format!("jaco_{name}_"), format!("{name}_"), format!("{name}-")];
             if !prefixes.iter().any(|prefix| jaco_types::given_volume_name(&wanted).starts_with(prefix)) {
-                let what = format!("the volume {wanted}, whose `name` begins with neither `{name}_` nor `{name}-`");
-                return Err(self.refusal("volumes", &what));
+                return Err(Excess::ForeignVolumeName { volume: wanted, deployment: name.clone() });
             }
             let mut foreign =
                 self.view.list::<VolumeCopy>().filter(|copy| !self.by.deployments.allows(&copy.deployment));
             if foreign.any(|copy| self.spec.is_volume_of(key, &copy.volume)) {
-                return Err(self.refusal("volumes", &format!("the volume {wanted}, as that name is taken")));
+                return Err(Excess::TakenVolume(wanted));
             }
         }
         Ok(())
     }
 
     /// The paths that nodes allow are the same for all deployments.
-    fn binds(&self) -> Result<(), UserError> {
+    fn binds(&self) -> Result<(), Excess> {
         for wanted in binds(self.spec) {
             let path = wanted.path;
             if !wanted.writes && is_time_zone_path(path) {
                 continue;
             }
             if !self.granted().flat_map(binds).any(|granted| granted.covers(wanted)) {
-                return Err(self.refusal("volumes", &format!("this mount of the node's path {path}")));
+                return Err(Excess::Bind(path.to_owned()));
             }
         }
         Ok(())
     }
 
     /// Claims do not cover every id that the replicas of a service may get: those of hosts, spares and runs.
-    fn container_names(&self) -> Result<(), UserError> {
+    fn container_names(&self) -> Result<(), Excess> {
         let foreign = self.view.list::<Deployment>().filter(|other| !self.by.deployments.allows(&other.name));
         let taken: Vec<String> =
             foreign.filter_map(|other| self.view.active_spec(&other.name)).flat_map(id_prefixes).collect();
@@ -153,15 +151,14 @@ impl<'a> Reach<'a> {
             if taken.iter().any(|prefix| name.starts_with(prefix))
                 && !self.granted().flat_map(names).any(|own| own == name)
             {
-                let what = format!("the container name {}, as that name is taken", name.trim_end_matches('-'));
-                return Err(self.refusal("container_name", &what));
+                return Err(Excess::ContainerName(name.trim_end_matches('-').to_owned()));
             }
         }
         Ok(())
     }
 
     /// A domain belongs to the deployments that serve it, or else the nearest domain above it.
-    fn route(&self, wanted: &RouteSpec) -> Result<(), UserError> {
+    fn route(&self, wanted: &RouteSpec) -> Result<(), Excess> {
         let is_own = |route: &Route| self.by.deployments.allows(&route.deployment);
         if self.view.get::<Route>(&Route::key_of(&wanted.domain, &wanted.path)).is_some_and(is_own) {
             return Ok(());
@@ -173,9 +170,7 @@ impl<'a> Reach<'a> {
         let covers_foreign =
             self.view.list::<Route>().any(|route| !is_own(route) && wanted.domain.covers(&route.domain));
         if is_foreign || covers_foreign {
-            let what =
-                format!("the route {}{}, which overlaps a domain of another deployment", wanted.domain, wanted.path);
-            return Err(self.refusal("routes", &what));
+            return Err(Excess::Route { domain: wanted.domain.clone(), path: wanted.path.to_string() });
         }
         Ok(())
     }

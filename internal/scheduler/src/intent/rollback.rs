@@ -1,14 +1,13 @@
 //! Rolls a deployment back: makes a stored revision the active one again.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode, Requester, RevisionKind, UserError,
-};
+use jaco_types::{Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Requester, RevisionKind, UserError};
 
 use super::pending::{keep_counts, pending_deployment};
 use super::{
     AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, judge_reach, networks, routes,
 };
+use crate::error::DeploymentError;
 
 /// A rollback that can be proposed. The caller may set its request id and reply.
 #[derive(Debug, Clone)]
@@ -37,32 +36,18 @@ pub fn rollback(
 ) -> Result<RolledBack, UserError> {
     let deployment = find_deployment(view, name)?;
     let knows_outcomes = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-    let target = to
-        .or(if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision })
-        .ok_or_else(|| {
-            UserError::new(
-                ErrorCode::NoPreviousRevision,
-                format!(
-                    "deployment {name:?} has no revision before {} that is known to have run; nothing was changed. \
-                     `--to` takes any of `jaco history {name}`",
-                    deployment.active_revision
-                ),
-            )
-            .with("deployment", name)
-        })?;
+    let usual = if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision };
+    let active = deployment.active_revision;
+    let Some(target) = to.or(usual) else {
+        return Err(DeploymentError::NoEarlierRevision { name: name.clone(), active }.into());
+    };
     let key = DeploymentRevision::key_of(name, target);
-    let revision = view.get::<DeploymentRevision>(&key).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::RevisionNotFound,
-            format!("deployment {name:?} has no stored revision {target}; `jaco history {name}` lists those there are"),
-        )
-        .with("deployment", name)
-        .with("revision", target)
-    })?;
+    let Some(revision) = view.get::<DeploymentRevision>(&key) else {
+        return Err(DeploymentError::NoSuchRevision { name: name.clone(), revision: target }.into());
+    };
     judge_reach(view, &revision.spec, by)?;
     let admitted = judge_host_access(&revision.spec, by, &AllowedBinds::of(view))?;
 
-    let active = deployment.active_revision;
     let mut transaction = Transaction::new(by.identity.as_str());
     transaction.within_quota(growth::of_rollback(view, deployment, &revision.spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));

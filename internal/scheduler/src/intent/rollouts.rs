@@ -2,12 +2,13 @@
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    ClusterMeta, Deployment, DeploymentName, DeploymentSpec, ErrorCode, Job, Requester, Rollout, RolloutState,
-    RunTrigger, ServiceName, Stored, Templates, UserError,
+    ClusterMeta, Deployment, DeploymentName, DeploymentSpec, Job, Requester, Rollout, RolloutState, RunTrigger,
+    ServiceName, Stored, Templates, UserError,
 };
 
 use super::pending::pending_deployment;
 use super::{AllowedBinds, find_deployment, judge_host_access, rollback};
+use crate::error::{MissingFeature, RolloutError, ServiceError};
 use crate::jobs;
 
 /// An operator's command for the open rollouts of a deployment.
@@ -34,32 +35,25 @@ struct Transition {
     new_attempts: u64,
 }
 
-pub(super) fn check_level(view: &View) -> Result<(), UserError> {
-    let text = "a node runs a version without rollout settings, jobs, autoscaling, placeholders and cordons: upgrade every node first";
-    view.cluster()
-        .is_some_and(ClusterMeta::has_rollouts)
-        .then_some(())
-        .ok_or_else(|| UserError::new(ErrorCode::VersionIncompatible, text))
+pub(super) fn check_level(view: &View) -> Result<(), MissingFeature> {
+    if view.cluster().is_some_and(ClusterMeta::has_rollouts) { Ok(()) } else { Err(MissingFeature::Rollouts) }
 }
 
 pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     let mut listing_siblings = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
     if let Some((name, _)) = listing_siblings.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
-        let text = format!("service {name} lists its peers, and so has {} replicas at most", Templates::MAX_PEERS);
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("service", name));
+        return Err(ServiceError::TooManySiblings(name.clone()).into());
     }
     if spec.needs_probes_level() && !view.cluster().is_some_and(ClusterMeta::has_probes) {
-        let text = "a node runs a version without `probe` and `max_5xx`: upgrade every node first";
-        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        return Err(MissingFeature::Probes.into());
     }
     if spec.sandbox_templates().next().is_some() {
         super::access::check_sandboxes_level(view)?;
     }
-    if spec.needs_rollouts_level() { check_level(view) } else { Ok(()) }
-}
-
-fn conflict(text: String) -> UserError {
-    UserError::new(ErrorCode::Conflict, text)
+    if spec.needs_rollouts_level() {
+        check_level(view)?;
+    }
+    Ok(())
 }
 
 /// Begins the transaction of a command. The requester needs the rights for the containers that the command leads to.
@@ -87,13 +81,11 @@ pub fn command_rollouts(
     let deployment = find_deployment(view, name)?;
     let active = deployment.active_revision;
     if matches!(command, RolloutCommand::Abort { revision: Some(meant) } if meant != active) {
-        return Err(conflict(format!("revision {active} has become the active one meanwhile, so nothing was aborted")));
+        return Err(RolloutError::Overtaken { active }.into());
     }
     let is_meant = |rollout: &&Rollout| rollout.is_open() && service.is_none_or(|service| rollout.service == *service);
     let open: Vec<&Rollout> = view.of_deployment::<Rollout>(name).filter(is_meant).collect();
-    let first = *open.first().ok_or_else(|| {
-        conflict(format!("no such rollout is under way; `jaco rollout status {name}` shows how the last one ended"))
-    })?;
+    let first = *open.first().ok_or_else(|| RolloutError::NoneOpen(name.clone()))?;
     let Transition { event, state, reason, new_attempts } = match command {
         RolloutCommand::Pause => Transition {
             event: "rollout_paused",
@@ -139,14 +131,9 @@ pub(crate) fn abort(
 ) -> Result<Transaction, UserError> {
     let name = &deployment.name;
     let aborted = deployment.active_revision;
-    let baseline = deployment.outcomes.baseline.filter(|baseline| *baseline != aborted);
-    let (revision, spec) =
-        baseline.and_then(|revision| Some((revision, view.spec(name, revision)?))).ok_or_else(|| {
-            UserError::new(
-                ErrorCode::NoPreviousRevision,
-                format!("{name} is on its way back already, or has no revision to return to; apply a new one"),
-            )
-        })?;
+    let no_way_back = || RolloutError::NoWayBack(name.clone());
+    let revision = deployment.outcomes.baseline.filter(|baseline| *baseline != aborted).ok_or_else(no_way_back)?;
+    let spec = view.spec(name, revision).ok_or_else(no_way_back)?;
     rollback::put_in_force(&mut transaction, view, spec)?;
     let subject = |revision: u64| [("deployment", name.to_string()), ("revision", revision.to_string())];
     transaction.audit(
@@ -174,23 +161,17 @@ pub fn run_job(
     now_ms: u64,
 ) -> Result<Transaction, UserError> {
     let record = find_deployment(view, deployment)?;
-    let service = view.active_spec(deployment).and_then(|spec| spec.services.get(name));
-    let (service, spec) = service.and_then(|service| Some((service, service.job.as_ref()?))).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::UnknownService,
-            format!("{deployment} has no job {name}; `jaco job list {deployment}` shows its jobs"),
-        )
-    })?;
+    let no_such_job = || RolloutError::NoSuchJob { deployment: deployment.clone(), job: name.clone() };
+    let service = view.active_spec(deployment).and_then(|spec| spec.services.get(name)).ok_or_else(no_such_job)?;
+    let spec = service.job.as_ref().ok_or_else(no_such_job)?;
     if service.stopped.is_some() {
-        return Err(conflict(format!("the job is stopped; run `jaco start {deployment}/{name}` first")));
+        return Err(RolloutError::JobStopped { deployment: deployment.clone(), job: name.clone() }.into());
     }
     let mut transaction = begin(view, deployment, record.active_revision, by)?;
     let mut job = jobs::record(view, record, name);
-    let number = jobs::add_run(view, &mut job, spec, RunTrigger::Manual, now_ms).ok_or_else(|| {
-        conflict(format!(
-            "the job runs already, and its `concurrency` allows no further run; see `jaco job list {deployment}/{name}`"
-        ))
-    })?;
+    let Some(number) = jobs::add_run(view, &mut job, spec, RunTrigger::Manual, now_ms) else {
+        return Err(RolloutError::JobRuns { deployment: deployment.clone(), job: name.clone() }.into());
+    };
     transaction
         .within_quota(Growth::default())
         .check_unchanged::<Job>(job.key(), view.version::<Job>(&job.key()))

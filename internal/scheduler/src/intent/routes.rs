@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    ClusterMeta, DeploymentName, DeploymentSpec, ErrorCode, PortRoute, Route, RouteOptions, RouteSpec, RouteTls,
-    Stored, UserError, is_ingress_port,
+    ClusterMeta, DeploymentName, DeploymentSpec, PortRoute, Route, RouteOptions, RouteSpec, RouteTls, Stored,
+    is_ingress_port,
 };
 
+use crate::error::MissingFeature;
+
 /// Refuses routes and ports that a node of an older version would serve wrongly.
-pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<(), MissingFeature> {
     let is_new = |route: &RouteSpec| {
         matches!(route.tls, RouteTls::Internal | RouteTls::Passthrough)
             || route.domain.wildcard_base().is_some()
@@ -18,8 +20,7 @@ pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<
     let needs_https = spec.routes.iter().any(is_new)
         || ports_of(spec).iter().any(|port| is_ingress_port(port.protocol, port.host_port));
     if needs_https && !view.cluster().is_some_and(ClusterMeta::has_https) {
-        let text = "a node runs a version without HTTPS, wildcards, the options of routes, and the host ports 80 and 443: upgrade every node first";
-        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        return Err(MissingFeature::Https);
     }
     Ok(())
 }

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Claim, ClaimKind, DeploymentRevision, DeploymentSpec, Domain, Egress, ErrorCode, Route, UserError};
+use jaco_types::{Claim, ClaimKind, DeploymentRevision, DeploymentSpec, Domain, Egress, Route};
+
+use crate::error::ClaimError;
 
 /// The names below the domain to which clients send keys. All others have the id of a sandbox, which nobody knows beforehand.
 const FIXED_NAMES: [&str; 2] = ["api", "sandbox"];
 
-/// Errors: `route_conflict`, `name_conflict`.
-pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+/// Refuses a spec whose domains or egresses collide with the sandboxes of another deployment, or the reverse.
+pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     check_domains(view, spec)?;
     hold_domains(transaction, view, spec);
     check_egresses(view, spec)
@@ -20,7 +22,7 @@ fn parent(domain: &Domain) -> &str {
 }
 
 /// Refuses a route that would get requests for another deployment's sandboxes, with their keys; and sandboxes whose requests a route gets.
-fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     // No other route of a spec has the parent of its sandboxes' route.
     let own_by_parent = BTreeMap::from_iter(spec.routes.iter().map(|route| (parent(&route.domain), route)));
     for other in view.list::<Route>().filter(|route| route.deployment != spec.name) {
@@ -28,12 +30,11 @@ fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
         let other_is_for_sandboxes =
             view.active_spec(&other.deployment).is_some_and(|spec| spec.is_sandbox_template(&other.service));
         if other_is_for_sandboxes || spec.is_sandbox_template(&own.service) {
-            let text = format!(
-                "{} collides with {} of the deployment {}: sandboxes need a domain of their own",
-                own.domain, other.domain, other.deployment
-            );
-            let error = UserError::new(ErrorCode::RouteConflict, text);
-            return Err(error.with("domain", &own.domain).with("owner", &other.deployment));
+            return Err(ClaimError::DomainOfSandboxes {
+                own: own.domain.clone(),
+                other: other.domain.clone(),
+                owner: other.deployment.clone(),
+            });
         }
     }
     Ok(())
@@ -56,7 +57,7 @@ fn hold_domains(transaction: &mut Transaction, view: &View, spec: &DeploymentSpe
 }
 
 /// Two egresses with one key would share a bridge. The firewall then opens nothing to either, which would cut off the earlier one.
-fn check_egresses(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+fn check_egresses(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     if spec.sandbox_templates().next().is_none() {
         return Ok(());
     }
@@ -66,11 +67,7 @@ fn check_egresses(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     by_key.insert(none.key(), &none);
     for (name, _, template) in spec.sandbox_templates() {
         if **by_key.entry(template.egress.key()).or_insert(&template.egress) != template.egress {
-            let text = format!(
-                "the `egress` of the template {name} would get the bridge of another egress; write it in another way, \
-                 such as one range in two halves"
-            );
-            return Err(UserError::new(ErrorCode::NameConflict, text).with("service", name));
+            return Err(ClaimError::BridgeOfEgress(name.clone()));
         }
     }
     Ok(())

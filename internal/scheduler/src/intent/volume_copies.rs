@@ -10,6 +10,7 @@ use jaco_types::{
 use crate::cluster::{Availability, Cluster};
 use crate::data::awaited::heir_on;
 use crate::data::{has_filled_name, is_left_behind, is_listed, mounts, node_name, renamed_on, writers_without_home};
+use crate::error::{CopyError, MissingFeature};
 use crate::facts::Facts;
 
 /// Gives up a valid copy. Its replicas go on with another copy, or with an empty volume.
@@ -53,8 +54,7 @@ pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &st
     let mut replicas = BTreeSet::new();
     for (lost, node) in restored {
         let Some(lost) = view.copy_on(&lost.volume, lost.node).filter(|copy| copy.awaits_restore) else {
-            let text = format!("{} was given up or restored meanwhile; see `jaco volume list`", lost.name());
-            return Err(UserError::new(ErrorCode::Conflict, text));
+            return Err(CopyError::NotAwaited { name: lost.name() }.into());
         };
         check_keeps_volumes(view, *node)?;
         transaction.check_unchanged::<VolumeCopy>(lost.key(), view.version::<VolumeCopy>(&lost.key()));
@@ -90,21 +90,16 @@ pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
     if !Cluster::new(view, &Default::default(), &Facts::default()).is_forced(node) {
         return Ok(());
     }
-    let host = node_name(view, node);
-    let text = format!(
-        "{host} is drained or removed with --force, so no replica would start on its data; run `jaco node uncordon {host}` first"
-    );
-    Err(UserError::new(ErrorCode::Conflict, text))
+    Err(CopyError::NodeIsForced { host: node_name(view, node) }.into())
 }
 
 /// The writers of a copy that takes the place of none. Errors: `conflict` if the choice would draw no replica.
-fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, UserError> {
+fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, CopyError> {
     let writers = writers_without_home(view, taken);
     // The only copy of a volume with a plain name draws its replicas without being theirs.
     let needs_writers = taken.is_host_path() || has_filled_name(view, taken) || may_be_named_after_node(view, taken);
     if needs_writers && writers.is_empty() {
-        let text = format!("no replica lacks {}; apply its service first, with 0 replicas", taken.name());
-        return Err(UserError::new(ErrorCode::Conflict, text));
+        return Err(CopyError::NotLacked { name: taken.name() });
     }
     Ok(writers)
 }
@@ -138,16 +133,12 @@ impl CopyChoice {
     /// or would not last.
     pub fn plan(&self, view: &View, actor: &str) -> Result<(Transaction, Option<String>), UserError> {
         if !view.records_volumes() {
-            return Err(UserError::new(
-                ErrorCode::VersionIncompatible,
-                "a node does not know this command: upgrade every node first",
-            ));
+            return Err(MissingFeature::VolumeCopies.into());
         }
         let cluster = Cluster::new(view, &Default::default(), &Facts::default());
         let taken = self.take.as_ref().map(|listed| view.copy_on(&self.volume, listed.node).unwrap_or(listed));
         if let Some(taken) = taken.filter(|taken| !taken.writers.is_empty()) {
-            let text = format!("the copy on {} is a valid one already", node_name(view, taken.node));
-            return Err(UserError::new(ErrorCode::Conflict, text));
+            return Err(CopyError::AlreadyValid { host: node_name(view, taken.node) }.into());
         }
         let mut transaction = Transaction::new(actor);
         let old = self.to_give_up(view, &cluster)?;
@@ -197,7 +188,7 @@ impl CopyChoice {
     }
 
     /// A missing copy comes before one that is there.
-    fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, UserError> {
+    fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, CopyError> {
         let is_named = |copy: &VolumeCopy| {
             let name = node_name(view, copy.node);
             self.instead_of.as_ref().is_none_or(|host| {
@@ -225,25 +216,15 @@ impl CopyChoice {
         match found[..] {
             // One of them may have come with a forced drain, and be the only one that is meant to go back.
             [only] if self.take.is_some() && self.instead_of.is_none() && !is_missing(&only) && has_several(only) => {
-                let host = node_name(view, only.node);
-                let text = format!(
-                    "several replicas share the copy on {host}, and all would leave it; pass `--instead-of {host}` if that is meant"
-                );
-                Err(UserError::new(ErrorCode::Usage, text))
+                Err(CopyError::Shared { host: node_name(view, only.node) })
             }
             [only] => Ok(Some(only)),
             [] if self.take.is_some() && self.instead_of.is_none() => Ok(None),
-            [] => Err(UserError::new(
-                ErrorCode::VolumeNotFound,
-                "there is no such valid copy; `jaco volume list` shows those there are",
-            )),
+            [] => Err(CopyError::NotFound),
             _ => {
-                let hosts = Vec::from_iter(found.iter().map(|copy| node_name(view, copy.node))).join(", ");
+                let hosts = Vec::from_iter(found.iter().map(|copy| node_name(view, copy.node)));
                 let flag = if self.take.is_some() { "--instead-of" } else { "--node" };
-                Err(UserError::new(
-                    ErrorCode::Usage,
-                    format!("replicas have their copies on {hosts}; name the one to give up with {flag}"),
-                ))
+                Err(CopyError::Ambiguous { hosts, flag })
             }
         }
     }
@@ -254,7 +235,7 @@ impl CopyChoice {
         view: &View,
         cluster: &Cluster<'_>,
         old: &VolumeCopy,
-    ) -> Result<(), UserError> {
+    ) -> Result<(), CopyError> {
         let is_removed = cluster.availability(old.node) == Availability::Removed;
         let mut users = view.list::<Deployment>().filter(|deployment| {
             view.active_spec(&deployment.name)
@@ -263,12 +244,12 @@ impl CopyChoice {
         let starts_empty = self.take.is_none();
         let is_there = cluster.availability(old.node).is_alive() && !self.is_absent(old);
         if starts_empty && is_there && !users.any(waits_for_data) {
-            let way = if old.is_host_path() { "delete its files" } else { "run `jaco volume remove`" };
-            let text = format!(
-                "the copy on {} is there, and no replica waits for it; to empty it, stop its services and {way}",
-                node_name(view, old.node)
-            );
-            return Err(UserError::new(ErrorCode::Conflict, text));
+            let host = node_name(view, old.node);
+            return Err(if old.is_host_path() {
+                CopyError::PathIsThere { host }
+            } else {
+                CopyError::VolumeIsThere { host }
+            });
         }
         let replicas = Vec::from_iter(
             view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &old.volume)),

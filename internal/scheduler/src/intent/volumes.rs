@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, NodeMark, Placement,
-    ReplicaDesired, ReplicaObserved, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy, VolumeName,
-    Writer, is_data_path, is_socket_path, store_key,
+    Deployment, DeploymentName, DeploymentSpec, HostPaths, Mount, Node, NodeId, Placement, ReplicaDesired,
+    ReplicaObserved, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy, VolumeName, Writer,
+    is_data_path, is_socket_path, store_key,
 };
 
 use super::volume_copies::{put, replace_copy, waits_for_data};
 use super::volume_users::tied_services;
 use crate::cluster::Cluster;
 use crate::data::{data_mounts, engine_name, mounts, own_key};
+use crate::error::{MoveError, MoveObstacle};
 use crate::facts::Facts;
 
 /// Everything that goes to the new node with a volume: the services that mount it, their other volumes, and so on.
@@ -29,10 +30,6 @@ pub struct VolumeMove {
     data_keys: BTreeSet<String>,
 }
 
-fn conflict(text: String) -> UserError {
-    UserError::new(ErrorCode::Conflict, text)
-}
-
 /// Why a service cannot follow its volumes to this node.
 fn obstacle(
     view: &View,
@@ -40,7 +37,7 @@ fn obstacle(
     (name, service): (&ServiceName, &ServiceSpec),
     from: NodeId,
     to: &Node,
-) -> Option<String> {
+) -> Option<MoveObstacle> {
     let is_pinned = match service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement) {
         Placement::Spread | Placement::Pack => false,
         Placement::Hosts(hosts) => !hosts.contains(&to.hostname),
@@ -67,29 +64,20 @@ fn obstacle(
         !is_data_path(source) && !is_socket_path(source)
     });
     let mut volumes = service.container.volumes().filter_map(|key| spec.volumes.get(key));
-    let reasons = [
+    let obstacles = [
         (
             service.container.volumes().any(|key| jaco_types::Placeholder::is_in(&spec.engine_volume(key))),
-            "each of its replicas has a volume of its own; use backup and restore",
+            MoveObstacle::VolumePerReplica,
         ),
-        (
-            is_pinned || service.node_rules.unmet_by(to).is_some(),
-            "its placement does not allow that node; apply one that allows both nodes first",
-        ),
-        (writes_to_system, "it writes to a path of its node"),
-        (spec.host_paths(service).any(lacks), "that node lacks a path that it mounts"),
-        (
-            volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()),
-            "it has a volume that is external or has driver_opts",
-        ),
-        (spec.fixed_subnets_of(service).next().is_some(), "its network has a fixed subnet"),
+        (is_pinned || service.node_rules.unmet_by(to).is_some(), MoveObstacle::Placement),
+        (writes_to_system, MoveObstacle::WritesToSystem),
+        (spec.host_paths(service).any(lacks), MoveObstacle::MissingPath),
+        (volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()), MoveObstacle::SpecialVolume),
+        (spec.fixed_subnets_of(service).next().is_some(), MoveObstacle::FixedSubnet),
         // This comes last: following the advice stops the service until the move is done.
-        (
-            !written_paths().all(is_chosen_there),
-            "it writes to a path of its node; bring that there first, and choose it with `jaco volume use PATH --node NODE`",
-        ),
+        (!written_paths().all(is_chosen_there), MoveObstacle::PathNotBrought),
     ];
-    reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason.to_owned())
+    obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, obstacle)| obstacle)
 }
 
 impl VolumeMove {
@@ -108,19 +96,19 @@ impl VolumeMove {
 
     /// Errors: `conflict` when the move would lose data or leave a replica without a node.
     pub fn plan(view: &View, volume: &str, from: NodeId, to: &Node) -> Result<Self, UserError> {
-        let unused = || {
-            conflict(format!(
-                "no replica has its data in {volume} on that node; `jaco volume list` shows where the volume is in use"
-            ))
-        };
+        Ok(VolumeMove::checked(view, volume, from, to)?)
+    }
+
+    fn checked(view: &View, volume: &str, from: NodeId, to: &Node) -> Result<Self, MoveError> {
+        let unused = || MoveError::Unused { volume: volume.to_owned() };
         let spec = VolumeMove::owner(view, volume).ok_or_else(unused)?;
         if !Cluster::new(view, &Default::default(), &Facts::default()).get(to.id).is_some_and(|node| node.eligible) {
-            return Err(conflict(format!("{} takes no replicas now; see `jaco node list`", to.hostname)));
+            return Err(MoveError::NotEligible(to.hostname.clone()));
         }
         // On the new node nothing would tell that the data has gone back, and on such a node good data would wait.
         if let Some(node) = [from, to.id].into_iter().find(|node| view.data_waits(*node)) {
             let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());
-            return Err(conflict(NodeMark::why_data_waits(hostname)));
+            return Err(MoveError::DataWaits { host: hostname.to_owned() });
         }
         // A service that was given the volumes of two nodes needs only those of one moved.
         let is_elsewhere = |volume: &str| {
@@ -135,8 +123,8 @@ impl VolumeMove {
         let mut volumes = BTreeSet::new();
         let mut data_keys = BTreeSet::new();
         for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
-            if let Some(reason) = obstacle(view, spec, (name, service), from, to) {
-                return Err(conflict(format!("service {name} cannot move to {}: {reason}", to.hostname)));
+            if let Some(obstacle) = obstacle(view, spec, (name, service), from, to) {
+                return Err(MoveError::CannotFollow { service: name.clone(), to: to.hostname.clone(), obstacle });
             }
             for key in service.container.volumes().filter(|key| !is_elsewhere(&spec.engine_volume(key))) {
                 volumes.insert(spec.engine_volume(key));
@@ -151,15 +139,14 @@ impl VolumeMove {
         }
         let planned = VolumeMove { deployment: spec.name.clone(), from, to: to.id, volumes, services, data_keys };
         if planned.has_data_on(view, to.id) {
-            return Err(conflict(format!("{} has data in {volume} already", to.hostname)));
+            return Err(MoveError::AlreadyThere { to: to.hostname.clone(), volume: volume.to_owned() });
         }
         if let Some(rival) = planned.rivals(view).find(|rival| rival.is_written) {
-            let host = &to.hostname;
-            let name = rival.name();
-            return Err(conflict(format!(
-                "{host} has other data of {name}; if you do not need it, run `jaco volume remove {} --node {host}`",
-                rival.volume
-            )));
+            return Err(MoveError::OtherDataThere {
+                to: to.hostname.clone(),
+                name: rival.name(),
+                volume: rival.volume.clone(),
+            });
         }
         if !planned.has_data_on(view, from) || !planned.volumes.contains(volume) {
             return Err(unused());
@@ -190,14 +177,11 @@ impl VolumeMove {
         copies.any(|copy| !copy.writers.is_empty()) || remembered.any(|known| *known == node)
     }
 
-    fn check_replicas(&self, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    fn check_replicas(&self, view: &View, spec: &DeploymentSpec) -> Result<(), MoveError> {
         let mut foreign =
             view.on_node::<ReplicaDesired>(self.from).filter(|replica| replica.deployment != self.deployment);
         if let Some(replica) = foreign.find(|replica| self.volumes.iter().any(|volume| mounts(view, replica, volume))) {
-            return Err(conflict(format!(
-                "{} of another deployment would stay on the old copy; stop its service first",
-                replica.id
-            )));
+            return Err(MoveError::ForeignReplica(replica.id.clone()));
         }
         let mut former =
             view.on_node::<ReplicaDesired>(self.from).filter(|replica| !self.services.contains(&replica.service));
@@ -205,7 +189,7 @@ impl VolumeMove {
             self.volumes.iter().any(|volume| view.unnamed_copy(volume).is_some() && mounts(view, replica, volume))
         };
         if let Some(replica) = former.find(has_unnamed) {
-            return Err(conflict(format!("{} is being replaced; try again when the rollout is over", replica.id)));
+            return Err(MoveError::BeingReplaced(replica.id.clone()));
         }
         for replica in
             self.replicas_on(view, self.from).filter(|replica| replica.role != jaco_types::ReplicaRole::EndedRun)
@@ -215,17 +199,13 @@ impl VolumeMove {
             if seen.is_some_and(|seen| seen.has_anonymous_volumes)
                 && !copies.any(|copy| copy.is_taken_by(spec, replica))
             {
-                return Err(conflict(format!(
-                    "{} also has an anonymous volume or a changed file without a record, which a move would leave behind; try again \
-                     when it runs, and every node has version 0.0.3",
-                    replica.id
-                )));
+                return Err(MoveError::UnrecordedData(replica.id.clone()));
             }
             let is_outdated =
                 spec.services.get(&replica.service).is_none_or(|service| service.hash() != replica.spec_hash);
             // A rollout that waits for this very move is never over without it.
             if is_outdated && !view.get::<Deployment>(self.deployment.as_str()).is_some_and(waits_for_data) {
-                return Err(conflict(format!("{} is being replaced; try again when the rollout is over", replica.id)));
+                return Err(MoveError::BeingReplaced(replica.id.clone()));
             }
         }
         Ok(())

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentRevision, ErrorCode, Node, NodeId, NodeOperation, NodeOperationKind, NodeSchedulability,
-    NodeState, NodeStatus, Placement, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaRole, ServiceSpec, UserError,
+    Deployment, DeploymentRevision, Node, NodeId, NodeOperation, NodeOperationKind, NodeSchedulability, NodeState,
+    NodeStatus, Placement, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaRole, ServiceSpec, UserError,
 };
 
 use super::join;
 use crate::cluster::{Cluster, may_move};
 use crate::data;
 use crate::dependencies::{companions, planning_order};
+use crate::error::{NodeError, Stranded};
 use crate::explain::Survey;
 use crate::facts::Facts;
 
@@ -23,49 +24,24 @@ pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserErro
     if force || stranded.is_empty() {
         return Ok(());
     }
-    let names = join(stranded.iter().map(ReplicaId::as_str));
-    // These could not move even if their data were given up.
     let without_node = self::stranded(view, node.id, true);
-    let with_data = join(stranded.difference(&without_node).map(ReplicaId::as_str));
-    let mut reasons = Vec::new();
-    if !without_node.is_empty() {
-        let names = join(without_node.iter().map(ReplicaId::as_str));
-        reasons.push(format!("no other node can take {names}: add a node, or change the placement"));
-    }
-    if !with_data.is_empty() {
-        let bring = if is_alive(view, node.id) { "`jaco volume move` brings data along; " } else { "" };
-        reasons.push(format!(
-            "data or `reschedule: never` keeps {with_data} there. {bring}`reschedule: always` lets a replica start \
-             elsewhere without its data; after `jaco node remove --force` it waits for its named volumes"
-        ));
-    }
-    Err(UserError::new(
-        ErrorCode::DrainNoPlacement,
-        format!("{} cannot be emptied: {}", node.hostname, reasons.join("; ")),
-    )
-    .with("hostname", &node.hostname)
-    .with("replicas", names))
+    let stranded = Stranded {
+        all: join(stranded.iter().map(ReplicaId::as_str)),
+        without_node: join(without_node.iter().map(ReplicaId::as_str)),
+        with_data: join(stranded.difference(&without_node).map(ReplicaId::as_str)),
+        is_alive: is_alive(view, node.id),
+    };
+    Err(NodeError::CannotBeEmptied { hostname: node.hostname.clone(), stranded }.into())
 }
 
 /// Refuses to remove a node on which stopped services have their data.
-///
-/// Errors: `drain_no_placement`, naming the services.
-pub(crate) fn check_stopped_data(view: &View, node: &Node) -> Result<(), UserError> {
+pub(crate) fn check_stopped_data(view: &View, node: &Node) -> Result<(), NodeError> {
     let services = data::stopped_services(view, node.id);
     if services.is_empty() {
         return Ok(());
     }
-    let names = join(services.iter().map(String::as_str));
-    Err(UserError::new(
-        ErrorCode::DrainNoPlacement,
-        format!(
-            "these services are stopped, and their data is on {}: {names}. Copy it first; or accept with \
-             `jaco node remove --force` that they wait until it is restored or given up",
-            node.hostname
-        ),
-    )
-    .with("hostname", &node.hostname)
-    .with("services", names))
+    let services = join(services.iter().map(String::as_str));
+    Err(NodeError::HasStoppedData { hostname: node.hostname.clone(), services })
 }
 
 /// The replicas of a node that cannot move: their data keeps them there (not with `force`), or no other node may take

@@ -5,12 +5,13 @@ use std::path::Path;
 
 use jaco_state::View;
 use jaco_types::{
-    Autoscale, BuildNetwork, DeploymentName, DeploymentSpec, ErrorCode, Mount, NetworkMode, Placement, PreviewMark,
-    PreviewRules, RestartMode, RouteTls, SecretSource, ServiceSpec, Templates, UserError, VolumeName, VolumeSpec,
-    is_data_path, is_time_zone_path, node_path, split_preview_name, store_key,
+    Autoscale, BuildNetwork, DeploymentName, DeploymentSpec, Mount, NetworkMode, Placement, PreviewMark, PreviewRules,
+    RestartMode, RouteTls, SecretSource, ServiceSpec, Templates, UserError, VolumeName, VolumeSpec, is_data_path,
+    is_time_zone_path, node_path, split_preview_name, store_key,
 };
 
 use super::{check_level, original, routes, rules_of};
+use crate::error::PreviewError;
 
 /// Of one preview. Each network takes subnets from the pool of all deployments.
 const MOST_SERVICES: usize = 32;
@@ -22,8 +23,7 @@ const MOST_NETWORKS: usize = 8;
 pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> Result<Vec<String>, UserError> {
     check_level(view)?;
     let name = spec.name.clone();
-    let (of, label) = split_preview_name(name.as_str())
-        .ok_or_else(|| UserError::new(ErrorCode::ValidationFailed, format!("{name} is no name of a preview")))?;
+    let (of, label) = split_preview_name(name.as_str()).ok_or_else(|| PreviewError::BadName(name.clone()))?;
     let original = original(view, &DeploymentName::new(of)?)?;
     let rules = rules_of(original);
     spec.preview = Some(PreviewMark { original: original.name.clone(), ttl_ms: life(ttl_ms, &rules)? });
@@ -59,55 +59,42 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     Ok(losses)
 }
 
-fn life(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, UserError> {
+fn life(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, PreviewError> {
     let ttl_ms = wanted_ms.unwrap_or(PreviewRules::USUAL_TTL_MS.min(rules.max_ttl_ms));
     if (1..=rules.max_ttl_ms).contains(&ttl_ms) {
         return Ok(ttl_ms);
     }
-    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m")];
-    let (unit_ms, unit) = units.into_iter().find(|(ms, _)| rules.max_ttl_ms.is_multiple_of(*ms)).unwrap_or((1000, "s"));
-    let longest = rules.max_ttl_ms / unit_ms;
-    let text =
-        format!("--ttl must be above 0 and at most {longest}{unit}, which is `previews.max_ttl` of the original");
-    Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "ttl"))
+    Err(PreviewError::BadTtl { max_ms: rules.max_ttl_ms })
 }
 
-fn check_size(spec: &DeploymentSpec) -> Result<(), UserError> {
+fn check_size(spec: &DeploymentSpec) -> Result<(), PreviewError> {
     for (unit, count, limit) in
         [("services", spec.services.len(), MOST_SERVICES), ("networks", spec.networks.len(), MOST_NETWORKS)]
     {
         if count > limit {
-            let text = format!("a preview may have {limit} {unit}, and this one has {count}");
-            return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", unit));
+            return Err(PreviewError::TooLarge { unit, limit, count });
         }
     }
     Ok(())
 }
 
 /// The stored spec has no builds, so they cannot be judged with its other settings that reach the host.
-fn check_builds(spec: &DeploymentSpec) -> Result<(), UserError> {
+fn check_builds(spec: &DeploymentSpec) -> Result<(), PreviewError> {
     let is_on_host =
         |service: &ServiceSpec| service.build.as_ref().is_some_and(|build| build.network == BuildNetwork::Host);
     let Some((name, _)) = spec.services.iter().find(|(_, service)| is_on_host(service)) else { return Ok(()) };
-    let text =
-        format!("service {name} is built in the host's network, which no preview may; leave that out for previews");
-    Err(UserError::new(ErrorCode::PrivilegeDenied, text).with("service", name).with("fields", "build.network"))
+    Err(PreviewError::BuildsOnHost(name.clone()))
 }
 
 fn replace_secrets(
     spec: &mut DeploymentSpec,
     original: &DeploymentSpec,
     rules: &PreviewRules,
-) -> Result<(), UserError> {
+) -> Result<(), PreviewError> {
     for secret in spec.secrets.values_mut() {
         let SecretSource::External(name) = &mut secret.source else { continue };
         let Some(given) = rules.secrets.get(name) else {
-            let text = format!(
-                "a preview does not get the cluster's secret {name}; set another secret, and apply {} with \
-                 `previews: {{secrets: {{{name}: OTHER}}}}` in jaco.yaml",
-                original.name
-            );
-            return Err(UserError::new(ErrorCode::PermissionDenied, text).with("field", "secrets"));
+            return Err(PreviewError::SecretNotReplaced { original: original.name.clone(), secret: name.clone() });
         };
         *name = given.clone();
     }
@@ -148,7 +135,11 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
 }
 
 /// A directory of the node to which a service writes becomes a volume. Other paths are left out, unless they are allowed.
-fn replace_binds(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) -> Result<(), UserError> {
+fn replace_binds(
+    spec: &mut DeploymentSpec,
+    rules: &PreviewRules,
+    losses: &mut Vec<String>,
+) -> Result<(), jaco_types::InvalidName> {
     let is_allowed =
         |path: &str| is_time_zone_path(path) || node_path(path).is_some_and(|path| rules.paths.contains(&path));
     let may_be_directory = |path: &str| is_data_path(path) && Path::new(path).extension().is_none();

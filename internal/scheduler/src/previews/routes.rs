@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Domain, ErrorCode, Route, UserError};
+use jaco_types::{DeploymentSpec, Domain, Route, UserError};
 
 use super::rules_of;
+use crate::error::PreviewError;
 
 /// Moves each route below a domain that the original has chosen. One that has no place there is left out.
 pub(super) fn move_below(
@@ -43,8 +44,7 @@ pub(super) fn move_below(
         let is_taken =
             |other: &Route| other.domain == route.domain || (base.is_none() && other.domain.covers(&route.domain));
         if view.list::<Route>().any(|other| other.deployment != spec.name && is_taken(other)) {
-            let text = format!("another deployment serves {moved}; choose another label, or another `previews.domain`");
-            return Err(UserError::new(ErrorCode::RouteConflict, text).with("domain", moved));
+            return Err(PreviewError::DomainTaken(moved).into());
         }
         spec.routes.push(route);
     }

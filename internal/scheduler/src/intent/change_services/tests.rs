@@ -1,5 +1,7 @@
 use jaco_types::Placement;
 
+use jaco_types::ErrorCode;
+
 use super::*;
 use crate::tests::{hosts, service, spec as spec_of, with_placement};
 

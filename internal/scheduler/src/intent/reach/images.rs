@@ -10,11 +10,12 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use jaco_state::View;
 use jaco_types::{
-    Claim, ClaimKind, DeploymentRevision, DeploymentSpec, ErrorCode, ImageSource, PullPolicy, PushedImage,
-    RegistryCredential, Requester, ServiceSpec, UserError,
+    Claim, ClaimKind, DeploymentRevision, DeploymentSpec, ImageSource, PullPolicy, PushedImage, RegistryCredential,
+    Requester, ServiceSpec, UserError,
 };
 
 use super::Reach;
+use crate::error::{Excess, ImageError, ImageObjection};
 use crate::intent::Lookups;
 
 /// The registry in the names that engines have for the cluster's own images.
@@ -29,8 +30,8 @@ pub fn judge_image_names(view: &View, spec: &DeploymentSpec, by: &Requester) -> 
     let Some(reach) = Reach::of(view, spec, by)? else { return Ok(()) };
     for (name, service) in &spec.services {
         let image = &service.container.image;
-        if let Some(why) = reach.objection(image) {
-            return Err(reach.refusal("image", &format!("the image {image:.200}, {why}")).with("service", name));
+        if let Some(objection) = reach.objection(image) {
+            return Err(Excess::Image { service: name.clone(), image: image.clone(), objection }.refusal(by));
         }
     }
     Ok(())
@@ -51,20 +52,12 @@ pub fn judge_unpinned_images(
         if reach.has_local_copy(image) {
             continue;
         }
-        let refusal = match lookups.get(image) {
+        return Err(match lookups.get(image) {
             Some(Err(why)) => {
-                let text = format!("image {image:?} cannot be looked up, so nothing was applied: {why}");
-                UserError::new(ErrorCode::ImagePullFailed, text)
+                ImageError::NotLookedUp { service: name.clone(), image: image.clone(), why: why.clone() }.into()
             }
-            Some(Ok(_)) | None => {
-                let what = format!(
-                    "may not run a node's own copy of {image:.200}; give service {name} `pull_policy: always`, or let an \
-                     identity without a limit apply it once"
-                );
-                by.deployments.refusal(&by.identity, &what).with("field", "pull_policy")
-            }
-        };
-        return Err(refusal.with("service", name).with("image", image));
+            Some(Ok(_)) | None => Excess::LocalCopy { service: name.clone(), image: image.clone() }.refusal(by),
+        });
     }
     Ok(())
 }
@@ -132,19 +125,19 @@ impl<'a> Reach<'a> {
     }
 
     /// Why the requester may not name this image. A service that is built names none.
-    fn objection(&self, image: &str) -> Option<&'static str> {
+    fn objection(&self, image: &str) -> Option<ImageObjection> {
         if image.is_empty() || self.granted_services().any(|service| service.container.image == image) {
             return None;
         }
         if may_be_id(image) {
-            return Some("which an engine may take for an id unless it has a tag");
+            return Some(ImageObjection::MayBeId);
         }
         let Some(repository) = RegistryCredential::repository_of(image) else {
-            return Some("which names no repository");
+            return Some(ImageObjection::NoRepository);
         };
         let host = host_of(image);
         if host == OWN_REGISTRY {
-            return Some("as such names are the cluster's own");
+            return Some(ImageObjection::NameOfCluster);
         }
         // An engine may find an image by its digest under any name, and the image store does.
         if let Some((_, digest)) = image.split_once('@') {
@@ -154,23 +147,23 @@ impl<'a> Reach<'a> {
             };
             if self.foreign_services().any(has_it) || self.view.list::<PushedImage>().any(|push| push.digest == digest)
             {
-                return Some("which is another deployment's");
+                return Some(ImageObjection::ForeignDigest);
             }
         }
         if let Some(push) = self.view.pushes_of(image).into_iter().find(|push| push.deployments.allows(&self.spec.name))
         {
-            return if push.deployments.is_limited() { None } else { Some("which was pushed for all deployments") };
+            return if push.deployments.is_limited() { None } else { Some(ImageObjection::PushedForAll) };
         }
         if self.granted_services().any(|service| is_in_repository(service, &repository)) {
             return None;
         }
         if self.is_reached_by_nodes_only(&host) {
-            return Some("whose registry is on the node itself or in a container");
+            return Some(ImageObjection::InnerRegistry);
         }
         let needs_login = !repository.starts_with(OFFICIAL_IMAGES)
             && RegistryCredential::for_image(self.view.list(), image).is_some();
         if needs_login && self.foreign_services().any(|service| is_in_repository(service, &repository)) {
-            return Some("whose repository is behind a login of the cluster, and another deployment's");
+            return Some(ImageObjection::ForeignRepository);
         }
         None
     }

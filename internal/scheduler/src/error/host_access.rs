@@ -1,0 +1,132 @@
+//! Says why a requester may not have containers that reach the host, or run a command in one.
+
+use std::collections::BTreeSet;
+
+use jaco_types::{ErrorCode, HostAccess, ReplicaId, ServiceName, UserError, label};
+
+/// Maximum number of values of one setting that a refusal shows.
+const SHOWN_VALUES: usize = 4;
+/// Maximum number of services that a refusal names.
+const SHOWN_SERVICES: usize = 20;
+
+/// A service, and those of its settings that the requester may not use.
+#[derive(Debug)]
+pub(crate) struct DeniedService {
+    pub(crate) name: ServiceName,
+    pub(crate) settings: HostAccess,
+}
+
+/// Why the settings of a spec that reach the host are refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum HostAccessError {
+    #[error("service {0:?} is privileged: it needs the label `{label}` with the text \"true\"", label = label::ALLOW_PRIVILEGED)]
+    MissingLabel(ServiceName),
+    /// The message describes the first service, and `details.problems` describes all when there are several.
+    #[error(
+        "{}{}, and {identity:?} may not use that: remove these settings, or apply with {}, or by the control socket of \
+         a node",
+        described(first),
+        and_more(others),
+        needed_right(is_privileged(first) || others.iter().any(is_privileged))
+    )]
+    Denied { identity: String, first: Box<DeniedService>, others: Vec<DeniedService> },
+}
+
+impl HostAccessError {
+    /// The keys of the refused settings of the first service.
+    fn fields(&self) -> BTreeSet<&'static str> {
+        match self {
+            HostAccessError::MissingLabel(_) => BTreeSet::new(),
+            HostAccessError::Denied { first, .. } => first.settings.fields(),
+        }
+    }
+
+    fn joined_fields(&self) -> String {
+        Vec::from_iter(self.fields()).join(",")
+    }
+}
+
+impl From<HostAccessError> for UserError {
+    fn from(error: HostAccessError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            HostAccessError::MissingLabel(service) => coded(ErrorCode::ValidationFailed)
+                .with("service", service)
+                .with("field", format!("services.{service}.labels")),
+            HostAccessError::Denied { identity, first, others } => {
+                let refusal = coded(ErrorCode::PrivilegeDenied)
+                    .with("service", &first.name)
+                    .with("fields", error.joined_fields())
+                    .with("identity", identity);
+                if others.is_empty() {
+                    return refusal;
+                }
+                let shown = std::iter::once(&**first).chain(others).take(SHOWN_SERVICES);
+                refusal.with("problems", Vec::from_iter(shown.map(described)).join("\n"))
+            }
+        }
+    }
+}
+
+/// Why a requester may not run a command in a container.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExecError {
+    #[error(
+        "the container of {0} is being replaced: try again when `jaco status` shows the replica running with its new \
+         settings"
+    )]
+    BeingReplaced(ReplicaId),
+    /// It has the code and the details of its cause, with a message about the command instead of the manifest.
+    #[error(
+        "a command in {replica} can reach its node by {}, and {identity:?} may not do that: it needs {}, or the \
+         control socket of a node",
+        cause.joined_fields(),
+        needed_right(cause.fields().iter().any(|field| ["privileged", "security_opt"].contains(field)))
+    )]
+    ReachesHost { replica: ReplicaId, identity: String, cause: HostAccessError },
+}
+
+impl From<ExecError> for UserError {
+    fn from(error: ExecError) -> Self {
+        let message = error.to_string();
+        match error {
+            ExecError::BeingReplaced(replica) => {
+                UserError::new(ErrorCode::Conflict, message).with("replica_id", replica)
+            }
+            ExecError::ReachesHost { replica, cause, .. } => {
+                UserError { message, ..UserError::from(cause) }.with("replica_id", replica)
+            }
+        }
+    }
+}
+
+fn is_privileged(service: &DeniedService) -> bool {
+    !service.settings.privileged.is_empty()
+}
+
+fn needed_right(is_privileged: bool) -> &'static str {
+    if is_privileged {
+        "a token issued with --allow-privileged"
+    } else {
+        "the role admin, or a token issued with --allow-privileged"
+    }
+}
+
+fn and_more(others: &[DeniedService]) -> String {
+    if others.is_empty() { String::new() } else { format!(" (and {} more services)", others.len()) }
+}
+
+/// `service "web" reaches the host by cap_add (ALL), volumes (/)`.
+fn described(service: &DeniedService) -> String {
+    let mut settings = Vec::new();
+    for (field, values) in service.settings.host.iter().chain(&service.settings.privileged) {
+        let more = if values.len() > SHOWN_VALUES { ", …" } else { "" };
+        let shown: Vec<String> = values.iter().take(SHOWN_VALUES).map(|value| shortened(value)).collect();
+        settings.push(format!("{field} ({}{more})", shown.join(", ")));
+    }
+    format!("service {:?} reaches the host by {}", service.name, settings.join(", "))
+}
+
+fn shortened(value: &str) -> String {
+    if value.chars().count() <= 60 { value.to_owned() } else { value.chars().take(59).chain(['…']).collect() }
+}

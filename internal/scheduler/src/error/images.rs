@@ -1,0 +1,70 @@
+//! Says why an image is not pinned, pushed or removed.
+
+use std::collections::BTreeSet;
+
+use jaco_types::{ErrorCode, Hostname, ServiceName, UserError};
+
+/// Why an image is not pinned, pushed or removed. `why` is the registry's answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ImageError {
+    #[error("image {image:?} cannot be looked up, so nothing was applied: {why}")]
+    NotLookedUp { service: ServiceName, image: String, why: String },
+    /// Only a warning. `noun` is what users call the service.
+    #[error("image {image:?} cannot be looked up, so {noun} {service:?} stays on {digest:.19}: {why}")]
+    StaysOnPin { noun: &'static str, service: ServiceName, image: String, digest: String, why: String },
+    /// Only a warning.
+    #[error(
+        "image {image:?} cannot be looked up, so {noun} {service:?} runs what its first pull brings, or else each \
+         node's own copy: {why}"
+    )]
+    Unpinned { noun: &'static str, service: ServiceName, image: String, why: String },
+    #[error(
+        "image {image:?} of service {service:?} is made for {}, and {misfit}; build it for that architecture, or set \
+         `platform` if there is an emulator",
+        joined(made_for)
+    )]
+    OtherArchitecture { service: ServiceName, image: String, made_for: BTreeSet<String>, misfit: Misfit },
+    #[error("{0:.80} is no name with a tag; give the image one with `docker tag`, and push that")]
+    NoTag(String),
+    #[error("{identity} has pushed {limit} tags; remove some with `jaco image remove`")]
+    TooManyTags { identity: String, limit: usize },
+    #[error("{identity} may remove no image that was pushed as {image:.80}; other images go with their last revision")]
+    NothingToRemove { identity: String, image: String },
+}
+
+/// The nodes that would have to run an image of another architecture.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Misfit {
+    #[error("its nodes are {}", joined(architectures))]
+    AllNodes { architectures: BTreeSet<String> },
+    #[error("it also runs on {hostname}, which is {architecture}")]
+    NodeOfGlobalService { hostname: Hostname, architecture: String },
+    #[error("its data is on {hostname}, which is {architecture}")]
+    NodeWithData { hostname: Hostname, architecture: String },
+}
+
+fn joined(architectures: &BTreeSet<String>) -> String {
+    Vec::from_iter(architectures.iter().map(String::as_str)).join(", ")
+}
+
+impl From<ImageError> for UserError {
+    fn from(error: ImageError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            ImageError::NotLookedUp { service, image, .. }
+            | ImageError::StaysOnPin { service, image, .. }
+            | ImageError::Unpinned { service, image, .. } => {
+                coded(ErrorCode::ImagePullFailed).with("service", service).with("image", image)
+            }
+            ImageError::OtherArchitecture { service, image, .. } => {
+                coded(ErrorCode::ValidationFailed).with("service", service).with("image", image)
+            }
+            ImageError::NoTag(_) | ImageError::NothingToRemove { .. } => {
+                coded(ErrorCode::ValidationFailed).with("field", "image")
+            }
+            ImageError::TooManyTags { limit, .. } => {
+                coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", "tags")
+            }
+        }
+    }
+}
