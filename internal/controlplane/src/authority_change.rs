@@ -12,9 +12,10 @@ use std::sync::Arc;
 
 use jaco_identity::{Authority as Signer, Certificate};
 use jaco_state::{Leadership, RequestId, Transaction, View, commit};
-use jaco_types::{Actor, Authority, ErrorCode, JoinToken, NextAuthority, Node, NodeId, OperatorName, Token, UserError};
+use jaco_types::{Actor, Authority, JoinToken, NextAuthority, Node, NodeId, OperatorName, Token, UserError};
 
 use crate::enrolment::Enrolment;
+use crate::error::{ClusterError, Fault, Step};
 use crate::feature_level::AUTHORITY_CHANGE_LEVEL;
 use crate::sealing::AUTHORITY_KEY;
 use crate::sessions::{NodeReport, SessionTable, is_heard};
@@ -22,13 +23,12 @@ use crate::sessions::{NodeReport, SessionTable, is_heard};
 /// Key of the authority's record, the only one of its kind.
 const KEY: &str = "authority";
 
-fn failed(reason: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::Internal, "the certificate authority cannot be replaced").with("reason", reason)
+fn failed(reason: impl std::fmt::Display) -> Fault {
+    Step::ReplaceAuthority.failed(reason)
 }
 
-fn record(view: &View) -> Result<&Authority, UserError> {
-    let none = || UserError::new(ErrorCode::ClusterUninitialized, "this node does not belong to a cluster");
-    view.get::<Authority>(KEY).ok_or_else(none)
+fn record(view: &View) -> Result<&Authority, ClusterError> {
+    view.get::<Authority>(KEY).ok_or(ClusterError::Uninitialised)
 }
 
 /// Credentials that stop working when the present authority is replaced. Contexts of clients and pinned fingerprints
@@ -169,9 +169,7 @@ impl Enrolment {
         let cluster = view.cluster().map(|cluster| (cluster.cluster_id.clone(), cluster.feature_level));
         let (cluster_id, level) = cluster.unwrap_or_default();
         if level < AUTHORITY_CHANGE_LEVEL {
-            let text =
-                "a node runs a version that cannot take over another certificate authority: upgrade every node first";
-            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+            return Err(ClusterError::CannotChangeAuthority.into());
         }
         // The cluster's time, not this node's: an authority that begins in the future could sign nothing.
         let new = Signer::generate(&cluster_id, view.now_ms()).map_err(failed)?;

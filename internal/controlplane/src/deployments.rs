@@ -12,14 +12,14 @@ pub use jaco_scheduler::intent::ServiceChange;
 use jaco_scheduler::intent::{self, ApplyRequest};
 use jaco_state::{Clock, Commit, RequestId, Store, Transaction, View, Write};
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Entity, ErrorCode, Requester, RevisionKind,
-    UserError,
+    Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Entity, Requester, RevisionKind, UserError,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::error::{DeploymentError, Step, cannot_open};
 use crate::feature_level::SERVICE_CHANGES_LEVEL;
 use crate::scheduler_command::commit_once;
-use crate::sealing::{Sealing, cannot_open};
+use crate::sealing::Sealing;
 use crate::secrets::{update_versions, users_of_secret};
 
 /// Commands that change deployments. Cheap to clone.
@@ -130,7 +130,7 @@ impl Deployments {
         match &self.sealing {
             Some(sealing) => sealing.open_revision(view, revision),
             None if revision.sealed.is_none() => Ok(Cow::Borrowed(revision)),
-            None => Err(cannot_open("this node has no key of the cluster")),
+            None => Err(cannot_open("this node has no key of the cluster").into()),
         }
     }
 
@@ -141,7 +141,7 @@ impl Deployments {
         login: &jaco_types::RegistryCredential,
     ) -> Result<jaco_types::secret::SecretText, UserError> {
         let sealing = self.sealing.as_ref().ok_or_else(|| cannot_open("this node has no key of the cluster"))?;
-        sealing.keyring(view)?.open_text(login, &login.password).map_err(cannot_open)
+        Ok(sealing.keyring(view)?.open_text(login, &login.password).map_err(cannot_open)?)
     }
 
     /// The result that an apply would have on this view. Nothing is written.
@@ -226,13 +226,9 @@ impl Deployments {
                 by: by.clone(),
                 request_id: None,
             };
-            self.change_services(&command).await.map_err(|error| UserError {
-                message: format!(
-                    "the secret is stored, but {name} was not restarted, so run the command again: {}",
-                    error.message
-                ),
-                ..error
-            })?;
+            self.change_services(&command)
+                .await
+                .map_err(|cause| DeploymentError::NotRestarted { name: name.clone(), cause })?;
         }
         Ok(outdated)
     }
@@ -245,8 +241,7 @@ impl Deployments {
         command: &ServicesCommand,
     ) -> Result<ApplyRequest, UserError> {
         if view.cluster().is_some_and(|cluster| cluster.feature_level < SERVICE_CHANGES_LEVEL) {
-            let text = "a node runs a version that cannot read this change: upgrade every node first";
-            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+            return Err(DeploymentError::CannotChangeServices.into());
         }
         let deployment: &Deployment = intent::find_deployment(view, name)?;
         let active = self.stored(view, name, Some(deployment.active_revision))?;
@@ -309,8 +304,7 @@ impl Deployments {
             if let Some(sealing) = &self.sealing {
                 sealing.seal_revisions(view, &mut transaction)?;
             }
-            let bytes = serde_json::to_vec(&reply)
-                .map_err(|error| UserError::internal("the answer could not be encoded; nothing was written", error))?;
+            let bytes = serde_json::to_vec(&reply).map_err(|error| Step::EncodeReply.failed(error))?;
             transaction.reply(bytes);
             if let Some(id) = request_id {
                 transaction.request_id(id);
@@ -318,8 +312,7 @@ impl Deployments {
             Ok(Some(transaction))
         };
         let commit = commit_once(&*self.store, request_id, plan).await?;
-        let reply = serde_json::from_slice(&commit.reply)
-            .map_err(|error| UserError::internal("the change was made, but its answer cannot be read", error))?;
+        let reply = serde_json::from_slice(&commit.reply).map_err(|error| Step::DecodeReply.failed(error))?;
         Ok((commit, reply))
     }
 
@@ -360,15 +353,12 @@ fn with_rehearsal(view: &View, mut transaction: Transaction, applied: Applied) -
     Ok(Applied { rehearsal: jaco_scheduler::rehearse(&after, &applied.after.name), ..applied })
 }
 
-fn missing(name: &DeploymentName, revision: u64) -> UserError {
-    UserError::internal(format!("revision {revision} of {name} is not in the store"), "missing revision record")
+fn missing(name: &DeploymentName, revision: u64) -> DeploymentError {
+    DeploymentError::LostRevision { name: name.clone(), revision }
 }
 
-fn deployment_name(text: &str) -> Result<DeploymentName, UserError> {
-    DeploymentName::new(text).map_err(|error| {
-        UserError::new(ErrorCode::DeploymentNotFound, format!("no deployment can have that name: {error}"))
-            .with("deployment", text)
-    })
+fn deployment_name(text: &str) -> Result<DeploymentName, DeploymentError> {
+    DeploymentName::new(text).map_err(|problem| DeploymentError::ImpossibleName { given: text.to_owned(), problem })
 }
 
 fn prepare_apply(view: &View, request: &ApplyRequest) -> Result<Prepared, UserError> {

@@ -9,8 +9,9 @@ use std::time::Duration;
 use jaco_identity::{Certificate, CertificateRequest, JoinedNode, SealPublicKey};
 use jaco_scheduler::intent::{self, Admission, Joining, NewToken};
 use jaco_state::{Clock, Leadership, ProposeError, RequestId, Retry, Store, Transaction, View, update};
-use jaco_types::{ErrorCode, Hostname, JoinToken, Node, NodeId, NodeOperationKind, Requester, UserError};
+use jaco_types::{Hostname, JoinToken, Node, NodeId, NodeOperationKind, Requester, UserError};
 
+use crate::error::ClusterError;
 use crate::feature_level::PUBLIC_NAMES_LEVEL;
 use crate::known_nodes::nodes_for_joiner;
 use crate::sealing::Sealing;
@@ -138,11 +139,9 @@ impl Enrolment {
     /// `node_unknown` for a node without a record; `csr_invalid` for another key than the node's own.
     pub fn renew(&self, node: NodeId, request: &CertificateRequest) -> Result<String, UserError> {
         let view = self.store.view();
-        let unknown = || UserError::new(ErrorCode::NodeUnknown, format!("the store has no record of node {node}"));
-        let record = view.get::<Node>(&node.to_string()).ok_or_else(unknown)?;
+        let record = view.get::<Node>(&node.to_string()).ok_or(ClusterError::UnknownNode(node))?;
         if !record.public_keys.contains(&request.public_key().to_string()) {
-            let text = format!("the certificate request of {} has another key: a renewal keeps it", record.hostname);
-            return Err(UserError::new(ErrorCode::CsrInvalid, text));
+            return Err(ClusterError::RenewalWithOtherKey(record.hostname.clone()).into());
         }
         Ok(self.sign_certificate(&view, request, record)?.to_pem())
     }
@@ -168,7 +167,7 @@ impl Enrolment {
         self.commit(request_id, plan).await?;
         // After a repeated request the store has the token of the first one.
         let known = self.store.view().get::<JoinToken>(hash).cloned();
-        known.or(issued).ok_or_else(|| UserError::new(ErrorCode::Internal, "the token was not stored"))
+        known.or(issued).ok_or_else(|| ClusterError::TokenNotStored.into())
     }
 
     /// Issues an operator's token, and a client certificate if there is a `request` for one. Returns the time of issue,
@@ -301,18 +300,12 @@ impl Enrolment {
 }
 
 /// Refuses a node that could not read the records that other nodes write.
-fn check_level(view: &View, join: &JoinRequest) -> Result<(), UserError> {
+fn check_level(view: &View, join: &JoinRequest) -> Result<(), ClusterError> {
     let level = view.cluster().map(|cluster| cluster.feature_level).unwrap_or_default();
     if join.feature_level >= level {
         return Ok(());
     }
-    Err(UserError::new(
-        ErrorCode::VersionIncompatible,
-        format!(
-            "the joiner (version {}) reaches feature level {}, and the cluster is at {level}: install a newer jacod there",
-            join.node.version, join.feature_level
-        ),
-    ))
+    Err(ClusterError::JoinerTooOld { version: join.node.version.clone(), supported: join.feature_level, needed: level })
 }
 
 #[cfg(test)]

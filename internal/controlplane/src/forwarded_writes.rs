@@ -21,6 +21,7 @@ use jaco_types::{
 };
 
 use self::own_records::{is_new_key_of_old_node, is_own};
+use crate::error::WriteRefusal;
 
 /// One write of a command: a new record, or the deletion of one.
 struct Change<'a> {
@@ -63,7 +64,7 @@ impl ForwardedWrites for ClusterWrites {
     }
 
     fn judge(&self, view: &View, from: NodeId, command: &Command) -> Result<(), String> {
-        authorise(view, from, command)
+        authorise(view, from, command).map_err(|refusal| refusal.to_string())
     }
 }
 
@@ -73,10 +74,7 @@ fn actor_is_node(command: &Command) -> bool {
 }
 
 /// Authorises a command that node `from` sent. `view` has every change that this leader has acknowledged.
-///
-/// # Errors
-/// The reason for the refusal, as a text for users.
-fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), String> {
+fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRefusal> {
     if is_overtaken(view, command) {
         return Ok(());
     }
@@ -90,22 +88,25 @@ fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), String>
         }
         // These actors are reserved names. An operator cannot have one, so no rights allow the write.
         if view.get::<Token>(actor).is_none() {
-            return Err(format!("node {from} may not write {}", describe(foreign)));
+            return Err(WriteRefusal::NotOfNode { node: from, record: describe(foreign) });
         }
     }
     let by = requester(view, actor)?;
     let role = by.rights.role;
     let is_login = !changes.is_empty() && changes.iter().all(|change| change.kind == Some(Kind::DashboardLogin));
     if role == Role::Viewer && !is_login {
-        return Err(format!("{actor:?} has the role {role}, which changes nothing"));
+        return Err(WriteRefusal::Viewer(by.identity));
     }
-    if let Some(change) =
-        changes.iter().find(|change| !role.allows(change.kind.map_or(Role::Admin, |kind| kind.rules().changed_by)))
-    {
-        return Err(format!("{actor:?} has the role {role}, which may not write {}", describe(change)));
+    let needed_role = |change: &Change<'_>| change.kind.map_or(Role::Admin, |kind| kind.rules().changed_by);
+    if let Some(change) = changes.iter().find(|change| !role.allows(needed_role(change))) {
+        return Err(WriteRefusal::RoleTooLow { identity: by.identity, role, record: describe(change) });
     }
     if let Some(change) = changes.iter().find(|change| !is_within_limit(view, &by, change)) {
-        return Err(format!("{actor:?} is limited to {}, and may not write {}", by.deployments, describe(change)));
+        return Err(WriteRefusal::BeyondLimit {
+            identity: by.identity,
+            limit: by.deployments,
+            record: describe(change),
+        });
     }
     changes.iter().try_for_each(|change| judge_content(view, &by, change, &changes))
 }
@@ -125,32 +126,33 @@ fn is_within_limit(view: &View, by: &Requester, change: &Change<'_>) -> bool {
 
 /// Refuses records that exceed the requester's rights: a token with more rights, and a deployment that reaches the host. The
 /// sending node may run a version that does not check this, or may not know yet that the requester's rights were changed.
-fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change<'_>]) -> Result<(), String> {
+fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change<'_>]) -> Result<(), WriteRefusal> {
+    let identity = || by.identity.clone();
     let is_unread = change.kind.is_some() && !change.is_delete && change.record.is_none();
     if is_unread && by.rights != Rights::ALL {
-        return Err(format!("{:?} may not write {}, which this node cannot read", by.identity, describe(change)));
+        return Err(WriteRefusal::Unreadable { identity: identity(), record: describe(change) });
     }
     if change.put::<ReplicaDesired>().is_some() && !by.rights.role.allows(Role::Admin) {
-        return Err(format!("{:?} may not write {}: replicas are placed by the leader", by.identity, describe(change)));
+        return Err(WriteRefusal::PlacesReplica { identity: identity(), record: describe(change) });
     }
     if by.rights.role == Role::Sandbox && writes_foreign_sandbox(view, by, change) {
-        return Err(format!("{:?} may write only its own sandboxes", by.identity));
+        return Err(WriteRefusal::ForeignSandbox(identity()));
     }
     if let Some(token) = change.put::<Token>().filter(|token| token.revoked_at_ms.is_none())
         && !by.rights.covers(token.rights())
     {
-        return Err(format!("{:?} may not issue a token with more rights than its own", by.identity));
+        return Err(WriteRefusal::TokenWithMoreRights(identity()));
     }
     if change.put::<PushedImage>().is_some_and(|push| push.pusher() != *by) {
-        return Err(format!("{:?} may push an image only with its own name and rights", by.identity));
+        return Err(WriteRefusal::ForeignPush(identity()));
     }
     if change.put::<DashboardLogin>().is_some_and(|login| login.identity != by.identity) {
-        return Err(format!("{:?} may log a browser in only with its own name", by.identity));
+        return Err(WriteRefusal::ForeignLogin(identity()));
     }
     let Some(revision) = revision_to_judge(view, change, all) else { return Ok(()) };
     // The lists of allowed binds count only if the nodes check them again before they start a container.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
-    judge_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(|refusal| refusal.message)
+    judge_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(WriteRefusal::ReachesHost)
 }
 
 /// Whether a change is of a sandbox that has another owner, before or after it.
@@ -191,13 +193,13 @@ fn is_overtaken(view: &View, command: &Command) -> bool {
 }
 
 /// An identity with its present rights.
-fn requester(view: &View, actor: &str) -> Result<Requester, String> {
+fn requester(view: &View, actor: &str) -> Result<Requester, WriteRefusal> {
     if actor == Actor::Local.as_str() {
         return Ok(Requester::local());
     }
     match view.get::<Token>(actor) {
         Some(token) if token.revoked_at_ms.is_none() => Ok(token.requester()),
-        Some(_) => Err(format!("the identity {actor:?} was revoked")),
-        None => Err(format!("there is no identity {actor:?}")),
+        Some(_) => Err(WriteRefusal::Revoked(actor.to_owned())),
+        None => Err(WriteRefusal::UnknownIdentity(actor.to_owned())),
     }
 }

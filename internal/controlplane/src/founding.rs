@@ -16,8 +16,9 @@ use jaco_identity::{
 use jaco_proto::v1;
 use jaco_scheduler::intent::{self, Founding, NewToken};
 use jaco_state::{Clock, Store, Transaction};
-use jaco_types::{ClusterMeta, ErrorCode, Node, NodeId, OperatorName, RecoveryRecipient, Role, UserError};
+use jaco_types::{ClusterMeta, Node, NodeId, OperatorName, RecoveryRecipient, Role, UserError};
 
+use crate::error::{ClusterError, Fault, Step};
 use crate::sealing::first_data_key;
 use crate::signing::{sign_node, sign_operator};
 
@@ -47,12 +48,8 @@ pub struct JoiningMachine {
     pub clock: Arc<dyn Clock>,
 }
 
-fn internal(what: &str, reason: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::Internal, what).with("reason", reason)
-}
-
-fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, format!("{field}: {reason}")).with("field", field)
+fn invalid(field: &'static str, reason: impl std::fmt::Display) -> ClusterError {
+    ClusterError::UnreadableField { field, reason: reason.to_string() }
 }
 
 /// The cluster that this machine now belongs to.
@@ -80,7 +77,7 @@ impl JoiningMachine {
         let (this, by) = (self.clone(), actor.to_owned());
         // Writes and syncs files.
         let prepared = tokio::task::spawn_blocking(move || this.prepare(&request, &by)).await;
-        let prepared = prepared.map_err(|error| internal("the init was cut off", error))??;
+        let prepared = prepared.map_err(|error| Step::Init.failed(error))??;
         let committed = self.store.initialise(prepared.meta, prepared.first).await;
         committed.map_err(|error: InitialiseError| error.user_error())?;
         Ok(prepared.answer)
@@ -96,12 +93,12 @@ impl JoiningMachine {
         let peer = Server::new(&request.peer, name)?;
         let this = self.clone();
         let join = tokio::task::spawn_blocking(move || this.join_request()).await;
-        let join = join.map_err(|error| internal("the join was cut off", error))??;
+        let join = join.map_err(|error| Step::Join.failed(error))??;
         let (answer, authority) = jaco_client::join(&peer, &token, join, Deadline::after(JOIN)).await?;
         let cluster_id = answer.cluster_id.clone();
         let this = self.clone();
         let accepted = tokio::task::spawn_blocking(move || this.accept(answer, &authority)).await;
-        accepted.map_err(|error| internal("the join was cut off", error))??;
+        accepted.map_err(|error| Step::Join.failed(error))??;
         Ok(v1::NodeJoinResponse { cluster_id, hostname: self.node.hostname.to_string(), address_note: String::new() })
     }
 
@@ -113,18 +110,18 @@ impl JoiningMachine {
             request.recovery_public_key.parse().map_err(|error| invalid("recovery_public_key", error))?;
         let now_ms = self.clock.now_ms();
         let directory = self.directory()?;
-        let seal_key = directory.seal_key().map_err(|error| internal("the node's sealing key", error))?;
-        let key = directory.pending_key().map_err(|error| internal("the node's key", error))?;
+        let seal_key = directory.seal_key().map_err(|error| Step::SealingKey.failed(error))?;
+        let key = directory.pending_key().map_err(|error| Step::NodeKey.failed(error))?;
         let meta = self.cluster_record(&request.name, now_ms);
-        let authority = Authority::generate(&meta.cluster_id, now_ms)
-            .map_err(|error| internal("the cluster's certificate authority", error))?;
+        let authority =
+            Authority::generate(&meta.cluster_id, now_ms).map_err(|error| Step::FirstAuthority.failed(error))?;
         let node = Node {
             public_keys: vec![key.public_key().to_string()],
             seal_key: seal_key.public().to_string(),
             ..self.own_record(now_ms)
         };
         let csr = CertificateRequest::new(&key, &RequestNames::default())
-            .map_err(|error| internal("the node's request", error))?;
+            .map_err(|error| Step::CertificateRequest.failed(error))?;
         let certificate = sign_node(&authority, &csr, &node, meta.incarnation, (now_ms, self.certificate_validity))?;
         let (data_key, authority_key) = first_data_key(&meta, &authority, node.id, &seal_key.public(), &recovery)?;
         let (operator, operator_certificate) = first_operator(request, &authority, now_ms)?;
@@ -163,10 +160,10 @@ impl JoiningMachine {
     fn join_request(&self) -> Result<v1::JoinRequest, UserError> {
         self.refuse_node()?;
         let directory = self.directory()?;
-        let seal_key = directory.seal_key().map_err(|error| internal("the node's sealing key", error))?;
-        let key = directory.pending_key().map_err(|error| internal("the node's key", error))?;
+        let seal_key = directory.seal_key().map_err(|error| Step::SealingKey.failed(error))?;
+        let key = directory.pending_key().map_err(|error| Step::NodeKey.failed(error))?;
         let csr = CertificateRequest::new(&key, &RequestNames::default())
-            .map_err(|error| internal("the node's request", error))?;
+            .map_err(|error| Step::CertificateRequest.failed(error))?;
         let own = self.own_record(self.clock.now_ms());
         Ok(v1::JoinRequest {
             secret: String::new(),
@@ -186,8 +183,7 @@ impl JoiningMachine {
 
     /// Writes the certificate and the nodes that the cluster has answered with.
     fn accept(&self, answer: v1::JoinResponse, authority: &Certificate) -> Result<(), UserError> {
-        let certificate = Certificate::from_pem(&answer.certificate)
-            .map_err(|error| internal("the member's answer holds no certificate", error))?;
+        let certificate = Certificate::from_pem(&answer.certificate).map_err(|error| Step::JoinAnswer.failed(error))?;
         let nodes = answer.nodes.into_iter().map(|node| JoinedNode {
             node_id: NodeId(node.node_id),
             public_keys: node.public_keys,
@@ -200,7 +196,7 @@ impl JoiningMachine {
             nodes,
             serves_ipv6: answer.serves_ipv6,
         };
-        self.install(&self.directory()?, &certificate, authority, cluster)
+        Ok(self.install(&self.directory()?, &certificate, authority, cluster)?)
     }
 
     fn install(
@@ -209,8 +205,8 @@ impl JoiningMachine {
         certificate: &Certificate,
         authority: &Certificate,
         cluster: JoinedCluster,
-    ) -> Result<(), UserError> {
-        let failed = |error| internal("the node's certificate cannot be kept", error);
+    ) -> Result<(), Fault> {
+        let failed = |error| Step::KeepCertificate.failed(error);
         directory.install(certificate, authority).map_err(failed)?;
         let record = JoinRecord {
             cluster_id: cluster.cluster_id,
@@ -226,19 +222,16 @@ impl JoiningMachine {
     }
 
     fn refuse_node(&self) -> Result<(), UserError> {
-        let joined = self.directory()?.read_join().map_err(|error| internal("the node's join record", error))?;
+        let joined = self.directory()?.read_join().map_err(|error| Step::JoinRecord.failed(error))?;
         let waiting = joined.is_some_and(|record| !record.peers.is_empty());
         if waiting || self.store.phase() == Phase::InCluster {
-            return Err(UserError::new(
-                ErrorCode::ClusterAlreadyInitialized,
-                "this node already belongs to a cluster; nothing was changed",
-            ));
+            return Err(ClusterError::AlreadyNode.into());
         }
         Ok(())
     }
 
-    fn directory(&self) -> Result<NodeDirectory, UserError> {
-        NodeDirectory::open(&self.data_dir).map_err(|error| internal("the node's directory", error))
+    fn directory(&self) -> Result<NodeDirectory, Fault> {
+        NodeDirectory::open(&self.data_dir).map_err(|error| Step::NodeDirectory.failed(error))
     }
 
     fn cluster_record(&self, name: &str, now_ms: u64) -> ClusterMeta {
@@ -267,7 +260,7 @@ fn first_operator(
         return Ok((None, String::new()));
     }
     let hash: TokenHash = request.operator_token_hash.parse().map_err(|error| invalid("operator_token_hash", error))?;
-    let identity = OperatorName::new(BOOTSTRAP).map_err(|error| internal("the first operator's name", error))?;
+    let identity = OperatorName::new(BOOTSTRAP).map_err(|error| Step::FirstOperator.failed(error))?;
     let mut operator = NewToken {
         identity,
         hash: hash.to_string(),

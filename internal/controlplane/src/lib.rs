@@ -4,6 +4,7 @@ mod authority_change;
 mod backup;
 mod deployments;
 mod enrolment;
+mod error;
 mod feature_level;
 mod follow;
 mod forwarded_writes;

@@ -14,10 +14,11 @@ use std::time::Duration;
 use jaco_identity::{DataKey, DataKeyCopy, SealPublicKey};
 use jaco_state::{Leadership, RequestId, Transaction, View, commit};
 use jaco_task::{LoopSpec, Supervisor};
-use jaco_types::{Actor, Authority, ErrorCode, Node, Part, RecoveryRecipient, UserError};
+use jaco_types::{Actor, Authority, Node, Part, RecoveryRecipient, UserError};
 use tokio::time::Instant;
 
 use crate::enrolment::Enrolment;
+use crate::error::{ClusterError, Fault, Step};
 use crate::follow::wake_on_changes;
 use crate::sealed_records::{oldest_in_use, seal_again};
 use crate::sealed_revisions::seal_clear;
@@ -34,8 +35,8 @@ const FINISHED_WITHIN: Duration = Duration::from_secs(55);
 /// Maximum number of steps of a pass. The commits of these steps wake the loop for the next pass.
 const PASSES: usize = 16;
 
-fn failed(reason: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::Internal, "the cluster's data key cannot be changed").with("reason", reason)
+fn failed(reason: impl std::fmt::Display) -> Fault {
+    Step::ReplaceDataKey.failed(reason)
 }
 
 fn newest(view: &View) -> Option<&Record> {
@@ -69,13 +70,13 @@ pub fn plan_rotation(view: &View, sealing: &Sealing) -> Result<Option<Transactio
 /// # Errors
 /// `cluster_uninitialized` before there is a first key; `internal` when the system gives no random numbers.
 pub fn rotate(view: &View, sealing: &Sealing, actor: impl Into<Actor>) -> Result<Transaction, UserError> {
-    let none = || UserError::new(ErrorCode::ClusterUninitialized, "this node does not belong to a cluster");
+    let none = || ClusterError::Uninitialised;
     let cluster = view.cluster().ok_or_else(none)?;
     let present = newest(view).ok_or_else(none)?;
     let recovery = view.list::<RecoveryRecipient>().next().ok_or_else(none)?;
     // A node that cannot open the present values cannot seal them again either. It must fail here, before there is another key.
     if sealing.keyring(view)?.get(present.epoch).is_none() {
-        return Err(failed(format!("this node has no copy of data key {}", present.epoch)));
+        return Err(failed(format!("this node has no copy of data key {}", present.epoch)).into());
     }
     let key = DataKey::generate(present.epoch.saturating_add(1)).map_err(failed)?;
     let copy = |recipient: &str| {
@@ -86,7 +87,7 @@ pub fn rotate(view: &View, sealing: &Sealing, actor: impl Into<Actor>) -> Result
     let copies = nodes.map(|node| Ok((node.id.to_string(), copy(&node.seal_key)?)));
     let record = Record {
         epoch: key.epoch(),
-        copies: copies.collect::<Result<_, UserError>>()?,
+        copies: copies.collect::<Result<_, Fault>>()?,
         recovery: copy(&recovery.public_key)?,
     };
     let old = Record::key_of(present.epoch);
@@ -164,17 +165,11 @@ impl Enrolment {
         let deadline = Instant::now() + FINISHED_WITHIN;
         while view.list::<Record>().any(|key| key.epoch < epoch) {
             let next = tokio::time::timeout_at(deadline, self.store.reached(view.index() + 1)).await;
-            view = next.map_err(|_elapsed| unfinished(epoch))?.map_err(|error| error.user_error())?;
+            let unfinished = ClusterError::RotationUnfinished { epoch, loop_name: DATA_KEY };
+            view = next.map_err(|_elapsed| unfinished)?.map_err(|error| error.user_error())?;
         }
         Ok(epoch)
     }
-}
-
-fn unfinished(epoch: u64) -> UserError {
-    let text = format!(
-        "data key {epoch} was made, but the old one is still in use; the leader goes on, and `jaco node status` there shows its loop {DATA_KEY}"
-    );
-    UserError::new(ErrorCode::OutcomeUnknown, text)
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@ use jaco_scheduler::intent::{self, RolloutCommand};
 use jaco_state::{Commit, RequestId, Retry, Store, UpdateError, View, update};
 use jaco_types::{DeploymentName, Hostname, Requester, ServiceName, UserError};
 
+use crate::error::Step;
+
 /// A command for the scheduler.
 #[derive(Debug, Clone)]
 pub enum SchedulerCommand {
@@ -46,7 +48,7 @@ pub(crate) async fn commit_once(
     plan: impl Fn(&View) -> Result<Option<jaco_state::Transaction>, UserError>,
 ) -> Result<Commit, UserError> {
     match update(store, Retry::default(), plan).await {
-        Ok(commit) => commit.ok_or_else(|| UserError::internal("nothing was proposed", "the decision was empty")),
+        Ok(commit) => commit.ok_or_else(|| Step::Propose.failed("the decision was empty").into()),
         // The request may have been committed already, which makes a repeat impossible. Then that commit is the answer.
         Err(UpdateError::Plan(refusal)) => request.and_then(|id| store.view().commit_of(&id)).ok_or(refusal),
         Err(error) => Err(error.into_user_error()),

@@ -11,7 +11,8 @@ use jaco_identity::{Keyring, Sealed, SealedFor};
 use jaco_state::{Check, Record, Transaction, View, Write};
 use jaco_types::{Actor, DataKey, Entity, UserError};
 
-use crate::sealing::{Sealing, cannot_open};
+use crate::error::cannot_open;
+use crate::sealing::Sealing;
 
 /// Maximum number of records of one step, far below the limit of a transaction.
 const STEP_RECORDS: usize = 1_000;
@@ -102,7 +103,7 @@ impl Sealing {
         let keyring = self.keyring(view)?;
         if newest.is_none() || keyring.newest_epoch() != newest {
             let epoch = newest.unwrap_or_default();
-            return Err(cannot_open(format!("this node has no copy of data key {epoch} yet")));
+            return Err(cannot_open(format!("this node has no copy of data key {epoch} yet")).into());
         }
         Ok(keyring)
     }

@@ -15,9 +15,10 @@ use jaco_identity::{Keyring, Sealed, SealedFor};
 use jaco_state::{MAX_TRANSACTION_BYTES, ProposeError, Transaction, View, Write};
 use jaco_types::{DeploymentRevision, Entity, Kind, RevisionTexts, Stored, UserError};
 
+use crate::error::{Fault, cannot_open};
 use crate::feature_level::SEALED_REVISIONS_LEVEL;
 use crate::sealed_records::{check_newest, entities, step};
-use crate::sealing::{Sealing, cannot_open};
+use crate::sealing::Sealing;
 
 /// Bytes that a transaction may need besides one record.
 const OVERHEAD: usize = 4096;
@@ -109,10 +110,10 @@ fn pack(texts: &RevisionTexts) -> Result<Vec<u8>, UserError> {
         return Err(error.user_error());
     }
     let mut packed = DeflateEncoder::new(Vec::new(), Compression::fast());
-    packed.write_all(&text).and_then(|()| packed.finish()).map_err(cannot_open)
+    Ok(packed.write_all(&text).and_then(|()| packed.finish()).map_err(cannot_open)?)
 }
 
-fn unpack(packed: &[u8]) -> Result<RevisionTexts, UserError> {
+fn unpack(packed: &[u8]) -> Result<RevisionTexts, Fault> {
     let mut text = Vec::new();
     let limit = u64::try_from(MAX_TRANSACTION_BYTES).unwrap_or(u64::MAX);
     DeflateDecoder::new(packed).take(limit).read_to_end(&mut text).map_err(cannot_open)?;

@@ -5,7 +5,9 @@
 
 use jaco_identity::{Authority, DataKey, DataKeyCopy, Keyring, SealPublicKey, SealSecretKey, Sealed, SealedFor};
 use jaco_state::View;
-use jaco_types::{ClusterMeta, ErrorCode, NodeId, UserError};
+use jaco_types::{ClusterMeta, NodeId, UserError};
+
+use crate::error::{ClusterError, cannot_open};
 
 /// The record that the authority's sealed key belongs to.
 pub const AUTHORITY_KEY: SealedFor<'static> = SealedFor { kind: "Authority", key: "authority" };
@@ -15,15 +17,6 @@ pub const AUTHORITY_KEY: SealedFor<'static> = SealedFor { kind: "Authority", key
 pub struct Sealing {
     node: NodeId,
     secret: SealSecretKey,
-}
-
-pub(crate) fn cannot_open(reason: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::Internal, "what the cluster keeps sealed cannot be opened on this node")
-        .with("reason", reason)
-}
-
-fn uninitialised() -> UserError {
-    UserError::new(ErrorCode::ClusterUninitialized, "this node does not belong to a cluster")
 }
 
 impl Sealing {
@@ -37,7 +30,7 @@ impl Sealing {
     /// # Errors
     /// `internal` when a copy does not open: it was made for another key, or was changed.
     pub fn keyring(&self, view: &View) -> Result<Keyring, UserError> {
-        let cluster = view.cluster().ok_or_else(uninitialised)?;
+        let cluster = view.cluster().ok_or(ClusterError::Uninitialised)?;
         let mut keyring = Keyring::new();
         for record in view.list::<jaco_types::DataKey>() {
             let Some(copy) = record.copies.get(&self.node.to_string()) else { continue };
@@ -52,11 +45,11 @@ impl Sealing {
     /// # Errors
     /// `internal` when this node has no copy of the data key, or the sealed key does not open.
     pub fn authority(&self, view: &View) -> Result<Authority, UserError> {
-        let record = view.list::<jaco_types::Authority>().next().ok_or_else(uninitialised)?;
+        let record = view.list::<jaco_types::Authority>().next().ok_or(ClusterError::Uninitialised)?;
         let sealed = Sealed::from_record(&record.key).map_err(cannot_open)?;
         let key = self.keyring(view)?.open(AUTHORITY_KEY, &sealed).map_err(cannot_open)?;
         let key = std::str::from_utf8(&key).map_err(cannot_open)?;
-        Authority::from_pem(&record.certificate, key).map_err(cannot_open)
+        Ok(Authority::from_pem(&record.certificate, key).map_err(cannot_open)?)
     }
 
     /// The records of the data keys, each with a copy for one more node.
@@ -69,7 +62,7 @@ impl Sealing {
         node: NodeId,
         recipient: &SealPublicKey,
     ) -> Result<Vec<jaco_types::DataKey>, UserError> {
-        let cluster = view.cluster().ok_or_else(uninitialised)?;
+        let cluster = view.cluster().ok_or(ClusterError::Uninitialised)?;
         let keyring = self.keyring(view)?;
         view.list::<jaco_types::DataKey>()
             .map(|record| {

@@ -7,11 +7,12 @@ use jaco_scheduler::intent::{self, AllowedBinds, find_secret, judge_host_access}
 use jaco_state::{Growth, RequestId, Retry, Store, Transaction, UpdateError, View, update};
 use jaco_types::secret::SecretText;
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, Hostname, MAX_SECRET_BYTES, OnSecretChange,
-    RegistryCredential, ReplicaDesired, Requester, Secret, SecretName, SecretSource, UserError,
+    Deployment, DeploymentRevision, DeploymentSpec, Hostname, MAX_SECRET_BYTES, OnSecretChange, RegistryCredential,
+    ReplicaDesired, Requester, Secret, SecretName, SecretSource, UserError,
 };
 
-use crate::sealing::{Sealing, cannot_open};
+use crate::error::{SecretError, cannot_open};
+use crate::sealing::Sealing;
 
 /// Every pull looks through all logins.
 const MAX_LOGINS: usize = 256;
@@ -111,11 +112,7 @@ impl Edit<'_> {
     fn remove_secret(&mut self, name: &SecretName) -> Result<(), UserError> {
         find_secret(self.view, name)?;
         if let Some(user) = users_of_secret(self.view, name).next() {
-            let text = format!(
-                "deployment {} uses the secret {name}; apply it without the secret first, or delete it",
-                user.name
-            );
-            return Err(UserError::new(ErrorCode::Conflict, text).with("deployment", &user.name));
+            return Err(SecretError::InUse { secret: name.clone(), user: user.name.clone() }.into());
         }
         self.transaction.delete::<Secret>(name.as_str()).audit("secret_remove", [("secret", name.as_str())]);
         Ok(())
@@ -125,8 +122,7 @@ impl Edit<'_> {
         let is_full = self.view.count::<RegistryCredential>() >= MAX_LOGINS
             && self.view.get::<RegistryCredential>(registry).is_none();
         if is_full || username.len() + password.reveal().len() > MAX_LOGIN_BYTES {
-            let text = format!("a cluster has at most {MAX_LOGINS} logins of {MAX_LOGIN_BYTES} bytes each");
-            return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+            return Err(SecretError::NoRoomForLogin { most: MAX_LOGINS, most_bytes: MAX_LOGIN_BYTES }.into());
         }
         let password = self.keyring.seal_text::<RegistryCredential>(registry, password).map_err(cannot_open)?;
         self.transaction.audit("registry_credential_upsert", [("registry", registry), ("username", username)]);
@@ -163,14 +159,9 @@ pub fn users_of_secret<'a>(view: &'a View, name: &SecretName) -> impl Iterator<I
         .map(|stored| &*stored.spec)
 }
 
-fn check_size<'a>(values: impl IntoIterator<Item = &'a SecretText>) -> Result<(), UserError> {
+fn check_size<'a>(values: impl IntoIterator<Item = &'a SecretText>) -> Result<(), SecretError> {
     let bytes: usize = values.into_iter().filter_map(SecretText::decode).map(|value| value.len()).sum();
-    let text = format!(
-        "secrets and configs have {bytes} bytes and the limit is {MAX_SECRET_BYTES}; mount large files under `volumes` with `:ro`"
-    );
-    (bytes <= MAX_SECRET_BYTES)
-        .then_some(())
-        .ok_or_else(|| UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_SECRET_BYTES))
+    if bytes <= MAX_SECRET_BYTES { Ok(()) } else { Err(SecretError::TooLarge { bytes }) }
 }
 
 /// Gives the secrets of a new spec the values that the client has sent. One that is as in the opened `active` spec keeps its version.
@@ -182,12 +173,7 @@ pub fn fill_secrets(
 ) -> Result<(), UserError> {
     for (key, secret) in &mut spec.secrets {
         if let SecretSource::File(_) | SecretSource::Environment(_) = secret.source {
-            let missing = || {
-                UserError::new(
-                    ErrorCode::ProjectFileInvalid,
-                    format!("the client has sent no value for {key}; upgrade `jaco`"),
-                )
-            };
+            let missing = || SecretError::NotSent { key: key.clone() };
             secret.value = SecretText::encode(sent.get(key).ok_or_else(missing)?);
         }
         let unchanged = active
@@ -196,7 +182,7 @@ pub fn fill_secrets(
         secret.version = unchanged.map_or_else(rand::random, |old| old.version);
     }
     update_versions(view, spec);
-    check_size(spec.secrets.values().map(|secret| &secret.value))
+    Ok(check_size(spec.secrets.values().map(|secret| &secret.value))?)
 }
 
 /// Writes the present versions of secrets into the services that are replaced when one changes. Returns whether any is replaced.

@@ -7,7 +7,9 @@ use std::time::Duration;
 use jaco_identity::{Authority, Certificate, CertificateRequest, Facts, NodeGrant, OperatorGrant, SignError};
 use jaco_scheduler::intent::NewToken;
 use jaco_state::View;
-use jaco_types::{ErrorCode, Hostname, Node, PublicName, UserError};
+use jaco_types::{Hostname, Node, PublicName, UserError};
+
+use crate::error::{ClusterError, Step};
 
 /// Validity of a node's certificate. It is renewed when a third of that is left.
 pub const NODE_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
@@ -43,7 +45,7 @@ pub fn has_names(certificate: &Facts, node: &Node) -> bool {
 fn not_signed(error: SignError) -> UserError {
     match error {
         SignError::Request(request) => request.user_error(),
-        error => UserError::new(ErrorCode::Internal, "the certificate could not be signed").with("reason", error),
+        error => Step::Sign.failed(error).into(),
     }
 }
 
@@ -83,5 +85,5 @@ pub fn authority_certificate(view: &View) -> Result<String, UserError> {
     view.list::<jaco_types::Authority>()
         .next()
         .map(|authority| authority.certificate.clone())
-        .ok_or_else(|| UserError::new(ErrorCode::ClusterUninitialized, "this node does not belong to a cluster"))
+        .ok_or_else(|| ClusterError::Uninitialised.into())
 }

@@ -17,6 +17,7 @@ use jaco_types::{
 };
 use tokio::time::Instant;
 
+use crate::error::UpgradeError;
 use crate::follow::wake_on_changes;
 
 /// Name of the loop.
@@ -56,8 +57,7 @@ impl UpgradeStep {
     /// The transaction of the step; `None` if it was committed before. Pure.
     fn plan(&self, view: &View, identity: &str) -> Result<Option<Transaction>, UserError> {
         if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::UPGRADES_LEVEL) {
-            let text = "a node runs a version without `jaco cluster upgrade`: install the release on each node by hand";
-            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+            return Err(UpgradeError::NotSupported.into());
         }
         let (UpgradeStep::Request { id, .. } | UpgradeStep::Begin { id, .. } | UpgradeStep::Finish { id, .. }) = *self;
         let stored = view.get::<Upgrade>(CLUSTER_KEY);
@@ -96,7 +96,7 @@ impl UpgradeStep {
             }
             (UpgradeStep::Finish { .. }, Some(_)) => return Ok(None),
             (UpgradeStep::Begin { .. }, Some(_)) | (UpgradeStep::Finish { .. }, None) => {
-                return Err(UserError::new(ErrorCode::Conflict, "this upgrade has lost its turn; begin it again"));
+                return Err(UpgradeError::TurnIsLost.into());
             }
         }
         Ok(Some(transaction))
@@ -114,12 +114,9 @@ fn hostname(view: &View, upgrade: &Upgrade) -> String {
         .map_or_else(|| "a removed node".to_owned(), |node| node.hostname.to_string())
 }
 
-fn ensure_none_open(view: &View, open: Option<&Upgrade>) -> Result<(), UserError> {
-    let Some(hostname) = open.map(|open| hostname(view, open)) else { return Ok(()) };
-    let text = format!(
-        "{hostname} is being upgraded, and nodes take turns; try again when it is done, in 10 minutes at the latest"
-    );
-    Err(UserError::new(ErrorCode::Conflict, text).with("hostname", hostname))
+fn ensure_none_open(view: &View, open: Option<&Upgrade>) -> Result<(), UpgradeError> {
+    let Some(open) = open else { return Ok(()) };
+    Err(UpgradeError::TurnIsTaken { hostname: hostname(view, open) })
 }
 
 fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome: &UpgradeOutcome) {

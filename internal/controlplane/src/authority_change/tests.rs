@@ -1,7 +1,7 @@
 use jaco_identity::Authority as Signer;
 use jaco_state::{HubLimits, MemoryStore, Store};
 use jaco_testkit::ManualClock;
-use jaco_types::{ClusterMeta, Joiner, SealedValues};
+use jaco_types::{ClusterMeta, ErrorCode, Joiner, SealedValues};
 
 use super::*;
 use crate::testing::{Founded, NOW_MS, join_token};

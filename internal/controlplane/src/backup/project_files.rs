@@ -6,7 +6,9 @@ use std::io::{self, Read};
 use jaco_blobs::{BlobDisk, PIECE_BYTES};
 use jaco_identity::{Keyring, Sealed, SealedFor};
 use jaco_state::View;
-use jaco_types::{BlobId, Deployment, ErrorCode, UserError};
+use jaco_types::{BlobId, Deployment, UserError};
+
+use crate::error::RestoreError;
 
 /// A piece of a blob: the file `blobs/<blob>/<offset>` of a backup.
 #[derive(Debug)]
@@ -62,8 +64,8 @@ impl BlobPiece {
 
     pub(crate) fn restore(&self, disk: &BlobDisk, keyring: &Keyring) -> Result<(), UserError> {
         let clear = Sealed::from_bytes(&self.sealed).and_then(|sealed| keyring.open(place(&self.blob), &sealed));
-        let clear = clear
-            .map_err(|error| UserError::new(ErrorCode::BackupIncompatible, format!("{}: {error}", self.name())))?;
+        let clear =
+            clear.map_err(|error| RestoreError::UnreadableFile { piece: self.name(), reason: error.to_string() })?;
         disk.write(&self.blob, self.offset, &clear, u64::MAX).map(drop)
     }
 }

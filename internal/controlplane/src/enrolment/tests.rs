@@ -1,7 +1,7 @@
 use jaco_identity::{JoinToken as JoinText, PrivateKey, RequestNames, SealSecretKey};
 use jaco_state::MemoryStore;
 use jaco_testkit::ManualClock;
-use jaco_types::{Hostname, NodeSchedulability, Tombstone};
+use jaco_types::{ErrorCode, Hostname, NodeSchedulability, Tombstone};
 
 use super::*;
 use crate::testing::{Founded, NOW_MS, node_with_keys};

@@ -91,7 +91,7 @@ fn scene() -> Scene {
 fn judged(scene: &Scene, actor: &str, fill: impl FnOnce(&mut Transaction)) -> Result<(), String> {
     let mut transaction = Transaction::new(actor);
     fill(&mut transaction);
-    authorise(&scene.store.view(), FROM, &Command::new(transaction).unwrap())
+    ClusterWrites.judge(&scene.store.view(), FROM, &Command::new(transaction).unwrap())
 }
 
 #[test]

@@ -7,16 +7,13 @@ use jaco_identity::{
     Authority, Certificate, CertificateRequest, JoinRecord, Keyring, NodeDirectory, PrivateKey, RequestNames,
 };
 use jaco_state::StateMachine;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 
 use super::new_incarnation::{NewIncarnation, begin_incarnation};
 use super::staging::Staging;
+use crate::error::{Fault, RestoreError, Step};
 use crate::sealing::Sealing;
 use crate::signing::{NODE_CERTIFICATE_VALIDITY, sign_node};
-
-pub(super) fn internal(what: &str, reason: impl std::fmt::Display) -> UserError {
-    UserError::internal(what.to_owned(), reason)
-}
 
 /// The first node of the new incarnation, and where its files are.
 pub(super) struct FirstNode<'a> {
@@ -32,7 +29,7 @@ pub(super) struct FirstNode<'a> {
 impl FirstNode<'_> {
     /// Writes the state, the certificate and the join record into the staging directory.
     pub(super) fn build(mut self, staging: &Path, machine: StateMachine) -> Result<(), UserError> {
-        let seal_key = self.directory.seal_key().map_err(|error| internal("the node's sealing key", error))?;
+        let seal_key = self.directory.seal_key().map_err(|error| Step::SealingKey.failed(error))?;
         self.incarnation.node.public_keys = vec![self.key.public_key().to_string()];
         self.incarnation.node.seal_key = seal_key.public().to_string();
         let sealing = Sealing::new(self.incarnation.node.id, seal_key);
@@ -42,23 +39,18 @@ impl FirstNode<'_> {
         self.install(&certificate, authority.certificate(), &machine)?;
         let node = &self.incarnation.node;
         write_state(staging, &machine, node.id, &node.cluster_address)
-            .map_err(|error| internal("the state of the new incarnation", error))
+            .map_err(|error| Step::WriteIncarnation.failed(error).into())
     }
 
     fn certificate(&self, authority: &Authority) -> Result<Certificate, UserError> {
         let NewIncarnation { node, incarnation, now_ms, .. } = &self.incarnation;
         let request = CertificateRequest::new(self.key, &RequestNames::default())
-            .map_err(|error| internal("the node's request", error))?;
+            .map_err(|error| Step::CertificateRequest.failed(error))?;
         sign_node(authority, &request, node, *incarnation, (*now_ms, NODE_CERTIFICATE_VALIDITY))
     }
 
-    fn install(
-        &self,
-        certificate: &Certificate,
-        authority: &Certificate,
-        machine: &StateMachine,
-    ) -> Result<(), UserError> {
-        let failed = |error| internal("the node's certificate cannot be kept", error);
+    fn install(&self, certificate: &Certificate, authority: &Certificate, machine: &StateMachine) -> Result<(), Fault> {
+        let failed = |error| Step::KeepCertificate.failed(error);
         self.directory.install(certificate, authority).map_err(failed)?;
         let view = machine.view();
         let record = JoinRecord {
@@ -78,16 +70,13 @@ impl FirstNode<'_> {
 /// Locks the data directory, so that no daemon runs on it, and finishes an earlier restore or recovery that was decided.
 pub(super) fn lock(data_dir: &Path) -> Result<DataDirLock, UserError> {
     let lock = DataDirLock::acquire(data_dir).map_err(|error| match error {
-        // The socket must stop as well: the next client would start the daemon again.
-        LockError::InUse { ref path, ref holder } => UserError::new(
-            ErrorCode::Conflict,
-            format!(
-                "jacod is running{holder} and uses {}; stop it first: systemctl stop jaco.socket jaco.service",
-                path.display()
-            ),
-        ),
-        LockError::Io { ref source, .. } => internal(&error.to_string(), source),
+        LockError::InUse { ref path, ref holder } => {
+            RestoreError::DaemonRuns { holder: holder.to_string(), path: path.clone() }
+        }
+        LockError::Io { ref source, .. } => {
+            RestoreError::CannotLock { what: error.to_string(), reason: source.to_string() }
+        }
     })?;
-    Staging::finish(&lock).map_err(|error| internal("an earlier restore or recovery cannot be finished", error))?;
+    Staging::finish(&lock).map_err(|error| Step::FinishEarlierRestore.failed(error))?;
     Ok(lock)
 }

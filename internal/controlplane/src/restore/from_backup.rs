@@ -7,12 +7,13 @@ use std::path::Path;
 
 use jaco_consensus::{DataDirLock, read_state};
 use jaco_identity::{NodeDirectory, RecoveryKey, load_node_id, load_or_create_node_id};
-use jaco_types::{ErrorCode, Node, UserError};
+use jaco_types::{Node, UserError};
 
-use super::first_node::{FirstNode, internal, lock};
+use super::first_node::{FirstNode, lock};
 use super::new_incarnation::{FoundRepository, NewIncarnation, Origin, open_with_recovery_key};
 use super::staging::{Replaced, Staging};
 use crate::backup::{BackupMeta, Reader, read_backup};
+use crate::error::{RestoreError, Step};
 
 /// A restore that an operator asked for.
 pub struct Restore<'a> {
@@ -55,12 +56,11 @@ impl Restore<'_> {
         let keys = open_with_recovery_key(&backup.machine.view(), self.recovery_key)?;
         let lock = lock(self.data_dir)?;
         refuse_state(&lock)?;
-        let staging =
-            Staging::begin(&lock, Replaced::Discard).map_err(|error| internal("the data directory", error))?;
-        let id = load_or_create_node_id(staging.path(), rand::random())
-            .map_err(|error| internal("the node's identity", error))?;
-        let directory = NodeDirectory::open(staging.path()).map_err(|error| internal("the node's directory", error))?;
-        let key = directory.pending_key().map_err(|error| internal("the node's key", error))?;
+        let staging = Staging::begin(&lock, Replaced::Discard).map_err(|error| Step::DataDirectory.failed(error))?;
+        let id =
+            load_or_create_node_id(staging.path(), rand::random()).map_err(|error| Step::NodeIdentity.failed(error))?;
+        let directory = NodeDirectory::open(staging.path()).map_err(|error| Step::NodeDirectory.failed(error))?;
+        let key = directory.pending_key().map_err(|error| Step::NodeKey.failed(error))?;
         let first = FirstNode {
             directory: &directory,
             key: &key,
@@ -79,7 +79,7 @@ impl Restore<'_> {
         backup.blobs.iter().try_for_each(|piece| piece.restore(&blobs, &keys))?;
         add_images(staging.path())?;
         first.build(staging.path(), backup.machine)?;
-        staging.commit().map_err(|error| internal("the restored state cannot be put in place", error))?;
+        staging.commit().map_err(|error| Step::PlaceRestored.failed(error))?;
         Ok(backup.meta)
     }
 }
@@ -87,17 +87,11 @@ impl Restore<'_> {
 /// Refuses a data directory that holds the state of a cluster.
 fn refuse_state(lock: &DataDirLock) -> Result<(), UserError> {
     let data_dir = lock.path();
-    let not_empty = || {
-        let text = format!(
-            "{} holds cluster state: restore into a data directory without any; move this one away first if it is not needed",
-            data_dir.display()
-        );
-        Err(UserError::new(ErrorCode::RestoreNotEmpty, text).with("data_dir", data_dir.display()))
-    };
-    let exists = |name: &str| data_dir.join(name).try_exists().map_err(|error| internal("the data directory", error));
+    let not_empty = || Err(RestoreError::NotEmpty { data_dir: data_dir.to_owned() }.into());
+    let exists = |name: &str| data_dir.join(name).try_exists().map_err(|error| Step::DataDirectory.failed(error));
     if exists("node/join.json")? {
-        let directory = NodeDirectory::open(data_dir).map_err(|error| internal("the node's directory", error))?;
-        let joined = directory.read_join().map_err(|error| internal("the node's join record", error))?;
+        let directory = NodeDirectory::open(data_dir).map_err(|error| Step::NodeDirectory.failed(error))?;
+        let joined = directory.read_join().map_err(|error| Step::JoinRecord.failed(error))?;
         if joined.is_some_and(|record| !record.peers.is_empty()) {
             return not_empty();
         }
@@ -106,8 +100,8 @@ fn refuse_state(lock: &DataDirLock) -> Result<(), UserError> {
     if !exists("raft")? {
         return Ok(());
     }
-    let id = load_node_id(data_dir).map_err(|error| internal("the node's identity", error))?;
+    let id = load_node_id(data_dir).map_err(|error| Step::NodeIdentity.failed(error))?;
     let Some(id) = id else { return not_empty() };
-    let state = read_state(data_dir, id).map_err(|error| internal("the state that is there", error))?;
+    let state = read_state(data_dir, id).map_err(|error| Step::PresentState.failed(error))?;
     if state.is_some_and(|state| state.machine.view().cluster().is_some()) { not_empty() } else { Ok(()) }
 }

@@ -11,11 +11,12 @@ use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transact
 use jaco_types::secret::SecretText;
 use jaco_types::{
     Actor, BackupResult, BackupSettings, CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DataKey, DataOwner,
-    DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation,
-    NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient, ReplicaDesired, ReplicaObserved, ReplicaRole,
-    ReplicaState, Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
+    DeploymentRevision, ExclusiveSlot, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation, NodeSchedulability,
+    NodeState, NodeStatus, RecoveryRecipient, ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState, Stored,
+    Subnet, UserError, VolumeCopy, derived_volume_name,
 };
 
+use crate::error::{Fault, RestoreError, Step};
 use crate::rotation::plan_rotation;
 use crate::sealing::Sealing;
 
@@ -80,8 +81,8 @@ pub struct FoundRepository {
     pub volumes: BTreeSet<String>,
 }
 
-fn internal(reason: impl std::fmt::Display) -> UserError {
-    UserError::internal("the first state of the new incarnation cannot be made", reason)
+fn internal(reason: impl std::fmt::Display) -> Fault {
+    Step::PlanIncarnation.failed(reason)
 }
 
 /// The first state of the new incarnation.
@@ -128,7 +129,7 @@ pub(super) fn begin_incarnation(
         let Some(step) = plan_rotation(&machine.view(), sealing)? else { return Ok(machine) };
         apply(&mut machine, &mut meta, step)?;
     }
-    Err(internal("the data key keeps changing"))
+    Err(internal("the data key keeps changing").into())
 }
 
 /// Opens every data key of a state with the recovery key.
@@ -136,20 +137,14 @@ pub(super) fn begin_incarnation(
 /// # Errors
 /// `validation_failed` for the recovery key of another cluster, `internal` for a damaged copy.
 pub fn open_with_recovery_key(view: &View, recovery: &RecoveryKey) -> Result<Keyring, UserError> {
-    let none = || UserError::new(ErrorCode::ClusterUninitialized, "there is no cluster in this state");
-    let cluster = view.cluster().ok_or_else(none)?;
-    let expected = view.list::<RecoveryRecipient>().next().ok_or_else(none)?;
+    let cluster = view.cluster().ok_or(RestoreError::NoCluster)?;
+    let expected = view.list::<RecoveryRecipient>().next().ok_or(RestoreError::NoCluster)?;
     if expected.public_key != recovery.public().to_string() {
-        return Err(UserError::new(
-            ErrorCode::ValidationFailed,
-            format!(
-                "this is not the recovery key of cluster {:?}: give the one that `jaco cluster init` printed for it; \
-                 nothing was changed on disk",
-                cluster.name
-            ),
-        )
-        .with("field", "recovery-key-file")
-        .with("cluster_id", &cluster.cluster_id));
+        return Err(RestoreError::OtherRecoveryKey {
+            name: cluster.name.clone(),
+            cluster_id: cluster.cluster_id.clone(),
+        }
+        .into());
     }
     let mut keyring = Keyring::new();
     for record in view.list::<DataKey>() {
@@ -159,7 +154,7 @@ pub fn open_with_recovery_key(view: &View, recovery: &RecoveryKey) -> Result<Key
     Ok(keyring)
 }
 
-fn apply(machine: &mut StateMachine, meta: &mut EntryMeta, transaction: Transaction) -> Result<(), UserError> {
+fn apply(machine: &mut StateMachine, meta: &mut EntryMeta, transaction: Transaction) -> Result<(), Fault> {
     let command = Command::new(transaction).map_err(internal)?;
     let outcome = machine.apply(*meta, &command);
     meta.index = meta.index.saturating_add(1);
@@ -187,8 +182,7 @@ fn other_nodes(view: &View, own: NodeId) -> impl Iterator<Item = &Node> {
 
 /// The writes that turn the old state into the new one.
 fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>, UserError> {
-    let none = || UserError::new(ErrorCode::ClusterUninitialized, "there is no cluster in this state");
-    let cluster = view.cluster().ok_or_else(none)?;
+    let cluster = view.cluster().ok_or(RestoreError::NoCluster)?;
     let own = new.node.id;
     let mut all = Transaction::new(Actor::System);
     let mut feature_level = cluster.feature_level;
@@ -271,7 +265,7 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
 
 /// Pauses the backups of a restored cluster. It may be a rehearsal beside the living one, whose backups it must not push out.
 /// One that comes from a repository waits for all the data that is there.
-fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<(), UserError> {
+fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<(), Fault> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Ok(()) };
     if new.origin != Origin::Backup {
         return Ok(());
@@ -303,7 +297,7 @@ fn delete_all<T: Stored>(all: &mut Transaction, view: &View, which: impl Fn(&T) 
 
 /// The data key with a copy for the remaining node. The copies of the old nodes stay until the key is replaced; they
 /// are why it is replaced.
-fn with_copy(record: &DataKey, new: &NewIncarnation, keys: &Keyring, cluster_id: &str) -> Result<DataKey, UserError> {
+fn with_copy(record: &DataKey, new: &NewIncarnation, keys: &Keyring, cluster_id: &str) -> Result<DataKey, Fault> {
     let missing = || internal(format!("data key {} is missing", record.epoch));
     let key = keys.get(record.epoch).ok_or_else(missing)?;
     let recipient: SealPublicKey = new.node.seal_key.parse().map_err(internal)?;

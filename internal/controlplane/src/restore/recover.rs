@@ -11,11 +11,12 @@ use std::path::Path;
 
 use jaco_consensus::{has_data_gone_back, read_state};
 use jaco_identity::{NodeDirectory, load_node_id};
-use jaco_types::{ErrorCode, Hostname, Node, UserError};
+use jaco_types::{Hostname, Node, UserError};
 
-use super::first_node::{FirstNode, internal, lock};
+use super::first_node::{FirstNode, lock};
 use super::new_incarnation::{NewIncarnation, Origin};
 use super::staging::{Replaced, Staging};
+use crate::error::{ClusterError, RestoreError, Step};
 use crate::sealing::Sealing;
 
 /// A recovery that an operator asked for.
@@ -51,31 +52,29 @@ impl Recovery<'_> {
     /// daemon runs; nothing has changed on disk then.
     pub fn run(self, before_change: impl FnOnce()) -> Result<Recovered, UserError> {
         let lock = lock(self.data_dir)?;
-        let none = || UserError::new(ErrorCode::ClusterUninitialized, "this node does not belong to a cluster");
-        let id = load_node_id(self.data_dir).map_err(|error| internal("the node's identity", error))?;
+        let none = || ClusterError::Uninitialised;
+        let id = load_node_id(self.data_dir).map_err(|error| Step::NodeIdentity.failed(error))?;
         let id = id.ok_or_else(none)?;
-        let present = NodeDirectory::open(self.data_dir).map_err(|error| internal("the node's directory", error))?;
-        let installed = present.load().map_err(|error| internal("the node's certificate", error))?.ok_or_else(none)?;
-        let state = read_state(self.data_dir, id).map_err(|error| internal("the node's state", error))?;
+        let present = NodeDirectory::open(self.data_dir).map_err(|error| Step::NodeDirectory.failed(error))?;
+        let installed = present.load().map_err(|error| Step::ReadCertificate.failed(error))?.ok_or_else(none)?;
+        let state = read_state(self.data_dir, id).map_err(|error| Step::NodeState.failed(error))?;
         let state = state.ok_or_else(none)?;
         let view = state.machine.view();
         let cluster = view.cluster().ok_or_else(none)?;
-        let removed =
-            || UserError::new(ErrorCode::NodeRemoved, "this node is no member of the cluster in its own state");
-        let node = view.get::<Node>(&id.to_string()).ok_or_else(removed)?;
-        let seal_key = present.seal_key().map_err(|error| internal("the node's sealing key", error))?;
+        let node = view.get::<Node>(&id.to_string()).ok_or(RestoreError::NodeRemoved)?;
+        let seal_key = present.seal_key().map_err(|error| Step::SealingKey.failed(error))?;
         let keys = Sealing::new(id, seal_key).keyring(&view)?;
         let has_old_data = has_data_gone_back(self.data_dir, id, &view).map_err(|error| {
             // The cause says what to do about a damaged file.
             let cause = error.source().map(ToString::to_string).unwrap_or_default();
-            internal("the node's mark", format!("{error}: {cause}"))
+            Step::NodeMark.failed(format!("{error}: {cause}"))
         })?;
 
         before_change();
-        let failed = |error: io::Error| internal("the new incarnation cannot be built", error);
+        let failed = |error: io::Error| Step::StageIncarnation.failed(error);
         let staging = Staging::begin(&lock, Replaced::Keep).map_err(failed)?;
         copy_directory(present.path(), &staging.path().join("node")).map_err(failed)?;
-        let directory = NodeDirectory::open(staging.path()).map_err(|error| internal("the node's directory", error))?;
+        let directory = NodeDirectory::open(staging.path()).map_err(|error| Step::NodeDirectory.failed(error))?;
         let first = FirstNode {
             directory: &directory,
             key: &installed.key,
@@ -91,7 +90,7 @@ impl Recovery<'_> {
             },
         };
         first.build(staging.path(), state.machine)?;
-        staging.commit().map_err(|error| internal("the recovered state cannot be put in place", error))?;
+        staging.commit().map_err(|error| Step::PlaceRecovered.failed(error))?;
         let old_nodes = view.list::<Node>().filter(|old| old.id != id);
         Ok(Recovered {
             cluster_id: cluster.cluster_id.clone(),

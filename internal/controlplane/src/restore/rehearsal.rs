@@ -8,8 +8,8 @@ use jaco_identity::{RecoveryKey, load_node_id};
 use jaco_types::{Node, UserError};
 
 use super::Restore;
-use super::first_node::internal;
 use crate::backup::{Backup, Reader, read_backup};
+use crate::error::Step;
 
 /// Restores a backup into the empty `data_dir`, and opens the result as a daemon would. Blocks.
 ///
@@ -25,10 +25,10 @@ pub fn rehearse_restore(
 ) -> Result<Backup, UserError> {
     let backup = read_backup(&mut file, reader).map_err(|error| error.user_error())?;
     let view = backup.machine.view();
-    let node = view.list::<Node>().next().cloned().ok_or_else(|| internal("the backup", "it has no node"))?;
+    let node = view.list::<Node>().next().cloned().ok_or_else(|| Step::ReadBackup.failed("it has no node"))?;
     let id = match recovery_key {
         Some(recovery_key) => {
-            file.rewind().map_err(|error| internal("the backup", error))?;
+            file.rewind().map_err(|error| Step::ReadBackup.failed(error))?;
             Restore {
                 data_dir,
                 reader,
@@ -39,15 +39,15 @@ pub fn rehearse_restore(
                 repository: None,
             }
             .run(file)?;
-            load_node_id(data_dir).map_err(|error| internal("the node's identity", error))?
+            load_node_id(data_dir).map_err(|error| Step::NodeIdentity.failed(error))?
         }
         None => {
             write_state(data_dir, &backup.machine, node.id, &node.cluster_address)
-                .map_err(|error| internal("the restored state cannot be written", error))?;
+                .map_err(|error| Step::WriteRehearsal.failed(error))?;
             Some(node.id)
         }
     };
-    let failed = |reason: &dyn std::fmt::Display| internal("the restored state cannot be opened", reason);
+    let failed = |reason: &dyn std::fmt::Display| Step::OpenRehearsal.failed(reason);
     let opened = id.map(|id| read_state(data_dir, id)).transpose().map_err(|error| failed(&error))?;
-    opened.flatten().map(|_| backup).ok_or_else(|| failed(&"it is empty"))
+    opened.flatten().map(|_| backup).ok_or_else(|| failed(&"it is empty").into())
 }

@@ -2,6 +2,7 @@ use std::sync::Arc;
 
 use jaco_state::{HubLimits, MemoryStore, StateMachine, Store};
 use jaco_testkit::ManualClock;
+use jaco_types::ErrorCode;
 
 use super::*;
 use crate::testing::{Founded, NOW_MS};
@@ -113,7 +114,8 @@ async fn the_same_request_makes_one_key_and_waits_for_the_loop_of_the_leader() {
     let store = Arc::new(MemoryStore::with_state(clock.clone(), machine, HubLimits::default()));
     let enrolment = Enrolment::new(store.clone(), clock, founded.sealing());
     let id = RequestId { base_index: 0, token: [7; 16] };
-    assert_eq!(enrolment.rotate_key("alice", Some(id)).await.unwrap_err(), unfinished(2), "no loop runs");
+    let unfinished = UserError::from(ClusterError::RotationUnfinished { epoch: 2, loop_name: DATA_KEY });
+    assert_eq!(enrolment.rotate_key("alice", Some(id)).await.unwrap_err(), unfinished, "no loop runs");
     let supervisor = jaco_task::Supervisor::new();
     enrolment.spawn_rotation(&supervisor);
     let begun = Instant::now();

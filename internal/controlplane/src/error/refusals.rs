@@ -1,0 +1,179 @@
+//! Says why a request for the cluster, a deployment, a secret, an upgrade or a restore is not carried out.
+
+use std::path::PathBuf;
+
+use jaco_types::{DeploymentName, ErrorCode, Hostname, InvalidName, MAX_SECRET_BYTES, NodeId, SecretName, UserError};
+
+/// Why a cluster is not founded or joined, or its certificates and keys are not changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClusterError {
+    #[error("this node does not belong to a cluster")]
+    Uninitialised,
+    #[error("this node already belongs to a cluster; nothing was changed")]
+    AlreadyNode,
+    #[error("{field}: {reason}")]
+    UnreadableField { field: &'static str, reason: String },
+    #[error(
+        "the joiner (version {version}) reaches feature level {supported}, and the cluster is at {needed}: install a \
+         newer jacod there"
+    )]
+    JoinerTooOld { version: String, supported: u32, needed: u32 },
+    #[error("the token was not stored")]
+    TokenNotStored,
+    #[error("the store has no record of node {0}")]
+    UnknownNode(NodeId),
+    #[error("the certificate request of {0} has another key: a renewal keeps it")]
+    RenewalWithOtherKey(Hostname),
+    #[error("a node runs a version that cannot take over another certificate authority: upgrade every node first")]
+    CannotChangeAuthority,
+    #[error(
+        "data key {epoch} was made, but the old one is still in use; the leader goes on, and `jaco node status` there \
+         shows its loop {loop_name}"
+    )]
+    RotationUnfinished { epoch: u64, loop_name: &'static str },
+}
+
+impl From<ClusterError> for UserError {
+    fn from(error: ClusterError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            ClusterError::Uninitialised => coded(ErrorCode::ClusterUninitialized),
+            ClusterError::AlreadyNode => coded(ErrorCode::ClusterAlreadyInitialized),
+            ClusterError::UnreadableField { field, .. } => coded(ErrorCode::ValidationFailed).with("field", field),
+            ClusterError::JoinerTooOld { .. } | ClusterError::CannotChangeAuthority => {
+                coded(ErrorCode::VersionIncompatible)
+            }
+            ClusterError::TokenNotStored => coded(ErrorCode::Internal),
+            ClusterError::UnknownNode(_) => coded(ErrorCode::NodeUnknown),
+            ClusterError::RenewalWithOtherKey(_) => coded(ErrorCode::CsrInvalid),
+            ClusterError::RotationUnfinished { .. } => coded(ErrorCode::OutcomeUnknown),
+        }
+    }
+}
+
+/// Why a deployment is not changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DeploymentError {
+    #[error("no deployment can have that name: {problem}")]
+    ImpossibleName { given: String, problem: InvalidName },
+    #[error("a node runs a version that cannot read this change: upgrade every node first")]
+    CannotChangeServices,
+    #[error("revision {revision} of {name} is not in the store")]
+    LostRevision { name: DeploymentName, revision: u64 },
+    /// It has the code and the details of its cause.
+    #[error("the secret is stored, but {name} was not restarted, so run the command again: {}", cause.message)]
+    NotRestarted { name: String, cause: UserError },
+}
+
+impl From<DeploymentError> for UserError {
+    fn from(error: DeploymentError) -> Self {
+        let message = error.to_string();
+        match error {
+            DeploymentError::ImpossibleName { given, .. } => {
+                UserError::new(ErrorCode::DeploymentNotFound, message).with("deployment", given)
+            }
+            DeploymentError::CannotChangeServices => UserError::new(ErrorCode::VersionIncompatible, message),
+            DeploymentError::LostRevision { .. } => UserError::internal(message, "missing revision record"),
+            DeploymentError::NotRestarted { cause, .. } => UserError { message, ..cause },
+        }
+    }
+}
+
+/// Why a secret or the login of a registry is not stored or removed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError {
+    #[error("deployment {user} uses the secret {secret}; apply it without the secret first, or delete it")]
+    InUse { secret: SecretName, user: DeploymentName },
+    #[error(
+        "secrets and configs have {bytes} bytes and the limit is {MAX_SECRET_BYTES}; mount large files under `volumes` \
+         with `:ro`"
+    )]
+    TooLarge { bytes: usize },
+    #[error("the client has sent no value for {key}; upgrade `jaco`")]
+    NotSent { key: String },
+    #[error("a cluster has at most {most} logins of {most_bytes} bytes each")]
+    NoRoomForLogin { most: usize, most_bytes: usize },
+}
+
+impl From<SecretError> for UserError {
+    fn from(error: SecretError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            SecretError::InUse { user, .. } => coded(ErrorCode::Conflict).with("deployment", user),
+            SecretError::TooLarge { .. } => coded(ErrorCode::RequestTooLarge).with("limit", MAX_SECRET_BYTES),
+            SecretError::NotSent { .. } => coded(ErrorCode::ProjectFileInvalid),
+            SecretError::NoRoomForLogin { .. } => coded(ErrorCode::RequestTooLarge),
+        }
+    }
+}
+
+/// Why a node does not get its turn for an upgrade.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UpgradeError {
+    #[error("a node runs a version without `jaco cluster upgrade`: install the release on each node by hand")]
+    NotSupported,
+    #[error(
+        "{hostname} is being upgraded, and nodes take turns; try again when it is done, in 10 minutes at the latest"
+    )]
+    TurnIsTaken { hostname: String },
+    #[error("this upgrade has lost its turn; begin it again")]
+    TurnIsLost,
+}
+
+impl From<UpgradeError> for UserError {
+    fn from(error: UpgradeError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            UpgradeError::NotSupported => coded(ErrorCode::VersionIncompatible),
+            UpgradeError::TurnIsTaken { hostname } => coded(ErrorCode::Conflict).with("hostname", hostname),
+            UpgradeError::TurnIsLost => coded(ErrorCode::Conflict),
+        }
+    }
+}
+
+/// Why a cluster is not restored or recovered.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    /// The socket must stop as well: the next client would start the daemon again.
+    #[error("jacod is running{holder} and uses {}; stop it first: systemctl stop jaco.socket jaco.service", path.display())]
+    DaemonRuns { holder: String, path: PathBuf },
+    /// `what` is the lock's own text.
+    #[error("{what}")]
+    CannotLock { what: String, reason: String },
+    #[error(
+        "{} holds cluster state: restore into a data directory without any; move this one away first if it is not \
+         needed",
+        data_dir.display()
+    )]
+    NotEmpty { data_dir: PathBuf },
+    #[error("there is no cluster in this state")]
+    NoCluster,
+    #[error(
+        "this is not the recovery key of cluster {name:?}: give the one that `jaco cluster init` printed for it; \
+         nothing was changed on disk"
+    )]
+    OtherRecoveryKey { name: String, cluster_id: String },
+    #[error("{piece}: {reason}")]
+    UnreadableFile { piece: String, reason: String },
+    #[error("this node is no member of the cluster in its own state")]
+    NodeRemoved,
+}
+
+impl From<RestoreError> for UserError {
+    fn from(error: RestoreError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            RestoreError::DaemonRuns { .. } => coded(ErrorCode::Conflict),
+            RestoreError::CannotLock { reason, .. } => coded(ErrorCode::Internal).with("reason", reason),
+            RestoreError::NotEmpty { data_dir } => {
+                coded(ErrorCode::RestoreNotEmpty).with("data_dir", data_dir.display())
+            }
+            RestoreError::NoCluster => coded(ErrorCode::ClusterUninitialized),
+            RestoreError::OtherRecoveryKey { cluster_id, .. } => {
+                coded(ErrorCode::ValidationFailed).with("field", "recovery-key-file").with("cluster_id", cluster_id)
+            }
+            RestoreError::UnreadableFile { .. } => coded(ErrorCode::BackupIncompatible),
+            RestoreError::NodeRemoved => coded(ErrorCode::NodeRemoved),
+        }
+    }
+}
