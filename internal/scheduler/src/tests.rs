@@ -4,6 +4,7 @@
 
 mod affinity;
 mod awaited;
+mod changeovers;
 mod copies;
 mod data;
 mod dependencies;
@@ -26,6 +27,7 @@ mod previews;
 mod projects;
 mod property;
 mod reasons;
+mod refusals;
 mod replicas;
 mod rolling;
 mod rollouts;

@@ -3,12 +3,12 @@
 use super::*;
 use crate::intent::RolloutCommand;
 
-fn shop(image: &str, update_config: RolloutPolicy) -> DeploymentSpec {
+pub(super) fn shop(image: &str, update_config: RolloutPolicy) -> DeploymentSpec {
     spec("shop", [("web", ServiceSpec { update_config, ..with_image(service(4), image) })])
 }
 
 /// Revision 1 runs, and the first batch of revision 2 is on trial.
-fn rolling(policy: RolloutPolicy) -> World {
+pub(super) fn rolling(policy: RolloutPolicy) -> World {
     let world = World::current(&["a", "b"]);
     world.apply(shop("web:1", policy));
     world.settle();
@@ -17,12 +17,12 @@ fn rolling(policy: RolloutPolicy) -> World {
     world
 }
 
-fn revisions(world: &World) -> Vec<u64> {
+pub(super) fn revisions(world: &World) -> Vec<u64> {
     world.plan_all();
     world.replicas("shop").iter().map(|replica| replica.revision).collect()
 }
 
-fn rollout(world: &World) -> Rollout {
+pub(super) fn rollout(world: &World) -> Rollout {
     world.plan_all();
     world.view().get::<Rollout>("shop/web").unwrap().clone()
 }

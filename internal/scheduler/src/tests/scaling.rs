@@ -99,6 +99,63 @@ fn a_hot_node_gives_up_one_replica_or_says_why_not() {
     assert_eq!(rebalance(with_volume(service(1)), 0.4, [0.55, 0.1]), ["no_candidate"; 3]);
 }
 
+/// One replica runs on one of two nodes, which have one core each.
+fn with_one_replica() -> World {
+    let world = World::current(&["a", "b"]);
+    ["a", "b"].into_iter().for_each(|name| world.set_resources(name, &[(CPUS, 1_000_000_000), (MEMORY, 1 << 30)]));
+    world.apply(spec("shop", [("web", service(1))]));
+    world.settle();
+    world
+}
+
+/// Makes a pass of the rebalancer, while the node of the replica is fully busy and the other one is idle.
+fn pass_with_hot_replica(world: &World, rebalancer: &mut Rebalancer, second: u64) {
+    let hot = world.replica("shop-web-0").node;
+    let pressure = |node| (node, Pressure { cpu: if node == hot { 1.0 } else { 0.1 }, memory: 0.1 });
+    let nodes = [node_id("a"), node_id("b")].map(pressure).into();
+    let usage = Usage { nodes, replicas: share_cores(world, 0.4), ..Usage::default() };
+    if let Some(transaction) = rebalancer.pass(&world.view(), TERM, Duration::from_secs(second), &usage) {
+        world.commit(transaction).unwrap();
+    }
+}
+
+#[test]
+fn a_replica_that_makes_each_node_hot_moves_once_in_ten_minutes() {
+    let world = with_one_replica();
+    let mut rebalancer = Rebalancer::default();
+    let mut moves = Vec::new();
+    for second in (0..1500).step_by(30) {
+        let before = world.replica("shop-web-0").node;
+        pass_with_hot_replica(&world, &mut rebalancer, second);
+        world.settle();
+        if world.replica("shop-web-0").node != before {
+            moves.push(second);
+        }
+    }
+    assert_eq!(moves, [150, 750, 1350]);
+    assert_eq!(world.audited("rebalance_skipped"), ["cooldown_replica"; 2]);
+}
+
+#[test]
+fn the_rebalancer_leaves_a_replica_alone_until_its_rollout_has_completed() {
+    let world = with_one_replica();
+    let mut rebalancer = Rebalancer::default();
+    world.apply(spec("shop", [("web", with_image(service(1), "web:2"))]));
+    world.plan_all();
+    world.observe_trial("shop-web-0", ReplicaState::Running, TrialState::Open);
+    world.plan_all();
+    for second in (0..300).step_by(30) {
+        pass_with_hot_replica(&world, &mut rebalancer, second);
+    }
+    assert_eq!(world.audited("rebalance_skipped"), ["no_candidate"]);
+    assert_eq!(world.audited("rebalance_moved"), [""; 0]);
+
+    world.observe("shop-web-0", ReplicaState::Running, None);
+    world.plan_all();
+    pass_with_hot_replica(&world, &mut rebalancer, 300);
+    assert_eq!(world.audited("rebalance_moved"), ["pressure"]);
+}
+
 #[test]
 fn an_aborted_changeover_without_autoscale_leaves_the_replicas_that_the_load_needs() {
     let world = World::current(&["a"]);

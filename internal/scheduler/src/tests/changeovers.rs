@@ -1,0 +1,171 @@
+//! Tests which revision becomes the baseline, what an abort undoes, and changeovers that meet a fixed address or a taken port.
+
+use super::rollouts::{command, revisions, roll_back, rolling, rollout, shop};
+use super::*;
+use crate::intent::{RolloutCommand, ServiceChange};
+
+fn on_failure(failure_action: FailureAction) -> RolloutPolicy {
+    RolloutPolicy { failure_action, ..RolloutPolicy::default() }
+}
+
+fn scale(world: &World, replicas: u32) {
+    world.change(&ServiceChange::Scale([(service_name("web"), replicas)].into()));
+}
+
+#[test]
+fn with_continue_a_revision_becomes_the_baseline_only_when_one_of_its_replicas_works() {
+    let world = rolling(on_failure(FailureAction::Continue));
+    for number in 0..4 {
+        world.fail(&format!("shop-web-{number}"));
+    }
+    world.wait(86_400);
+    assert_eq!(revisions(&world), [2; 4]);
+    assert_eq!(rollout(&world).state, RolloutState::InProgress);
+    assert_eq!(world.deployment("shop").outcomes.baseline, Some(1));
+
+    world.observe("shop-web-0", ReplicaState::Running, None);
+    assert_eq!(rollout(&world).state, RolloutState::Completed);
+    let outcomes = world.deployment("shop").outcomes;
+    assert_eq!(outcomes.baseline, Some(2));
+    assert_eq!(outcomes.ran, [1], "three of its replicas have never run");
+    assert_eq!(roll_back(&world), 1);
+}
+
+#[test]
+fn an_abort_undoes_a_scale_that_came_during_the_changeover() {
+    let world = rolling(RolloutPolicy::default());
+    scale(&world, 6);
+    assert_eq!(revisions(&world), [3, 1, 1, 1, 3, 3]);
+    world.fail("shop-web-0");
+    world.settle();
+    assert_eq!(revisions(&world), [1; 4]);
+    assert_eq!(world.deployment("shop").outcomes.aborted, [3].into());
+}
+
+#[test]
+fn an_abort_keeps_a_scale_that_came_before_the_changeover() {
+    let world = World::current(&["a", "b"]);
+    world.apply(shop("web:1", RolloutPolicy::default()));
+    world.settle();
+    scale(&world, 6);
+    world.settle();
+    world.apply(shop("web:2", RolloutPolicy::default()));
+    world.fail("shop-web-0");
+    world.settle();
+    assert_eq!(revisions(&world), [2; 6]);
+    assert_eq!(
+        world.replica("shop-web-5").generation,
+        2,
+        "a replica beyond the manifest's four has kept its container"
+    );
+}
+
+#[test]
+fn an_abort_that_names_an_overtaken_revision_changes_nothing() {
+    let world = rolling(RolloutPolicy::default());
+    scale(&world, 5);
+    world.plan_all();
+    assert_eq!(command(&world, RolloutCommand::Abort { revision: Some(2) }), Err(ErrorCode::Conflict));
+    assert_eq!(world.deployment("shop").active_revision, 3);
+    assert_eq!(command(&world, RolloutCommand::Abort { revision: Some(3) }), Ok(()));
+    assert_eq!(world.deployment("shop").active_revision, 1);
+}
+
+#[test]
+fn a_resume_does_not_count_the_failure_that_paused_the_rollout() {
+    let world = rolling(on_failure(FailureAction::Pause));
+    world.fail("shop-web-0");
+    assert_eq!(rollout(&world).state, RolloutState::Paused);
+    command(&world, RolloutCommand::Resume).unwrap();
+    assert_eq!(rollout(&world).state, RolloutState::InProgress);
+    assert_eq!(revisions(&world), [2, 1, 1, 1]);
+    world.fail("shop-web-0");
+    assert_eq!(rollout(&world).state, RolloutState::Paused);
+}
+
+#[test]
+fn a_container_with_a_fixed_address_stops_first_on_the_way_there_and_back() {
+    let fixed = NetworkAttachment { ipv4_address: Some([10, 0, 0, 9].into()), ..NetworkAttachment::default() };
+    for (attachment, order) in
+        [(fixed, ReplaceOrder::StopFirst), (NetworkAttachment::default(), ReplaceOrder::StartFirst)]
+    {
+        let world = World::current(&["a"]);
+        let mut web = service(1);
+        web.update_config.order = Some(ReplaceOrder::StartFirst);
+        web.container.networks.insert(NetworkName::new("default").unwrap(), attachment);
+        world.apply(spec("shop", [("web", web.clone())]));
+        world.settle();
+        world.apply(spec("shop", [("web", with_image(web, "web:2"))]));
+        world.plan_all();
+        let there = world.replica("shop-web-0");
+        assert_eq!((there.revision, there.order), (2, order));
+        world.fail("shop-web-0");
+        let back = world.replica("shop-web-0");
+        assert_eq!((back.revision, back.order), (1, order));
+    }
+}
+
+/// Revision 1 runs on `a` and `b`, and revision 2 has just published the port 8080.
+fn publishing(failure_action: FailureAction) -> World {
+    let world = World::current(&["a", "b"]);
+    let web = ServiceSpec { update_config: on_failure(failure_action), ..service(1) };
+    world.apply(spec("shop", [("web", web.clone())]));
+    world.settle();
+    world.apply(spec("shop", [("web", with_port(web))]));
+    world.settle();
+    world
+}
+
+fn report_taken_port(world: &World, node: &str) {
+    let ports: UnavailablePorts = [((Protocol::Tcp, 8080), "address in use".to_owned())].into();
+    let mut status = world.view().get::<NodeStatus>(&node_id(node).to_string()).unwrap().clone();
+    status.details.insert(PORTS_DETAIL.to_owned(), write_unavailable_ports(&ports).unwrap());
+    world.put(status);
+    world.plan_all();
+}
+
+#[test]
+fn a_new_port_that_no_node_can_open_aborts_the_changeover() {
+    let world = publishing(FailureAction::Rollback);
+    report_taken_port(&world, "a");
+    assert_eq!(rollout(&world).state, RolloutState::InProgress);
+    report_taken_port(&world, "b");
+    let record = world.deployment("shop");
+    assert_eq!(record.active_revision, 1);
+    let cause = record.outcomes.last_abort.unwrap();
+    assert_eq!(cause.reason, "no node can open the port 8080/tcp: another program uses it");
+    assert_eq!(cause.details["cause"], "port_conflict");
+    assert_eq!(world.view().count::<PortRoute>(), 0);
+}
+
+#[test]
+fn a_new_port_that_one_node_can_open_completes_when_the_nodes_have_tried() {
+    let world = publishing(FailureAction::Rollback);
+    report_taken_port(&world, "a");
+    world.wait(1);
+    assert_eq!(world.deployment("shop").outcomes.baseline, Some(1));
+    world.wait(1);
+    assert_eq!(world.deployment("shop").outcomes.baseline, Some(2));
+}
+
+#[test]
+fn a_silent_node_does_not_count_as_one_that_can_open_a_port() {
+    let world = publishing(FailureAction::Rollback);
+    world.set_node("b", NodeState::Down);
+    report_taken_port(&world, "a");
+    assert_eq!(world.deployment("shop").active_revision, 1);
+}
+
+#[test]
+fn a_taken_port_follows_the_failure_action() {
+    for (failure_action, state) in
+        [(FailureAction::Pause, RolloutState::Paused), (FailureAction::Continue, RolloutState::Completed)]
+    {
+        let world = publishing(failure_action);
+        report_taken_port(&world, "a");
+        report_taken_port(&world, "b");
+        world.wait(2);
+        assert_eq!(rollout(&world).state, state);
+        assert_eq!(world.deployment("shop").active_revision, 2);
+    }
+}
