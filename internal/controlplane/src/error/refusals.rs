@@ -135,7 +135,10 @@ impl From<UpgradeError> for UserError {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
     /// The socket must stop as well: the next client would start the daemon again.
-    #[error("jacod is running{holder} and uses {}; stop it first: systemctl stop jaco.socket jaco.service", path.display())]
+    #[error(
+        "jacod is running{holder} and uses {}; stop it first: systemctl stop jaco.socket jaco.service",
+        path.display()
+    )]
     DaemonRuns { holder: String, path: PathBuf },
     /// `what` is the lock's own text.
     #[error("{what}")]

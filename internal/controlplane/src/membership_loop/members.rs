@@ -94,7 +94,8 @@ impl MembershipPass {
         made.map_err(|source| MembershipPassError::Step { step, source })
     }
 
-    /// The reports of the nodes that were heard after the last upgrade ended. An older one may be from a daemon that has failed its probation.
+    /// The reports of the nodes that were heard after the last upgrade ended. An older one may be from a daemon that has failed its
+    /// probation.
     fn reports_since_upgrade(&mut self, view: &View) -> BTreeMap<NodeId, NodeReport> {
         let version = view.version::<Upgrade>(CLUSTER_KEY);
         if self.upgrade_seen.0 != version {

@@ -19,7 +19,10 @@ pub(crate) struct DeniedService {
 /// Why the settings of a spec that reach the host are refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostAccessError {
-    #[error("service {0:?} is privileged: it needs the label `{label}` with the text \"true\"", label = label::ALLOW_PRIVILEGED)]
+    #[error(
+        "service {0:?} is privileged: it needs the label `{label}` with the text \"true\"",
+        label = label::ALLOW_PRIVILEGED
+    )]
     MissingLabel(ServiceName),
     /// The message describes the first service, and `details.problems` describes all when there are several.
     #[error(

@@ -37,7 +37,10 @@ pub(crate) enum MissingFeature {
     #[error("a node runs a version without sandboxes: upgrade every node first")]
     Sandboxes,
     /// Only a warning.
-    #[error("`restart` in `depends_on` of {} has no effect yet: upgrade every node, and apply again", services.join(", "))]
+    #[error(
+        "`restart` in `depends_on` of {} has no effect yet: upgrade every node, and apply again",
+        services.join(", ")
+    )]
     DependentRestarts { services: Vec<String> },
 }
 

@@ -11,7 +11,10 @@ pub(crate) enum PreviewError {
     NoOriginal(DeploymentName),
     #[error("{0} is a preview itself, and has none")]
     OriginalIsPreview(DeploymentName),
-    #[error("--ttl must be above 0 and at most {}, which is `previews.max_ttl` of the original", in_largest_unit(*max_ms))]
+    #[error(
+        "--ttl must be above 0 and at most {}, which is `previews.max_ttl` of the original",
+        in_largest_unit(*max_ms)
+    )]
     BadTtl { max_ms: u64 },
     #[error("a preview may have {limit} {unit}, and this one has {count}")]
     TooLarge { unit: &'static str, limit: usize, count: usize },
@@ -22,7 +25,10 @@ pub(crate) enum PreviewError {
          `previews: {{secrets: {{{secret}: OTHER}}}}` in jaco.yaml"
     )]
     SecretNotReplaced { original: DeploymentName, secret: SecretName },
-    #[error("service {service} reaches the host by {}, which no preview may; leave that out for previews", fields.join(","))]
+    #[error(
+        "service {service} reaches the host by {}, which no preview may; leave that out for previews",
+        fields.join(",")
+    )]
     ReachesHost { service: ServiceName, fields: Vec<&'static str> },
     #[error("service {0} is built in the host's network, which no preview may; leave that out for previews")]
     BuildsOnHost(ServiceName),

@@ -39,8 +39,8 @@ pub fn judge_exec(
     }
 }
 
-/// The revision with the settings of a container. That is known only for the container of the current generation: an older one may reach the
-/// host where the new one does not.
+/// The revision with the settings of a container. That is known only for the container of the current generation: an older one may
+/// reach the host where the new one does not.
 fn revision_of_container<'v>(
     view: &'v View,
     replica: &ReplicaObserved,
