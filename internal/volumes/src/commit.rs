@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use jaco_scheduler::intent::{VolumeMove, find_node};
 use jaco_state::{ProposeError, Retry, Store, UpdateError, View, update};
-use jaco_types::{ErrorCode, Hostname, Node, NodeId, UserError};
+use jaco_types::{Hostname, Node, NodeId, UserError};
+
+use crate::error::MoveError;
 
 /// Pause between two attempts to reach a leader.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -30,10 +32,7 @@ impl Decision {
         if Decision::new(view, &self.volume, self.from, &self.to.hostname)?.planned == self.planned {
             return Ok(());
         }
-        Err(UserError::new(
-            ErrorCode::Conflict,
-            "the deployment has changed meanwhile, so nothing was moved; try again",
-        ))
+        Err(MoveError::PlanChanged.into())
     }
 }
 
@@ -53,14 +52,14 @@ async fn settle(store: &dyn Store, planned: &VolumeMove, identity: &str) -> Resu
         let mut is_committed = false;
         let call_off = |view: &View| {
             is_committed = planned.is_committed(view);
-            Ok::<_, UserError>(planned.call_off(view, identity).filter(|_| !is_committed))
+            if is_committed {
+                return Ok(None);
+            }
+            Ok::<_, UserError>(planned.call_off(view, identity))
         };
         match update(store, Retry::default(), call_off).await {
             Ok(_) if is_committed => return Ok(()),
-            Ok(_) => {
-                let text = "the cluster lost its leader while the move was committed, so nothing was moved; try again";
-                return Err(UserError::new(ErrorCode::Conflict, text));
-            }
+            Ok(_) => return Err(MoveError::CalledOff.into()),
             // The ledger of the old volume makes the next daemon ask a leader before it starts a container there.
             Err(UpdateError::Propose(ProposeError::Stopped | ProposeError::NodeRemoved)) => {
                 return Err(ProposeError::OutcomeUnknown.user_error());

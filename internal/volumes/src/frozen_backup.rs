@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, LONGEST_FREEZE, UserError};
+use jaco_types::{LONGEST_FREEZE, UserError};
 
+use crate::error::FreezeError;
 use crate::node::Disk;
 use crate::output::Output;
 use crate::staging::Staging;
@@ -24,16 +25,10 @@ impl FrozenBackup {
     /// Errors: `validation_failed` for a limit of 0 or above 50 s, and `request_too_large` for more than 64 volumes.
     pub fn new(other_volumes: Vec<String>, limit: Duration) -> Result<Self, UserError> {
         if limit.is_zero() || limit > LONGEST_FREEZE {
-            let most = LONGEST_FREEZE.as_secs();
-            let text =
-                format!("the limit of a freeze must be above 0, and at most {most}s: requests would fail after that");
-            return Err(UserError::new(ErrorCode::ValidationFailed, text));
+            return Err(FreezeError::LimitOutOfRange { most_seconds: LONGEST_FREEZE.as_secs() }.into());
         }
         if other_volumes.len() >= Staging::MOST_VOLUMES {
-            let most = Staging::MOST_VOLUMES;
-            let text =
-                format!("one freeze takes at most {most} volumes; back them up one by one with `jaco volume backup`");
-            return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+            return Err(FreezeError::TooManyVolumes { most: Staging::MOST_VOLUMES }.into());
         }
         Ok(FrozenBackup { other_volumes, limit })
     }

@@ -1,13 +1,90 @@
 //! Backs up, restores, moves and removes the volumes of this node.
 //!
-//! The node's [`Disk`] and its [`Peers`] are behind traits, so the whole protocol of a move runs in one process.
+//! A volume lies on the disk of one node, and nothing replicates it. The danger is therefore a container that starts on
+//! the wrong data, such as an empty volume or the one that a move has left, and takes writes there. The node's [`Disk`]
+//! and its [`Peers`] are behind traits, so the whole protocol of a move runs in one process.
 //!
-//! Invariants:
-//! - a command that is cut off anywhere changes no valid copy, and its services start again;
-//! - the old volume counts until one transaction commits a move. Its services stay stopped from the last round until it is certain
-//!   whether that has happened, also when the client has gone.
+//! # Records, ledgers and holds
+//!
+//! - The **record** ([`jaco_types::VolumeCopy`], in the store, from feature level 7) says which copy counts. A copy is
+//!   a volume on one node. It is *valid* or *older*, may be *written*, and names the replicas whose data it is. The
+//!   scheduler places a replica at its valid copy. The runtime checks the record again before each start, because a
+//!   move may have overtaken the scheduler's plan.
+//! - The **ledger** is the runtime's file beside a volume. It says what is on this disk, also when the node's view of
+//!   the store is old. It names the project files that were unpacked there, and has one of four phases:
+//!
+//!   ```text
+//!   New        no container has run on it, so its content may be replaced
+//!   InUse      it may hold data; no move overwrites it
+//!   Receiving  a move or a restore has not filled it yet; no container starts on it
+//!   Moved      it is the old or the new end of a move; a container starts only after a leader has
+//!              confirmed the records, and that start makes it InUse
+//!   ```
+//!
+//! - A **hold** ([`Hold`]) makes the runtime stop the containers on some volumes, and keep them stopped. It first waits
+//!   for the jobs on them. It is in memory only and ends when it is dropped, so no dead command keeps a service down.
+//!
+//! # A move
+//!
+//! The API checks the operator's rights, and takes the [`Command`] to the old node, which leads the move.
+//!
+//! ```text
+//!    old node (sender.rs, commit.rs)                new node (receiver.rs)
+//! 1  plans the move
+//! 2  opens and measures    -- Start ------------>   refuses if it has a valid copy, or no room; pulls the
+//!                          <- Ready -------------   images; empties its volume: Receiving
+//! 3  1 to 5 rounds while   -- Data, RoundEnd --->   writes the changes, and syncs
+//!    the services run      <- RoundOnDisk -------
+//! 4  checks the plan, and takes the hold
+//! 5  the last round        -- as in 3 ---------->   has an exact copy
+//! 6  its ledger: Moved     -- Data, LedgerEnd -->   stores the same ledger: Moved
+//!                          <- LedgerOnDisk ------
+//! 7  checks the plan, commits, and drops the hold
+//! ```
+//!
+//! The scheduler's [`jaco_scheduler::intent::VolumeMove`] is the plan of step 1: the services on the volume, their
+//! other volumes, and so on. Each volume has a call of its own, and all of them finish a step before the next begins.
+//! `jaco_archive` makes and applies the rounds, in a helper container, as the daemon may not read volumes. A round has
+//! only the blocks that differ from the round before, which keeps the stop from step 4 on short. In step 6 a ledger
+//! that is `New` stays so, as its volume has no data to protect.
+//!
+//! The commit is one transaction of the scheduler. It makes the old records older and the new ones valid, and deletes
+//! the replicas on the old node. The scheduler then creates them again beside their data. The old volume stays on its
+//! disk until an operator removes it, or a move back replaces it.
+//!
+//! # Invariants
+//!
+//! - The old copy counts until the commit, and the new one from then on. Two valid copies would each get some writes.
+//! - The commit comes after the new node has everything on its disk. Otherwise a power cut there would lose data.
+//! - The hold lasts from before the last round until it is certain whether the commit has happened. A write to the old
+//!   copy in that time would be lost. So step 7 goes on when the client has gone, unlike the steps before it.
+//! - One command at a time has a volume open, so no restore or removal comes between the steps.
+//!
+//! # When a move is cut off
+//!
+//! - Before step 7, by the client, the network or the death of either daemon: the old copy is still the valid one. The
+//!   hold ends, and the services go on with that copy. The next move empties what has arrived on the new node.
+//! - In step 7, without an answer to the commit: the transaction may still arrive. The old node keeps the hold, and
+//!   proposes a second transaction that excludes the first. It returns when the store has one of the two.
+//! - In step 6 or 7, by the death of the old daemon: the hold is gone, and the next daemon's view may lack the commit.
+//!   The phase `Moved` makes it ask a leader before it starts a container on the old copy.
+//!
+//! # The other commands, and the files
+//!
+//! A backup reads under a hold, unless a `pre_backup` command has run. A restore takes a hold, and keeps the present
+//! content aside unless told not to. It replaces nothing before the whole archive has arrived, and the runtime finishes
+//! an exchange that a crash has cut off. A removal deletes the volume, and then its record. These three are in this
+//! file.
+//!
+//! `command.rs` defines the commands, `node.rs` the traits, `output.rs` the stream of answers, and `error.rs` the
+//! failures. `rounds.rs` decides how many rounds are made. `making.rs` finds the volume that a restore writes to.
+//! `staging.rs` and `frozen_backup.rs` copy volumes as of one moment without stopping a container. `previews.rs`
+//! deletes the data of ended previews, and `compose.rs` finds the volumes that docker compose has left.
 
+mod command;
 mod commit;
+mod compose;
+mod error;
 mod frozen_backup;
 mod making;
 mod node;
@@ -20,7 +97,6 @@ mod staging;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,65 +105,21 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
 use jaco_scheduler::intent::forget_copy;
 use jaco_state::{Retry, Store, UpdateError, View, update};
-use jaco_types::{DeploymentName, ErrorCode, Hostname, NodeId, UserError};
+use jaco_types::{DeploymentName, NodeId, UserError};
 use tokio_util::task::TaskTracker;
 
+pub use command::{Command, Restore, Verb};
+pub use error::cut_off;
 pub use frozen_backup::FrozenBackup;
 pub use jaco_archive::{Room, Round};
 pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Settled, Staged};
 pub use output::Output;
 pub use staging::Staging;
 
+use error::CutOff;
+
 /// A client that neither sends nor takes data for this long must not keep a service stopped.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
-
-/// An operator's command for one volume of this node.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Command {
-    /// The volume's name in the engine.
-    pub volume: String,
-    /// What to do with it.
-    pub verb: Verb,
-    /// The operator, whose rights were checked.
-    pub identity: String,
-}
-
-impl Command {
-    /// All volumes that it works on.
-    pub fn volumes(&self) -> Vec<String> {
-        let others = match &self.verb {
-            Verb::FrozenBackup(backup) => backup.other_volumes(),
-            Verb::Backup | Verb::Restore(_) | Verb::Move(_) | Verb::Remove | Verb::CopyFromCompose(_) => &[],
-        };
-        std::iter::once(&self.volume).chain(others).cloned().collect()
-    }
-}
-
-/// What a command does.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Verb {
-    /// Answers with the volume's archive.
-    Backup,
-    /// Answers with its archive and those of further volumes, as of one moment, and stops no container.
-    FrozenBackup(FrozenBackup),
-    /// Replaces its content by an archive.
-    Restore(Restore),
-    /// Moves it to this node, with its services and their other volumes.
-    Move(Hostname),
-    /// Deletes it.
-    Remove,
-    /// Makes it as a copy of this volume of docker compose.
-    CopyFromCompose(Box<v1::ComposeVolume>),
-}
-
-/// The choices of a restore.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Restore {
-    /// The content that it replaces is not kept.
-    pub discards_content: bool,
-    /// While no deployment has this name, a missing volume is made for its first apply.
-    pub deployment: Option<DeploymentName>,
-}
 
 /// The volumes of one node. Cheap to clone.
 #[derive(Clone)]
@@ -98,11 +130,6 @@ pub struct Volumes {
     peers: Arc<dyn Peers>,
     /// Each task ends when its answers are dropped; one that commits a move, when that is decided or the store has stopped.
     tasks: TaskTracker,
-}
-
-/// The error for data or a call that has ended too early.
-pub fn cut_off(text: impl Into<String>) -> UserError {
-    UserError::new(ErrorCode::Unreachable, text)
 }
 
 impl Volumes {
@@ -116,42 +143,10 @@ impl Volumes {
         self.disk.list().await
     }
 
-    /// The volumes that docker compose has made on this node for these projects or with these names, and those of other
-    /// projects that look like them.
-    pub async fn of_compose(
-        &self,
-        wanted: &v1::ComposeVolumesRequest,
-    ) -> Result<v1::ComposeVolumesResponse, UserError> {
-        // One is enough to stop an apply, and each costs several calls of the engine while that waits.
-        const MAX_OTHER_PROJECTS: usize = 8;
-        let mut volumes = Vec::new();
-        for project in &wanted.projects {
-            volumes.extend(self.disk.of_compose(project).await?);
-        }
-        for name in &wanted.names {
-            if volumes.iter().all(|volume| volume.name != *name)
-                && let Some(project) = self.disk.compose_project_of(name).await?
-            {
-                volumes.extend(self.disk.of_compose(&project).await?.into_iter().filter(|volume| volume.name == *name));
-            }
-        }
-        let (mut projects, mut from_folder, mut with_key) = (BTreeSet::new(), Vec::new(), Vec::new());
-        for folder in &wanted.folders {
-            projects.extend(self.disk.compose_projects_from(folder).await?);
-        }
-        for project in projects.iter().filter(|project| !wanted.projects.contains(project)).take(MAX_OTHER_PROJECTS) {
-            from_folder.extend(self.disk.of_compose(project).await?);
-        }
-        for key in &wanted.keys {
-            with_key.extend(self.disk.of_compose_with_key(key).await?);
-        }
-        with_key.retain(|volume| !wanted.projects.contains(&volume.project));
-        Ok(v1::ComposeVolumesResponse { volumes, from_folder, with_key })
-    }
-
     /// Starts a command. `archive` is read by a restore only. The last answer is `done` or an error.
     pub fn start(&self, command: Command, archive: Pieces<'static>) -> Answers<v1::VolumeEvent> {
-        let ((output, events), volumes) = (Output::new(), self.clone());
+        let (output, events) = Output::new();
+        let volumes = self.clone();
         self.tasks.spawn(async move {
             let ended = volumes.carry_out(&command, archive, &output).await;
             output.end(ended.map(|()| v1::volume_event::Event::Done(v1::volume_event::Done {}).into())).await;
@@ -164,7 +159,8 @@ impl Volumes {
         &self,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
     ) -> Answers<v1::ReceiveVolumeResponse> {
-        let ((output, confirmations), volumes) = (Output::new(), self.clone());
+        let (output, confirmations) = Output::new();
+        let volumes = self.clone();
         self.tasks.spawn(async move {
             output.end(output.while_wanted(receiver::receive(&volumes, messages, &output)).await).await;
         });
@@ -216,6 +212,7 @@ impl Volumes {
             Verb::Move(to) => {
                 let copied = output.while_wanted(sender::copy(self, name, to, output)).await?;
                 output.progress("committing the move", 0);
+                // `copied` has the hold, which must last until the commit is decided. So this goes on without the client.
                 commit::commit(&*self.store, &copied.decision, &command.identity).await
             }
         }
@@ -254,7 +251,7 @@ impl Volumes {
         output.progress("copying, with its services stopped", 0);
         let archive = stream::try_unfold(archive, |mut archive| async move {
             let piece = tokio::time::timeout(SILENCE_LIMIT, archive.try_next()).await;
-            let piece = piece.map_err(|_| cut_off("the client stopped sending data, so nothing was changed"))??;
+            let piece = piece.map_err(|_| CutOff::ClientSendsNothing)??;
             Ok(piece.map(|piece| (piece, archive)))
         });
         volume.restore(archive.boxed()).await

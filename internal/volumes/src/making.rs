@@ -6,9 +6,11 @@ use jaco_scheduler::intent::VolumeMove;
 use jaco_scheduler::{namesake_on, node_name};
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, ErrorCode, NodeId, NodeState, NodeStatus, Placeholder, UserError,
-    VolumeCopy, VolumeName, VolumeSpec,
+    Deployment, DeploymentName, DeploymentSpec, NodeId, NodeState, NodeStatus, Placeholder, VolumeCopy, VolumeName,
+    VolumeSpec,
 };
+
+use crate::error::TargetError;
 
 /// What a restore writes to.
 pub(crate) struct Target<'v> {
@@ -18,25 +20,26 @@ pub(crate) struct Target<'v> {
     pub(crate) spec: Option<Cow<'v, DeploymentSpec>>,
 }
 
-/// `named` and `deployment` are those that the operator has named. Errors: `conflict` when the restore would take the place of data that
+/// `named` and `deployment` are those that the operator has named. It refuses a restore that would take the place of data that
 /// the operator has not named.
 pub(crate) fn target<'v>(
     view: &'v View,
     named: &str,
     node: NodeId,
     deployment: Option<&DeploymentName>,
-) -> Result<Target<'v>, UserError> {
-    let conflict = |text| Err(UserError::new(ErrorCode::Conflict, text));
+) -> Result<Target<'v>, TargetError> {
     let volume = namesake_on(view, named, node).map_or_else(|| named.to_owned(), |copy| copy.volume);
-    let has_data = |copy: &&VolumeCopy| copy.is_written || !copy.writers.is_empty();
-    if let Some(copy) = view.copy_on(&volume, node).filter(has_data).filter(|_| volume != named) {
-        let name = copy.name();
-        return conflict(format!(
-            "on that node the volume is {name}, which has other data; name another node, or run `jaco volume remove {name}`"
-        ));
+    let has_other_name_here = volume != named;
+    if has_other_name_here
+        && let Some(copy) = view.copy_on(&volume, node)
+        && (copy.is_written || !copy.writers.is_empty())
+    {
+        return Err(TargetError::NamesakeHasData { name: copy.name() });
     }
-    if let Some(copy) = view.unnamed_copy(named).filter(|copy| copy.has_unknown_path()) {
-        return conflict(format!("{} cannot be restored: {}", copy.name(), copy.ways_out()));
+    if let Some(copy) = view.unnamed_copy(named)
+        && copy.has_unknown_path()
+    {
+        return Err(TargetError::UnknownPath { name: copy.name(), ways_out: copy.ways_out() });
     }
     if let Some(spec) = VolumeMove::owner(view, named) {
         return Ok(Target { spec: Some(with_name_filled(view, spec, named, &volume)), volume });
@@ -45,9 +48,9 @@ pub(crate) fn target<'v>(
     let is_up =
         |node: NodeId| view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state != NodeState::Down);
     let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_older && is_up(copy.node);
-    if let Some(copy) = view.copies_of(named).find(is_unseen).filter(|_| view.copy_on(named, node).is_none()) {
-        let (name, host) = (copy.name(), node_name(view, copy.node));
-        return conflict(format!("{name} is on {host}; restore it there, or remove that copy first"));
+    let is_new_here = view.copy_on(named, node).is_none();
+    if is_new_here && let Some(copy) = view.copies_of(named).find(is_unseen) {
+        return Err(TargetError::OnOtherNode { name: copy.name(), host: node_name(view, copy.node) });
     }
     let spec = deployment.and_then(|deployment| before_first_apply(view, named, deployment));
     Ok(Target { volume, spec: spec.map(Cow::Owned) })
@@ -57,7 +60,8 @@ pub(crate) fn target<'v>(
 fn with_name_filled<'v>(view: &View, spec: &'v DeploymentSpec, named: &str, here: &str) -> Cow<'v, DeploymentSpec> {
     let is_pattern = |key: &&VolumeName| Placeholder::is_in(&spec.engine_volume(key)) && spec.is_volume_of(key, named);
     let mut filled = Cow::Borrowed(spec);
-    if let Some(key) = spec.volumes.keys().find(is_pattern).filter(|_| view.copies_of(named).next().is_some()) {
+    let has_record = view.copies_of(named).next().is_some();
+    if has_record && let Some(key) = spec.volumes.keys().find(is_pattern) {
         filled.to_mut().volumes.entry(key.clone()).or_default().literal_name = Some(here.to_owned());
     }
     filled
@@ -89,7 +93,7 @@ mod tests {
     use jaco_testkit::{
         cluster_meta, cluster_store, deployed, deployment_name, deployment_spec, service, service_name,
     };
-    use jaco_types::{ClusterMeta, Mount, Writer};
+    use jaco_types::{ClusterMeta, ErrorCode, Mount, UserError, Writer};
 
     use super::*;
 

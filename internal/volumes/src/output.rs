@@ -5,8 +5,9 @@ use jaco_proto::v1;
 use jaco_types::UserError;
 use tokio::sync::mpsc;
 
+use crate::SILENCE_LIMIT;
+use crate::error::CutOff;
 use crate::node::{Answers, Pieces};
-use crate::{SILENCE_LIMIT, cut_off};
 
 /// Answers that wait for the caller.
 const QUEUED: usize = 4;
@@ -40,7 +41,7 @@ impl<T: Send + 'static> Output<T> {
     pub async fn while_wanted<R>(&self, work: impl Future<Output = Result<R, UserError>>) -> Result<R, UserError> {
         tokio::select! {
             biased;
-            () = self.0.closed() => Err(cut_off("the caller has gone")),
+            () = self.0.closed() => Err(CutOff::CallerGone.into()),
             result = work => result,
         }
     }
@@ -50,7 +51,7 @@ impl Output<v1::VolumeEvent> {
     /// Sends an event of a backup, unless the client has stopped taking them.
     pub(crate) async fn send_in_time(&self, event: v1::volume_event::Event) -> Result<(), UserError> {
         let sent = tokio::time::timeout(SILENCE_LIMIT, self.send(event.into())).await;
-        sent.map_err(|_| cut_off("the client stopped taking data, so the backup is incomplete"))
+        sent.map_err(|_| CutOff::ClientTakesNothing.into())
     }
 
     pub(crate) async fn send_archive(&self, mut archive: Pieces<'_>) -> Result<(), UserError> {

@@ -30,7 +30,8 @@ impl Volumes {
 
     /// Deletes the data of each ended preview whose containers here are gone. A failure keeps no other preview waiting.
     pub async fn clear_ended_previews(&self) -> Result<(), UserError> {
-        let (view, mut result) = (self.store.view(), Ok(()));
+        let view = self.store.view();
+        let mut result = Ok(());
         for preview in view.list::<Preview>().filter(|preview| self.must_clear(&view, preview)) {
             result = result.and(self.clear(preview).await);
         }
@@ -38,10 +39,16 @@ impl Volumes {
     }
 
     fn must_clear(&self, view: &View, preview: &Preview) -> bool {
+        if !preview.has_ended {
+            return false;
+        }
+        let has_replica_here = view.nodes_of_preview(preview).any(|node| node == self.node);
+        if has_replica_here {
+            return false;
+        }
+        let was_cleared = preview.cleared_by.contains(&self.node);
         let has_data = || view.on_node::<VolumeCopy>(self.node).any(|copy| view.is_data_of(preview, copy));
-        preview.has_ended
-            && !view.nodes_of_preview(preview).any(|node| node == self.node)
-            && (!preview.cleared_by.contains(&self.node) || has_data())
+        !was_cleared || has_data()
     }
 
     async fn clear(&self, ended: &Preview) -> Result<(), UserError> {

@@ -8,11 +8,12 @@ use jaco_proto::v1;
 use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
 use jaco_proto::v1::receive_volume_response::Step;
 use jaco_scheduler::intent::VolumeMove;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 
+use crate::Volumes;
+use crate::error::{CutOff, ReceiveError};
 use crate::node::Pieces;
 use crate::output::Output;
-use crate::{Volumes, cut_off};
 
 type Messages = BoxStream<'static, v1::ReceiveVolumeRequest>;
 
@@ -29,14 +30,15 @@ pub(crate) async fn receive(
     let Some(Message::Start(Start { engine_name, needed_bytes })) =
         messages.next().await.and_then(|first| first.message)
     else {
-        return Err(incomplete());
+        return Err(CutOff::Incomplete.into());
     };
     let view = volumes.store.linearizable_view().await.map_err(|error| error.user_error())?;
-    let spec = VolumeMove::owner(&view, &engine_name).cloned();
-    let spec = spec.ok_or_else(|| UserError::new(ErrorCode::Conflict, format!("no service mounts {engine_name}")))?;
+    let Some(spec) = VolumeMove::owner(&view, &engine_name).cloned() else {
+        return Err(ReceiveError::NotMounted { volume: engine_name }.into());
+    };
     // The sender may have planned its move just before another one committed. The ledger does not tell a move's new end from its old one.
     if view.copy_on(&engine_name, volumes.node).is_some_and(|copy| copy.is_written && !copy.writers.is_empty()) {
-        return Err(UserError::new(ErrorCode::Conflict, format!("it has a valid copy of {engine_name} already")));
+        return Err(ReceiveError::HasValidCopy { volume: engine_name }.into());
     }
     drop(view);
     // An older copy makes way for the move, but not for one that cannot fit.
@@ -57,27 +59,19 @@ pub(crate) async fn receive(
     while let Some(piece) = pieces.try_next().await? {
         ledger.extend_from_slice(&piece);
         if ledger.len() > MAX_FRAME_BYTES {
-            return Err(UserError::new(ErrorCode::RequestTooLarge, "the volume's list of project files is too long"));
+            return Err(ReceiveError::LedgerTooLong.into());
         }
     }
     volume.take_over(&ledger).await?;
     Ok(confirmation(Step::LedgerOnDisk))
 }
 
-fn check_room(needed_bytes: u64, free_bytes: u64) -> Result<(), UserError> {
-    let needed_bytes = Room::needed_for(needed_bytes);
-    if needed_bytes <= free_bytes {
-        return Ok(());
+fn check_room(used_bytes: u64, free_bytes: u64) -> Result<(), ReceiveError> {
+    let needed_bytes = Room::needed_for(used_bytes);
+    if needed_bytes > free_bytes {
+        return Err(ReceiveError::NoRoom { needed_bytes, free_bytes });
     }
-    let (needed, free) = (needed_bytes.div_ceil(1 << 20), free_bytes >> 20);
-    let text = format!(
-        "it has {free} MiB free for volumes, and the move needs {needed} MiB; make room, or choose another node"
-    );
-    Err(UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", needed_bytes).with("free_bytes", free_bytes))
-}
-
-fn incomplete() -> UserError {
-    cut_off("the data was cut off, so nothing was changed")
+    Ok(())
 }
 
 /// The data up to its end, which is stored in `end`.
@@ -89,7 +83,7 @@ fn until_end<'a>(messages: &'a mut Messages, end: &'a mut Option<Message>) -> Pi
                 *end = Some(last);
                 Ok(None)
             }
-            Some(Message::Start(_)) | None => Err(incomplete()),
+            Some(Message::Start(_)) | None => Err(CutOff::Incomplete.into()),
         }
     };
     stream::try_unfold((messages, end), next).boxed()

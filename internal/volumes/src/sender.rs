@@ -3,18 +3,20 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_archive::Round;
 use jaco_proto::v1;
 use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
 use jaco_proto::v1::receive_volume_response::Step;
-use jaco_types::{ErrorCode, Hostname, Node, UserError};
+use jaco_types::{ErrorCode, Hostname, Node, UserError, VolumeCopy};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::Volumes;
 use crate::commit::Decision;
+use crate::error::{CutOff, MoveError};
 use crate::node::{Answers, Hold, OpenVolume, Pieces};
 use crate::output::Output;
 use crate::rounds::LiveRounds;
-use crate::{Volumes, cut_off};
 
 /// The ledger travels in pieces of this size.
 const LEDGER_PIECE: usize = 256 * 1024;
@@ -59,12 +61,12 @@ pub(crate) async fn copy(
     let mut transfers = begin(volumes, &names, &decision.to).await?;
     let mut rounds = LiveRounds::default();
     while rounds.need_another() {
-        rounds.note(round(&mut transfers, false, output).await?);
+        rounds.note(send_round(&mut transfers, Round::Live, output).await?);
     }
     // The services must not be stopped in vain.
     decision.check(&volumes.store.view())?;
     let hold = volumes.hold(&names, output).await?;
-    round(&mut transfers, true, output).await?;
+    send_round(&mut transfers, Round::Last, output).await?;
     for Transfer { volume, receiver } in &mut transfers {
         let ledger = volume.hand_over().await?;
         let pieces: Vec<_> = ledger.chunks(LEDGER_PIECE).map(|piece| Ok(piece.to_vec().into())).collect();
@@ -75,7 +77,8 @@ pub(crate) async fn copy(
 
 /// Opens the volumes on both nodes. The new node has checked its room for all of them before the first byte is sent.
 async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Transfer>, UserError> {
-    let (mut opened, mut needed_bytes) = (Vec::new(), 0);
+    let mut opened = Vec::new();
+    let mut needed_bytes = 0;
     for name in names {
         let mut volume = match volumes.disk.open(name).await {
             Err(error) if error.code == ErrorCode::VolumeNotFound && is_still_to_make(volumes, name, to) => continue,
@@ -90,30 +93,35 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
         let start = Message::Start(Start { engine_name: name.clone(), needed_bytes });
         let all = stream::iter([start]).chain(stream::poll_fn(move |context| queued.poll_recv(context)));
         let all = all.map(|message| v1::ReceiveVolumeRequest { message: Some(message) }).boxed();
-        let mut answers = volumes.peers.receive(to, all).await.map_err(of_new_node)?;
+        let mut answers = volumes.peers.receive(to, all).await.map_err(MoveError::NewNode)?;
         confirmation(&mut answers, Step::Ready).await?;
         transfers.push(Transfer { volume, receiver: Receiver { messages, answers } });
     }
     Ok(transfers)
 }
 
-/// Whether a volume has never had data on either node, such as one that a release adds. Its replica makes it on the new node.
+/// Whether a volume has never had data on either node, such as one that a new revision adds. Its replica makes it on the new node.
 /// An anonymous volume that no container mounts does not hold up the move either.
 fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
     let view = volumes.store.view();
-    let is_needed =
-        |copy: &jaco_types::VolumeCopy| copy.is_written && (copy.owner.is_none() || !copy.writers.is_empty());
-    view.records_volumes() && ![volumes.node, to.id].iter().any(|node| view.copy_on(name, *node).is_some_and(is_needed))
+    let is_needed = |copy: &VolumeCopy| {
+        let is_unmounted_anonymous = copy.owner.is_some() && copy.writers.is_empty();
+        copy.is_written && !is_unmounted_anonymous
+    };
+    let has_needed_copy = |node| view.copy_on(name, node).is_some_and(is_needed);
+    view.records_volumes() && !has_needed_copy(volumes.node) && !has_needed_copy(to.id)
 }
 
 /// Sends the changes of all volumes, and returns how long that took.
-async fn round(
+async fn send_round(
     transfers: &mut [Transfer],
-    is_last: bool,
+    round: Round,
     output: &Output<v1::VolumeEvent>,
 ) -> Result<Duration, UserError> {
+    let is_last = round == Round::Last;
     let doing = if is_last { "copying the rest, with its services stopped" } else { "copying while its services run" };
-    let (began, mut bytes) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut bytes = 0;
     for Transfer { volume, receiver } in transfers {
         let changes = volume.changes().await?.inspect_ok(|piece| {
             bytes += piece.len() as u64;
@@ -140,14 +148,9 @@ impl Receiver {
 }
 
 async fn confirmation(answers: &mut Answers<v1::ReceiveVolumeResponse>, step: Step) -> Result<(), UserError> {
-    let answer = answers.try_next().await.map_err(of_new_node)?;
-    if answer.is_some_and(|answer| answer.step() == step) {
-        Ok(())
-    } else {
-        Err(of_new_node(cut_off("it has ended the call")))
+    let answer = answers.try_next().await.map_err(MoveError::NewNode)?;
+    if answer.is_none_or(|answer| answer.step() != step) {
+        return Err(MoveError::NewNode(CutOff::Unconfirmed.into()).into());
     }
-}
-
-fn of_new_node(error: UserError) -> UserError {
-    UserError { message: format!("nothing was moved, because of the new node: {}", error.message), ..error }
+    Ok(())
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use jaco_archive::{Room, Round};
-use jaco_types::{ErrorCode, UserError, size_text};
+use jaco_types::UserError;
 use tokio::time::Instant;
 
+use crate::error::FreezeError;
 use crate::node::{Disk, Settled, Staged};
 use crate::rounds::{LiveRounds, SHORT_ROUND};
 
@@ -122,16 +123,11 @@ impl Staging {
 }
 
 /// A full disk would make the other services of the node fail.
-fn check_room(rooms: &[Room]) -> Result<(), UserError> {
-    let needed = Room::needed_for(rooms.iter().map(|room| room.used_bytes).sum());
-    let free = rooms.iter().map(|room| room.free_bytes).min().unwrap_or(0);
-    if needed <= free {
-        return Ok(());
+fn check_room(rooms: &[Room]) -> Result<(), FreezeError> {
+    let needed_bytes = Room::needed_for(rooms.iter().map(|room| room.used_bytes).sum());
+    let free_bytes = rooms.iter().map(|room| room.free_bytes).min().unwrap_or(0);
+    if needed_bytes > free_bytes {
+        return Err(FreezeError::NoRoom { needed_bytes, free_bytes });
     }
-    let text = format!(
-        "a backup with `--freeze` needs {} for a copy on the volume's node, which has {} free; make room, or leave `--freeze` out",
-        size_text(needed),
-        size_text(free)
-    );
-    Err(UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", needed).with("free_bytes", free))
+    Ok(())
 }

@@ -7,6 +7,7 @@ mod rig;
 use std::sync::atomic::Ordering;
 
 use jaco_proto::v1::volume_event::Event;
+use jaco_types::ErrorCode;
 use tokio::time::sleep;
 
 use self::rig::{Commit, NAMES, NEW, OLD, Rig};
@@ -145,6 +146,16 @@ async fn a_move_goes_on_without_a_volume_only_if_that_never_had_data() {
         assert_eq!(ended(rig.start(a_move(), [])).await.is_ok(), !is_written);
         assert_eq!(rig.data_node(), node);
     }
+}
+
+#[test]
+fn a_refusal_of_the_new_node_keeps_its_code_and_details() {
+    let no_room = error::ReceiveError::NoRoom { needed_bytes: 1_500_000, free_bytes: 1_400_000 };
+    let text = "nothing was moved, because of the new node: it has 1 MiB free for volumes, and the move needs 2 MiB; \
+                make room, or choose another node";
+    let expected =
+        UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", 1_500_000).with("free_bytes", 1_400_000);
+    assert_eq!(UserError::from(error::MoveError::NewNode(no_room.into())), expected);
 }
 
 /// Its sender has planned it just before another move committed.

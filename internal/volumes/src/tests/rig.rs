@@ -10,7 +10,7 @@ use jaco_state::{
     BoxFuture, Leadership, MemoryStore, ProposeError, TooManyWatchers, Transaction, View, WatchFrom, Watcher,
 };
 use jaco_testkit::{cluster_store, deployed, deployment_name, deployment_spec, service, service_name};
-use jaco_types::{ClusterMeta, DeploymentSpec, Mount, Node, VolumeCopy, VolumeName, Writer};
+use jaco_types::{ClusterMeta, DeploymentSpec, ErrorCode, Mount, Node, VolumeCopy, VolumeName, Writer};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

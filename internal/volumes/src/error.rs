@@ -1,0 +1,135 @@
+//! Says why a command on a volume has failed, and gives each failure its code, advice and details.
+
+use jaco_types::{ErrorCode, UserError, size_text};
+
+/// The error for data or a call that has ended too early.
+pub fn cut_off(text: impl Into<String>) -> UserError {
+    UserError::new(ErrorCode::Unreachable, text)
+}
+
+/// Why data or a call has ended too early.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CutOff {
+    #[error("the caller has gone")]
+    CallerGone,
+    #[error("the client stopped sending data, so nothing was changed")]
+    ClientSendsNothing,
+    #[error("the client stopped taking data, so the backup is incomplete")]
+    ClientTakesNothing,
+    /// The old node's messages have ended within a step of a move, or are out of order.
+    #[error("the data was cut off, so nothing was changed")]
+    Incomplete,
+    /// The new node has not confirmed a step of a move.
+    #[error("it has ended the call")]
+    Unconfirmed,
+}
+
+impl From<CutOff> for UserError {
+    fn from(error: CutOff) -> Self {
+        cut_off(error.to_string())
+    }
+}
+
+/// Why the old node has not moved a volume.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MoveError {
+    #[error("the deployment has changed meanwhile, so nothing was moved; try again")]
+    PlanChanged,
+    /// The commit got no answer, and another transaction has made sure that it never takes effect.
+    #[error("the cluster lost its leader while the move was committed, so nothing was moved; try again")]
+    CalledOff,
+    #[error("nothing was moved, because of the new node: {}", .0.message)]
+    NewNode(UserError),
+}
+
+impl From<MoveError> for UserError {
+    fn from(error: MoveError) -> Self {
+        let message = error.to_string();
+        match error {
+            MoveError::PlanChanged | MoveError::CalledOff => UserError::new(ErrorCode::Conflict, message),
+            MoveError::NewNode(cause) => UserError { message, ..cause },
+        }
+    }
+}
+
+/// Why the new node refuses a move. The texts follow that of [`MoveError::NewNode`], so "it" is that node.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReceiveError {
+    #[error("no service mounts {volume}")]
+    NotMounted { volume: String },
+    #[error("it has a valid copy of {volume} already")]
+    HasValidCopy { volume: String },
+    #[error(
+        "it has {} MiB free for volumes, and the move needs {} MiB; make room, or choose another node",
+        .free_bytes >> 20,
+        .needed_bytes.div_ceil(1 << 20)
+    )]
+    NoRoom { needed_bytes: u64, free_bytes: u64 },
+    #[error("the volume's list of project files is too long")]
+    LedgerTooLong,
+}
+
+impl From<ReceiveError> for UserError {
+    fn from(error: ReceiveError) -> Self {
+        let message = error.to_string();
+        match error {
+            ReceiveError::NotMounted { .. } | ReceiveError::HasValidCopy { .. } => {
+                UserError::new(ErrorCode::Conflict, message)
+            }
+            ReceiveError::NoRoom { needed_bytes, free_bytes } => disk_full(message, needed_bytes, free_bytes),
+            ReceiveError::LedgerTooLong => UserError::new(ErrorCode::RequestTooLarge, message),
+        }
+    }
+}
+
+/// Why a restore has no volume to write to. `name` is that by which commands take a copy.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TargetError {
+    /// The volume is named after its node, and the one of this node has data.
+    #[error(
+        "on that node the volume is {name}, which has other data; name another node, or run \
+         `jaco volume remove {name}`"
+    )]
+    NamesakeHasData { name: String },
+    #[error("{name} cannot be restored: {ways_out}")]
+    UnknownPath { name: String, ways_out: String },
+    #[error("{name} is on {host}; restore it there, or remove that copy first")]
+    OnOtherNode { name: String, host: String },
+}
+
+impl From<TargetError> for UserError {
+    fn from(error: TargetError) -> Self {
+        UserError::new(ErrorCode::Conflict, error.to_string())
+    }
+}
+
+/// Why volumes cannot be copied in a freeze.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FreezeError {
+    #[error("the limit of a freeze must be above 0, and at most {most_seconds}s: requests would fail after that")]
+    LimitOutOfRange { most_seconds: u64 },
+    #[error("one freeze takes at most {most} volumes; back them up one by one with `jaco volume backup`")]
+    TooManyVolumes { most: usize },
+    #[error(
+        "a backup with `--freeze` needs {} for a copy on the volume's node, which has {} free; make room, or leave \
+         `--freeze` out",
+        size_text(*.needed_bytes),
+        size_text(*.free_bytes)
+    )]
+    NoRoom { needed_bytes: u64, free_bytes: u64 },
+}
+
+impl From<FreezeError> for UserError {
+    fn from(error: FreezeError) -> Self {
+        let message = error.to_string();
+        match error {
+            FreezeError::LimitOutOfRange { .. } => UserError::new(ErrorCode::ValidationFailed, message),
+            FreezeError::TooManyVolumes { .. } => UserError::new(ErrorCode::RequestTooLarge, message),
+            FreezeError::NoRoom { needed_bytes, free_bytes } => disk_full(message, needed_bytes, free_bytes),
+        }
+    }
+}
+
+fn disk_full(message: String, needed_bytes: u64, free_bytes: u64) -> UserError {
+    UserError::new(ErrorCode::DiskFull, message).with("needed_bytes", needed_bytes).with("free_bytes", free_bytes)
+}
