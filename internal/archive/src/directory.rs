@@ -40,10 +40,14 @@ impl<'a> Directory<'a> {
     /// Writes an entry in place of whatever has its path. An existing directory keeps its content.
     pub(crate) fn put(&mut self, entry: &Entry, content: &mut dyn Read) -> io::Result<()> {
         let path = self.locate(&entry.path)?;
-        if !(entry.kind == EntryKind::Directory && path.symlink_metadata().is_ok_and(|found| found.is_dir())) {
-            fs::create_dir_all(
-                path.parent().filter(|_| path != self.root).ok_or_else(|| invalid("the root is no directory"))?,
-            )?;
+        let stays_directory =
+            entry.kind == EntryKind::Directory && path.symlink_metadata().is_ok_and(|found| found.is_dir());
+        if !stays_directory {
+            let parent = match path.parent() {
+                Some(parent) if path != self.root => parent,
+                Some(_) | None => return Err(invalid("the root is no directory")),
+            };
+            fs::create_dir_all(parent)?;
             remove(&path)?;
         }
         match &entry.kind {

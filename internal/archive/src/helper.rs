@@ -110,7 +110,7 @@ fn perform(
             | Operation::RestoreFile
             | Operation::FinishRestore
     );
-    let _lock = File::open(&root).ok().filter(|root| is_exclusive && root.lock().is_ok());
+    let _lock = if is_exclusive { lock(&root).ok() } else { None };
     match operation {
         Operation::Clear => clear(&root)?,
         Operation::Fill => clear(&root).and_then(|()| tarball::unpack(&root, &mut body))?,
@@ -131,10 +131,18 @@ fn perform(
     answer.flush().map(|()| seeded)
 }
 
+/// The lock lasts until the file is dropped.
+fn lock(root: &Path) -> io::Result<File> {
+    let directory = File::open(root)?;
+    directory.lock()?;
+    Ok(directory)
+}
+
 fn write_secrets(root: &Path, archive: impl Read) -> io::Result<()> {
     let mut directory = Directory::new(root);
     tarball::read(archive, |entry, content| {
-        let (path, mut value) = (directory.locate(&entry.path)?, Vec::new());
+        let path = directory.locate(&entry.path)?;
+        let mut value = Vec::new();
         content.read_to_end(&mut value)?;
         match fs::read(&path) {
             Ok(present) if present == value => Ok(()),

@@ -37,11 +37,38 @@ pub enum Round {
     Last,
 }
 
+/// The `ctime` of a file. No program can set it back, unlike the time of modification.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ChangeTime {
+    seconds: i64,
+    nanoseconds: i64,
+}
+
+impl ChangeTime {
+    fn of(metadata: &Metadata) -> Self {
+        ChangeTime { seconds: metadata.ctime(), nanoseconds: metadata.ctime_nsec() }
+    }
+
+    /// Whether any later write gives the file another time.
+    fn is_settled(self) -> bool {
+        UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() >= self.seconds.unsigned_abs() + TIME_STEP_SECONDS)
+    }
+}
+
+/// A file of an earlier copy whose source is a regular file too.
+struct CopiedFile {
+    path: PathBuf,
+    source_inode: u64,
+    size: u64,
+}
+
 /// A regular file as the receiver has it.
 struct SentFile {
     inode: u64,
-    /// Time of its last change, if an equal time proves equal content.
-    changed: Option<(i64, i64)>,
+    /// Its time when it was sent. `None` if a later write could leave that time as it is, so that the next round must
+    /// compare the content.
+    changed: Option<ChangeTime>,
+    /// The hash of each block.
     blocks: Vec<u128>,
 }
 
@@ -50,7 +77,7 @@ struct StaleFile {
     entry: Entry,
     inode: u64,
     /// As [`SentFile::changed`]. It is judged when `entry` is read, which may be long before the content.
-    changed: Option<(i64, i64)>,
+    changed: Option<ChangeTime>,
     blocks: Vec<u128>,
 }
 
@@ -88,7 +115,9 @@ impl Sender {
         receiver: &mut impl Receiver,
         round: Round,
     ) -> io::Result<Vec<StaleFile>> {
-        let (mut before, mut first_names, mut large) = (std::mem::take(&mut self.0), HashMap::new(), Vec::new());
+        let mut before = std::mem::take(&mut self.0);
+        let mut first_names = HashMap::new();
+        let mut large = Vec::new();
         walk(root, |path, metadata| {
             let Some(entry) = if_present(Entry::read(root, path, metadata, &mut first_names))?.flatten() else {
                 return Ok(false);
@@ -102,20 +131,17 @@ impl Sender {
             if entry.kind != EntryKind::File {
                 return receiver.take(Change::Put(entry)).map(|()| true);
             }
+            let change_time = ChangeTime::of(metadata);
             let blocks = match known.filter(|known| known.inode == metadata.ino()) {
-                Some(known) if known.changed == Some(change_time(metadata)) => {
+                Some(known) if known.changed == Some(change_time) => {
                     self.0.insert(path.to_owned(), Some(known));
                     return Ok(true);
                 }
                 Some(known) => known.blocks,
                 None => receiver.take(Change::Put(Entry { size: 0, ..entry.clone() })).map(|()| Vec::new())?,
             };
-            let is_settled = round == Round::Live
-                && UNIX_EPOCH
-                    .elapsed()
-                    .is_ok_and(|now| now.as_secs() >= metadata.ctime().unsigned_abs() + TIME_STEP_SECONDS);
-            let file =
-                StaleFile { entry, inode: metadata.ino(), changed: is_settled.then(|| change_time(metadata)), blocks };
+            let is_trusted = round == Round::Live && change_time.is_settled();
+            let file = StaleFile { entry, inode: metadata.ino(), changed: is_trusted.then_some(change_time), blocks };
             if file.entry.size >= LARGE_FILE_BYTES {
                 large.push(file);
             } else {
@@ -123,36 +149,40 @@ impl Sender {
             }
             Ok(true)
         })?;
-        before.into_keys().try_for_each(|gone| receiver.take(Change::Remove(gone.into())))?;
+        // The walk has taken out each path that it has sent or kept.
+        for gone in before.into_keys() {
+            receiver.take(Change::Remove(gone.into()))?;
+        }
         Ok(large)
     }
 }
 
-fn change_time(metadata: &Metadata) -> (i64, i64) {
-    (metadata.ctime(), metadata.ctime_nsec())
-}
-
 /// What a directory has already. No time is trusted, so the round compares all content.
 fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<SentFile>>> {
-    let (mut entries, mut files) = (BTreeMap::new(), Vec::new());
+    let mut entries = BTreeMap::new();
+    let mut files = Vec::new();
     walk(target, |path, metadata| {
         entries.insert(path.to_owned(), None);
         // A file with several names is made anew, as these may be different files by now.
         if metadata.is_file() && metadata.nlink() == 1 {
             let source = root.join(path).symlink_metadata().ok().filter(Metadata::is_file);
-            files.extend(source.map(|source| (path.to_owned(), source.ino(), metadata.len())));
+            files.extend(source.map(|source| CopiedFile {
+                path: path.to_owned(),
+                source_inode: source.ino(),
+                size: metadata.len(),
+            }));
         }
         Ok(true)
     })?;
-    let read = |(path, inode, size): (PathBuf, u64, u64)| {
+    let read = |CopiedFile { path, source_inode, size }| {
         let mut blocks = Vec::new();
         read_blocks(&open(&target.join(&path))?, size, |_, block| {
             blocks.push(XxHash3_128::oneshot(block));
             Ok(())
         })?;
-        Ok((path, Some(SentFile { inode, changed: None, blocks })))
+        Ok((path, Some(SentFile { inode: source_inode, changed: None, blocks })))
     };
-    entries.extend(side_by_side(files, |(_, _, size)| *size, read)?);
+    entries.extend(side_by_side(files, |file| file.size, read)?);
     Ok(entries)
 }
 
@@ -179,7 +209,8 @@ fn side_by_side<F: Send, R: Send>(
 
 /// Gives each block with its offset to `visit`, up to `size` or the end of the file. Returns the bytes that it has read.
 fn read_blocks(file: &File, size: u64, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
-    let (mut block, mut offset) = (Vec::with_capacity(size.min(BLOCK) as usize), 0);
+    let mut block = Vec::with_capacity(size.min(BLOCK) as usize);
+    let mut offset = 0;
     while offset % BLOCK == 0 && file.take(BLOCK.min(size - offset)).read_to_end(&mut block)? > 0 {
         visit(offset, &block)?;
         offset += block.len() as u64;
@@ -213,7 +244,12 @@ fn send_file(
     let mut blocks = Vec::new();
     let size = read_blocks(&file, entry.size, |offset, block| {
         let hash = XxHash3_128::oneshot(block);
-        if known.get(blocks.len()).map_or_else(|| !is_zero(block), |known| *known != hash) {
+        let receiver_has_it = match known.get(blocks.len()) {
+            Some(known) => *known == hash,
+            // Beyond what it has, the receiver's file is a hole.
+            None => is_zero(block),
+        };
+        if !receiver_has_it {
             receiver.write(&entry.path, offset, block)?;
         }
         blocks.push(hash);

@@ -42,18 +42,30 @@ pub(crate) fn keeping_metadata(root: &Path, work: impl FnOnce() -> io::Result<()
 }
 
 /// `check` sees the new content before it counts.
-fn exchange(root: &Path, mut archive: impl Read, check: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+fn exchange(root: &Path, archive: impl Read, check: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     remove_markers(root)?;
     let folder = root.join(UNPACKING);
     fs::create_dir(&folder)?;
-    let unpacked = copy_metadata(root, &folder)
-        .and_then(|()| tarball::unpack(&folder, &mut archive))
-        // The sender ends the input properly only when its checksum was right.
-        .and_then(|()| io::copy(&mut archive, &mut io::sink()))
-        .and_then(|_| remove_markers(&folder))
-        .and_then(|()| check(&folder))
-        .and_then(|()| fs::rename(&folder, root.join(UNPACKED)));
-    unpacked.and(finish(root))
+    let unpacked = unpack_into(root, &folder, archive, check);
+    // This deletes the old content only if the folder has got its second name. Otherwise it deletes the folder.
+    let finished = finish(root);
+    unpacked.and(finished)
+}
+
+/// Fills the folder, and renames it when its content is whole. From that rename on the new content counts.
+fn unpack_into(
+    root: &Path,
+    folder: &Path,
+    mut archive: impl Read,
+    check: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<()> {
+    copy_metadata(root, folder)?;
+    tarball::unpack(folder, &mut archive)?;
+    // The sender ends the input properly only when its checksum was right.
+    io::copy(&mut archive, &mut io::sink())?;
+    remove_markers(folder)?;
+    check(folder)?;
+    fs::rename(folder, root.join(UNPACKED))
 }
 
 /// Folders of these names that a container or an archive has made would mislead [`finish`].
@@ -61,18 +73,25 @@ fn remove_markers(folder: &Path) -> io::Result<()> {
     [UNPACKING, UNPACKED, MOVING].iter().try_for_each(|name| remove(&folder.join(name)))
 }
 
+/// Undoes an exchange whose new content is not whole, and completes any other. It may itself be cut off and repeated.
 pub(crate) fn finish(root: &Path) -> io::Result<()> {
     let has = |name| root.join(name).symlink_metadata().is_ok_and(|found| found.is_dir());
     let children = |folder: &Path| fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>();
     remove(&root.join(UNPACKING))?;
     if has(UNPACKED) {
         sync(root)?;
-        children(root)?.iter().filter(|old| old.file_name() != UNPACKED).try_for_each(|old| remove(&old.path()))?;
+        for old in children(root)? {
+            if old.file_name() != UNPACKED {
+                remove(&old.path())?;
+            }
+        }
         fs::rename(root.join(UNPACKED), root.join(MOVING))?;
     }
     if has(MOVING) {
         sync(root)?;
-        children(&root.join(MOVING))?.iter().try_for_each(|new| fs::rename(new.path(), root.join(new.file_name())))?;
+        for new in children(&root.join(MOVING))? {
+            fs::rename(new.path(), root.join(new.file_name()))?;
+        }
         copy_metadata(&root.join(MOVING), root)?;
         fs::remove_dir(root.join(MOVING))?;
     }

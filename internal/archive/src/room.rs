@@ -32,7 +32,8 @@ impl Room {
 }
 
 pub(crate) fn measure(root: &Path) -> io::Result<Room> {
-    let (mut used_bytes, mut linked) = (0, HashSet::new());
+    let mut used_bytes = 0;
+    let mut linked = HashSet::new();
     walk(root, |_, metadata| {
         if metadata.is_dir() || metadata.nlink() == 1 || linked.insert((metadata.dev(), metadata.ino())) {
             used_bytes += metadata.blocks() * BLOCK_BYTES;

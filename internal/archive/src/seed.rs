@@ -46,20 +46,24 @@ pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> i
     if is_new {
         clear(root)?;
     }
-    let (mut directory, mut before, mut after) =
-        (Directory::new(root), before.unwrap_or_default().shipped, Seeded::default());
+    let mut directory = Directory::new(root);
+    let mut before = before.unwrap_or_default().shipped;
+    let mut after = Seeded::default();
     tarball::read(archive, |entry, content| {
-        let (path, mut bytes) = (entry.path.to_string_lossy().into_owned(), Vec::new());
+        let path = entry.path.to_string_lossy().into_owned();
+        let mut bytes = Vec::new();
         content.read_to_end(&mut bytes)?;
-        let (old, new) = (before.remove(&path), shipped(entry, &bytes)?);
+        let old = before.remove(&path);
+        let new = shipped(entry, &bytes)?;
         let present = on_disk(&directory, &path)?;
+        let has_changed_in_project = old.as_ref() != Some(&new);
         if is_new {
             directory.put(entry, &mut &bytes[..])?;
         } else if !may_replace(old.as_ref(), &present, &new.content) {
             after.shipped.extend(old.map(|old| (path.clone(), old)));
             after.kept.insert(path);
             return Ok(());
-        } else if old.as_ref() != Some(&new) && present != Content::Directory {
+        } else if has_changed_in_project && present != Content::Directory {
             directory.replace(entry, &mut &bytes[..])?;
         }
         after.shipped.insert(path, new);
@@ -81,7 +85,8 @@ pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> i
 /// The paths that a merge of the archive `new` could change in a directory that was seeded with `old`. Owners do not count: they differ from
 /// checkout to checkout.
 pub fn changed_paths(old: Option<impl Read>, new: impl Read) -> io::Result<Vec<String>> {
-    let (old, new) = (old.map(index).transpose()?.unwrap_or_default(), index(new)?);
+    let old = old.map(index).transpose()?.unwrap_or_default();
+    let new = index(new)?;
     let paths: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     Ok(paths.into_iter().filter(|path| old.get(*path) != new.get(*path)).cloned().collect())
 }
@@ -105,7 +110,10 @@ fn index(archive: impl Read) -> io::Result<BTreeMap<String, (Content, u32)>> {
 
 /// Whether no work of a container is lost. A directory may hold some, so it never becomes a file.
 fn may_replace(old: Option<&Shipped>, present: &Content, new: &Content) -> bool {
-    present == new || (*present != Content::Directory && present == old.map_or(&Content::Absent, |old| &old.content))
+    let is_up_to_date = present == new;
+    let is_left_alone = present == old.map_or(&Content::Absent, |old| &old.content);
+    let is_directory = *present == Content::Directory;
+    is_up_to_date || (is_left_alone && !is_directory)
 }
 
 fn shipped(entry: &Entry, bytes: &[u8]) -> io::Result<Shipped> {
@@ -132,7 +140,8 @@ fn on_disk(directory: &Directory<'_>, path: &str) -> io::Result<Content> {
 }
 
 fn digest(mut content: impl Read) -> io::Result<Content> {
-    let (mut hash, mut block) = (Sha256::new(), Vec::new());
+    let mut hash = Sha256::new();
+    let mut block = Vec::new();
     while content.by_ref().take(BLOCK).read_to_end(&mut block)? > 0 {
         hash.update(&block);
         block.clear();

@@ -69,7 +69,8 @@ impl<W: Write> Packer<W> {
 
     /// Writes the name or the link target of the next entry as a record of its own.
     fn add_long_name(&mut self, kind: EntryType, name: &std::ffi::OsStr) -> io::Result<()> {
-        let (mut header, name) = (tar::Header::new_gnu(), [name.as_encoded_bytes(), b"\0"].concat());
+        let mut header = tar::Header::new_gnu();
+        let name = [name.as_encoded_bytes(), b"\0"].concat();
         header.set_entry_type(kind);
         header.set_size(name.len() as u64);
         self.0.append_data(&mut header, LONG_NAME, &name[..])
@@ -83,7 +84,8 @@ impl<W: Write> Packer<W> {
 
 /// Writes a directory as an archive.
 pub(crate) fn pack(root: &Path, output: impl Write) -> io::Result<()> {
-    let (mut packer, mut first_names) = (Packer::new(output), HashMap::new());
+    let mut packer = Packer::new(output);
+    let mut first_names = HashMap::new();
     walk(root, |path, metadata| {
         let content: Box<dyn Read> = if !metadata.is_file() {
             Box::new(io::empty())
@@ -106,7 +108,8 @@ pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
 
 /// Visits each entry of an archive with its content.
 pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read) -> io::Result<()>) -> io::Result<()> {
-    let (mut archive, mut is_empty) = (tar::Archive::new(input), true);
+    let mut archive = tar::Archive::new(input);
+    let mut is_empty = true;
     for found in archive.entries()? {
         is_empty = false;
         let mut found = found.map_err(|_| invalid("this is no tar archive, or it is cut off"))?;
@@ -114,7 +117,8 @@ pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read
         describe(&path, &mut found).and_then(|entry| visit(&entry, &mut found)).map_err(at_path(path))?;
     }
     // The library takes an input that ends between two entries for a whole archive. It has not read the second block of the end.
-    let (mut rest, mut block) = (archive.into_inner(), [0; TAR_BLOCK]);
+    let mut rest = archive.into_inner();
+    let mut block = [0; TAR_BLOCK];
     rest.read_exact(&mut block).map_err(|_| invalid("the archive is cut off"))?;
     // It also takes any block of zeros for the end, such as the start of a disk image.
     while is_zero(&block) && !is_empty {
