@@ -1,3 +1,7 @@
+//! Tests archives, restores, seeds and mirrors on real directories.
+
+mod helper;
+
 use std::path::Path;
 use std::process::Command;
 
@@ -124,6 +128,50 @@ fn a_seed_updates_what_the_container_left_alone_and_names_the_rest() {
         );
     }
     assert!(!volume.path().join("half-written").exists());
+}
+
+#[test]
+fn a_restore_whose_daemon_died_while_it_unpacked_is_undone() {
+    let crashed = tree("echo old >a; mkdir .jaco-restore-unpacking; echo new >.jaco-restore-unpacking/a");
+    restore::finish(crashed.path()).unwrap();
+    assert_eq!(shell(&crashed, "ls -A; cat a"), "a\nold\n");
+}
+
+/// Seeds a volume, lets a container work in it, and merges a second seed. Returns the volume and the paths that were kept.
+fn merged(first: &str, container: &str, second: &str) -> (TempDir, String) {
+    let volume = tree("");
+    let seeded = seed(volume.path(), &packed(&tree(first))[..], None).unwrap();
+    shell(&volume, container);
+    let seeded = seed(volume.path(), &packed(&tree(second))[..], Some(seeded)).unwrap();
+    (volume, Vec::from_iter(seeded.kept).join(" "))
+}
+
+#[test]
+fn a_seed_turns_no_directory_into_a_file_and_writes_through_no_link() {
+    let (volume, kept) = merged("mkdir d", "echo mine >d/own", "echo 2 >d");
+    assert_eq!((shell(&volume, "cat d/own").as_str(), kept.as_str()), ("mine\n", "d"));
+    let (volume, kept) = merged("mkdir d; echo 1 | tee d/a d/b", "mv d own; ln -s own d", "mkdir d; echo 2 >d/a");
+    assert_eq!((shell(&volume, "cat own/a own/b").as_str(), kept.as_str()), ("1\n1\n", "d d/a d/b"));
+}
+
+#[test]
+fn a_seed_brings_new_modes_and_links_and_removes_the_directories_that_it_has_emptied() {
+    let first = "echo 1 >run; chmod 644 run; ln -s a l; mkdir -p d/e; touch d/e/f";
+    let (volume, kept) = merged(first, "", "echo 1 >run; chmod 755 run; ln -s b l");
+    assert_eq!((shell(&volume, "ls -A; stat -c %a run; readlink l").as_str(), kept.as_str()), ("l\nrun\n755\nb\n", ""));
+}
+
+#[test]
+fn a_file_that_was_kept_is_updated_once_the_container_has_put_it_back() {
+    let volume = tree("");
+    let [first, second] = ["echo 1 >a", "echo 2 >a"].map(|script| packed(&tree(script)));
+    let mut seeded = seed(volume.path(), &first[..], None).unwrap();
+    for (written, expected) in [("mine", "mine\n"), ("1", "2\n")] {
+        shell(&volume, &format!("echo {written} >a"));
+        seeded = seed(volume.path(), &second[..], Some(seeded)).unwrap();
+        assert_eq!(shell(&volume, "cat a"), expected);
+    }
+    assert!(seeded.kept.is_empty());
 }
 
 fn round(sender: &mut mirror::Sender, source: &Path, target: &Path) -> usize {
