@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use jaco_types::{BlobId, ErrorCode, UserError};
+use jaco_types::{BlobId, UserError};
 use sha2::{Digest, Sha256};
+
+use crate::error::BlobError;
 
 /// Blobs travel in pieces of this size.
 pub const PIECE_BYTES: u64 = 512 * 1024;
@@ -32,24 +34,18 @@ pub struct BlobDisk {
     admitting: Mutex<()>,
 }
 
-pub(crate) fn failed(error: impl Into<io::Error>) -> UserError {
-    let error = error.into();
-    match error.kind() {
-        ErrorKind::StorageFull => UserError::new(
-            ErrorCode::DiskFull,
-            "the node's disk has no room for the project's files; free some space below its data_dir",
-        ),
-        _ => UserError::internal("the project's files cannot be stored or read", error),
-    }
+fn is_partial(path: &Path) -> bool {
+    path.extension().is_some()
 }
 
-pub(crate) fn mismatch(blob: &BlobId) -> UserError {
-    let text = "the files that arrived do not have their digest, and were dropped; apply again";
-    UserError::new(ErrorCode::DigestMismatch, text).with("blob", blob)
+/// What a blob counts against the quota.
+fn counted_bytes(blob: &BlobId) -> u64 {
+    blob.bytes().max(LEAST_BYTES)
 }
 
 fn has_digest(file: &mut File, blob: &BlobId) -> io::Result<bool> {
-    let (mut hash, mut piece) = (Sha256::new(), Vec::new());
+    let mut hash = Sha256::new();
+    let mut piece = Vec::new();
     file.rewind()?;
     while (&*file).take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
         hash.update(&piece);
@@ -69,6 +65,10 @@ impl BlobDisk {
         self.folder.join(blob.as_str())
     }
 
+    fn partial_path(&self, blob: &BlobId) -> PathBuf {
+        self.path(blob).with_extension(PARTIAL)
+    }
+
     fn files(&self) -> impl Iterator<Item = (PathBuf, BlobId)> {
         let paths = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
         paths.filter_map(|path| BlobId::new(path.file_stem()?.to_str()?).ok().map(|blob| (path, blob)))
@@ -86,95 +86,108 @@ impl BlobDisk {
     /// Opens a blob after checking it. A damaged one is deleted, so that it is fetched again.
     pub fn open(&self, blob: &BlobId) -> Option<File> {
         let mut file = File::open(self.path(blob)).ok()?;
-        // A read error may pass, and this may be the only copy.
-        if has_digest(&mut file, blob)
-            .inspect_err(|error| tracing::warn!(%blob, %error, "a blob cannot be read"))
-            .ok()?
-        {
-            return Some(file);
+        match has_digest(&mut file, blob) {
+            Ok(true) => return Some(file),
+            Ok(false) => {
+                let deleted = fs::remove_file(self.path(blob)).is_ok();
+                tracing::warn!(%blob, deleted, "a blob is damaged");
+            }
+            // A read error may pass, and this may be the only copy.
+            Err(error) => tracing::warn!(%blob, %error, "a blob cannot be read"),
         }
-        let deleted = fs::remove_file(self.path(blob)).is_ok();
-        tracing::warn!(%blob, deleted, "a blob is damaged");
         None
     }
 
     /// The piece at this offset; empty if the blob is not here. The first piece comes after a check of the whole blob.
-    pub(crate) fn read(&self, blob: &BlobId, offset: u64) -> Result<Vec<u8>, UserError> {
+    pub(crate) fn read(&self, blob: &BlobId, offset: u64) -> Result<Vec<u8>, BlobError> {
+        let file = if offset == 0 { self.open(blob) } else { File::open(self.path(blob)).ok() };
+        let Some(mut file) = file else { return Ok(Vec::new()) };
+        file.seek(SeekFrom::Start(offset))?;
         let mut piece = Vec::new();
-        if let Some(mut file) = if offset == 0 { self.open(blob) } else { File::open(self.path(blob)).ok() } {
-            file.seek(SeekFrom::Start(offset))
-                .and_then(|_| file.take(PIECE_BYTES).read_to_end(&mut piece))
-                .map_err(failed)?;
-        }
+        file.take(PIECE_BYTES).read_to_end(&mut piece)?;
         Ok(piece)
     }
 
     /// Adds a piece, if it is the next one. Returns the offset at which to go on; at the blob's size it is checked and on the disk.
     pub fn write(&self, blob: &BlobId, offset: u64, piece: &[u8], quota: u64) -> Result<u64, UserError> {
+        Ok(self.store_piece(blob, offset, piece, quota)?)
+    }
+
+    /// [`BlobDisk::write`] for callers that tell its failures apart.
+    pub(crate) fn store_piece(&self, blob: &BlobId, offset: u64, piece: &[u8], quota: u64) -> Result<u64, BlobError> {
         if self.has(blob) {
             return Ok(blob.bytes());
         }
-        let partial = self.path(blob).with_extension(PARTIAL);
-        let mut file = self.open_partial(blob, &partial, quota)?;
-        let mut append = || {
-            if file.metadata()?.len() == offset {
-                file.write_all(piece)?;
-            }
-            let length = file.metadata()?.len();
-            self.check_room(blob.bytes().saturating_sub(length))?;
-            if length >= blob.bytes() {
-                if !has_digest(&mut file, blob)? {
-                    return Ok(None);
-                }
-                file.sync_all()?;
-                fs::rename(&partial, self.path(blob))?;
-                File::open(&self.folder)?.sync_all()?;
-            }
-            Ok::<_, io::Error>(Some(length))
-        };
-        append()
-            .map_err(failed)
-            .and_then(|length| length.ok_or_else(|| mismatch(blob)))
-            .inspect_err(|_| drop(fs::remove_file(&partial)))
+        let mut file = self.open_partial(blob, quota)?;
+        let stored = self.append(&mut file, blob, offset, piece);
+        if stored.is_err() {
+            drop(fs::remove_file(self.partial_path(blob)));
+        }
+        stored
     }
 
-    fn check_room(&self, needed: u64) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(&self.folder)?;
+    /// Gives the partial file its final name when it is whole.
+    fn append(&self, file: &mut File, blob: &BlobId, offset: u64, piece: &[u8]) -> Result<u64, BlobError> {
+        let is_next_piece = file.metadata()?.len() == offset;
+        if is_next_piece {
+            file.write_all(piece)?;
+        }
+        let length = file.metadata()?.len();
+        self.check_room(blob.bytes().saturating_sub(length))?;
+        if length < blob.bytes() {
+            return Ok(length);
+        }
+        if !has_digest(file, blob)? {
+            return Err(BlobError::Mismatch(blob.clone()));
+        }
+        file.sync_all()?;
+        fs::rename(self.partial_path(blob), self.path(blob))?;
+        File::open(&self.folder)?.sync_all()?;
+        Ok(length)
+    }
+
+    fn check_room(&self, needed: u64) -> Result<(), BlobError> {
+        let disk = rustix::fs::statvfs(&self.folder).map_err(io::Error::from)?;
         let fits = disk.f_bavail.saturating_mul(disk.f_frsize) >= needed.saturating_add(RESERVE_BYTES);
-        if fits { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
+        if fits { Ok(()) } else { Err(BlobError::NoRoom) }
     }
 
     /// A blob that is not whole yet counts with its announced size.
     fn used_bytes(&self) -> u64 {
-        self.files().fold(0, |sum, (_, blob)| sum.saturating_add(blob.bytes().max(LEAST_BYTES)))
+        self.files().fold(0, |sum, (_, blob)| sum.saturating_add(counted_bytes(&blob)))
     }
 
     fn remove_idle_partials(&self) {
         let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
-        for (path, _) in self.files().filter(|(path, _)| path.extension().is_some() && age(path) > Some(PARTIAL_IDLE)) {
-            drop(fs::remove_file(path));
+        let is_idle = |path: &Path| age(path).is_some_and(|age| age > PARTIAL_IDLE);
+        for (path, _) in self.files() {
+            if is_partial(&path) && is_idle(&path) {
+                drop(fs::remove_file(path));
+            }
         }
     }
 
-    fn open_partial(&self, blob: &BlobId, partial: &Path, quota: u64) -> Result<File, UserError> {
+    fn open_partial(&self, blob: &BlobId, quota: u64) -> Result<File, BlobError> {
         let _admitting = self.admitting.lock().unwrap_or_else(PoisonError::into_inner);
+        let partial = self.partial_path(blob);
         if !partial.exists() {
-            if self.used_bytes().saturating_add(blob.bytes().max(LEAST_BYTES)) > quota {
-                self.remove_idle_partials();
-            }
-            let used = self.used_bytes();
-            if used.saturating_add(blob.bytes().max(LEAST_BYTES)) > quota {
-                let [used, wanted, limit] = [used, blob.bytes(), quota].map(|bytes| bytes.div_ceil(1 << 20));
-                let text = format!(
-                    "the node holds {used} MiB of project files, and {wanted} MiB more exceed its quota of {limit} MiB; raise blob_quota in jacod.yaml on every node, or wait: files that no revision uses go after a day"
-                );
-                return Err(UserError::new(ErrorCode::RequestTooLarge, text)
-                    .with("reason", "blob_quota")
-                    .with("limit", quota));
-            }
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder).map_err(failed)?;
+            self.check_quota(blob, quota)?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         }
-        File::options().read(true).append(true).create(true).open(partial).map_err(failed)
+        Ok(File::options().read(true).append(true).create(true).open(partial)?)
+    }
+
+    /// Deletes idle uploads if a new blob does not fit beside them.
+    fn check_quota(&self, blob: &BlobId, quota_bytes: u64) -> Result<(), BlobError> {
+        let fits_beside = |used_bytes: u64| used_bytes.saturating_add(counted_bytes(blob)) <= quota_bytes;
+        if !fits_beside(self.used_bytes()) {
+            self.remove_idle_partials();
+        }
+        let used_bytes = self.used_bytes();
+        if !fits_beside(used_bytes) {
+            return Err(BlobError::OverQuota { used_bytes, wanted_bytes: blob.bytes(), quota_bytes });
+        }
+        Ok(())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -185,10 +198,16 @@ impl BlobDisk {
     pub(crate) fn collect_garbage(&self, used: &BTreeSet<BlobId>, now: SystemTime) -> io::Result<()> {
         for (path, blob) in self.files() {
             let Ok(last_use) = path.metadata().and_then(|found| found.modified()) else { continue };
-            let (is_partial, age) = (path.extension().is_some(), now.duration_since(last_use));
-            if (used.contains(&blob) && !is_partial) || age.is_err() {
+            let is_in_use = used.contains(&blob) && !is_partial(&path);
+            // A time in the future comes from a wrong clock, and would keep the file until then.
+            let is_from_future = last_use > now;
+            if is_in_use || is_from_future {
                 File::open(&path)?.set_modified(now)?;
-            } else if age.is_ok_and(|age| age >= if is_partial { PARTIAL_KEPT } else { UNUSED_RETENTION }) {
+                continue;
+            }
+            let kept_for = if is_partial(&path) { PARTIAL_KEPT } else { UNUSED_RETENTION };
+            let has_expired = now.duration_since(last_use).is_ok_and(|unused_for| unused_for >= kept_for);
+            if has_expired {
                 fs::remove_file(path)?;
             }
         }

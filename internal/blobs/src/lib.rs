@@ -6,6 +6,7 @@
 //! - a blob is deleted only when a view that the leader has confirmed does not refer to it, and it has not been used for a day.
 
 mod disk;
+mod error;
 mod proofs;
 mod replication;
 #[cfg(test)]

@@ -24,7 +24,11 @@ impl Proof {
     pub(crate) fn extended(mut self, blob: &BlobId, piece: &[u8]) -> Option<Proof> {
         self.hash.update(piece);
         self.bytes += piece.len() as u64;
-        (self.bytes < blob.bytes() || self.is_whole(blob)).then_some(self)
+        let has_ended = self.bytes >= blob.bytes();
+        if has_ended && !self.is_whole(blob) {
+            return None;
+        }
+        Some(self)
     }
 
     pub(crate) fn is_whole(&self, blob: &BlobId) -> bool {

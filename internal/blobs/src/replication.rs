@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,9 +10,10 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_task::KeyedLock;
-use jaco_types::{BlobId, DeploymentRevision, ErrorCode, Node, NodeId, NodeStatus, UserError};
+use jaco_types::{BlobId, Deployment, DeploymentRevision, Node, NodeId, NodeStatus, UserError};
 
-use crate::disk::{BlobDisk, failed, mismatch};
+use crate::disk::BlobDisk;
+use crate::error::BlobError;
 use crate::proofs::{Proof, Proofs};
 
 /// Calls other nodes.
@@ -38,11 +40,6 @@ pub struct Blobs {
 
 fn referenced(view: &View) -> BTreeSet<BlobId> {
     view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.blobs()).cloned().collect()
-}
-
-fn missing(blob: &BlobId) -> UserError {
-    let text = "no reachable node has the project's files; start the nodes that are down, or run `jaco apply` again";
-    UserError::new(ErrorCode::BlobMissing, text).with("blob", blob)
 }
 
 impl Blobs {
@@ -80,21 +77,22 @@ impl Blobs {
 
     async fn on_disk<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&BlobDisk) -> Result<T, UserError> + Send + 'static,
-    ) -> Result<T, UserError> {
+        work: impl FnOnce(&BlobDisk) -> Result<T, BlobError> + Send + 'static,
+    ) -> Result<T, BlobError> {
         let disk = Arc::clone(&self.disk);
-        tokio::task::spawn_blocking(move || work(&disk)).await.map_err(failed)?
+        tokio::task::spawn_blocking(move || work(&disk)).await.map_err(io::Error::from)?
     }
 
     /// Those of the blobs that this node lacks. The others are kept for another day.
     pub async fn lacking(&self, blobs: &[BlobId]) -> Result<Vec<BlobId>, UserError> {
-        let (blobs, now) = (blobs.to_vec(), self.now());
-        self.on_disk(move |disk| Ok(blobs.into_iter().filter(|blob| !disk.touch(blob, now)).collect())).await
+        let blobs = blobs.to_vec();
+        let now = self.now();
+        Ok(self.on_disk(move |disk| Ok(blobs.into_iter().filter(|blob| !disk.touch(blob, now)).collect())).await?)
     }
 
     /// Stores a piece of an upload; see [`BlobDisk::write`].
     pub async fn write(&self, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
-        self.write_within(self.quota, blob, offset, piece).await
+        Ok(self.write_within(self.quota, blob, offset, piece).await?)
     }
 
     /// [`Blobs::write`] for a sender that must send every byte. Its answers are the same whether this node has the blob or not.
@@ -107,19 +105,33 @@ impl Blobs {
         if offset != proof.bytes {
             return Ok(proof.bytes);
         }
-        let extended = async {
-            let proof = proof.extended(blob, &piece).ok_or_else(|| mismatch(blob))?;
-            // Another upload may have ended within this piece.
-            let stored = self.write(blob, offset, Vec::new()).await?;
-            let Some(known) = stored.checked_sub(offset) else { return Ok(Proof::default()) };
-            if let Some(rest) = usize::try_from(known).ok().and_then(|known| piece.get(known..)) {
-                self.write(blob, stored, rest.to_vec()).await?;
+        match self.extend_proof(proof, blob, &piece).await {
+            Ok(proof) => {
+                let proven_bytes = proof.bytes;
+                self.proofs.set(sender, blob, proof);
+                Ok(proven_bytes)
             }
-            Ok(proof)
+            Err(error) => {
+                self.proofs.set(sender, blob, Proof::default());
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Adds the next piece to a proof, and stores the part of it that the disk lacks.
+    async fn extend_proof(&self, proof: Proof, blob: &BlobId, piece: &[u8]) -> Result<Proof, BlobError> {
+        let offset = proof.bytes;
+        let proof = proof.extended(blob, piece).ok_or_else(|| BlobError::Mismatch(blob.clone()))?;
+        // Another upload may have ended within this piece.
+        let stored = self.write_within(self.quota, blob, offset, Vec::new()).await?;
+        let Some(known) = stored.checked_sub(offset) else {
+            // The disk has lost earlier pieces, so the sender must begin again.
+            return Ok(Proof::default());
         };
-        let extended: Result<Proof, UserError> = extended.await;
-        self.proofs.set(sender, blob, extended.clone().unwrap_or_default());
-        extended.map(|proof| proof.bytes)
+        if let Some(rest) = usize::try_from(known).ok().and_then(|known| piece.get(known..)) {
+            self.write_within(self.quota, blob, stored, rest.to_vec()).await?;
+        }
+        Ok(proof)
     }
 
     /// Whether this sender has sent the whole blob with [`Blobs::write_as`].
@@ -127,28 +139,29 @@ impl Blobs {
         self.proofs.get(sender, blob).is_whole(blob)
     }
 
-    async fn write_within(&self, quota: u64, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
-        let (turn, blob) = (self.writing.lock(blob.as_str()).await, blob.clone());
+    async fn write_within(&self, quota: u64, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, BlobError> {
+        let turn = self.writing.lock(blob.as_str()).await;
+        let blob = blob.clone();
         self.on_disk(move |disk| {
             let _until_written = turn;
-            disk.write(&blob, offset, &piece, quota)
+            disk.store_piece(&blob, offset, &piece, quota)
         })
         .await
     }
 
     /// A piece for another node; empty if this node lacks the blob.
     pub async fn read(&self, blob: BlobId, offset: u64) -> Result<Vec<u8>, UserError> {
-        self.on_disk(move |disk| disk.read(&blob, offset)).await
+        Ok(self.on_disk(move |disk| disk.read(&blob, offset)).await?)
     }
 
     /// Opens a checked blob of a revision. Fetches it first if it is missing or damaged.
     pub async fn open(&self, blob: &BlobId) -> Result<File, UserError> {
-        let open = |blob: BlobId| self.on_disk(move |disk| disk.open(&blob).ok_or_else(|| missing(&blob)));
+        let open = |blob: BlobId| self.on_disk(move |disk| disk.open(&blob).ok_or(BlobError::Missing(blob)));
         if let Ok(file) = open(blob.clone()).await {
             return Ok(file);
         }
         self.fetch_one(blob, None, u64::MAX).await?;
-        open(blob.clone()).await
+        Ok(open(blob.clone()).await?)
     }
 
     /// Makes sure that this node has the blobs. `first` is asked before the other nodes.
@@ -159,7 +172,7 @@ impl Blobs {
         Ok(())
     }
 
-    async fn fetch_one(&self, blob: &BlobId, first: Option<NodeId>, quota: u64) -> Result<(), UserError> {
+    async fn fetch_one(&self, blob: &BlobId, first: Option<NodeId>, quota: u64) -> Result<(), BlobError> {
         let _turn = self.fetching.lock(blob.as_str()).await;
         let view = self.store.view();
         let is_silent = |node: &Node| view.get(&node.id.to_string()).is_none_or(NodeStatus::is_silent);
@@ -169,20 +182,21 @@ impl Blobs {
         for node in others {
             match self.fetch_from(node, blob, quota).await {
                 // The part from an earlier attempt may have been the wrong one, as after a power cut.
-                Err(error) if error.code == ErrorCode::DigestMismatch => drop(self.fetch_from(node, blob, quota).await),
+                Err(BlobError::Mismatch(_)) => drop(self.fetch_from(node, blob, quota).await),
                 result => result?,
             }
         }
-        if self.disk.has(blob) { Ok(()) } else { Err(missing(blob)) }
+        if self.disk.has(blob) { Ok(()) } else { Err(BlobError::Missing(blob.clone())) }
     }
 
     /// Fetches as much as the other node gives. Errors are those of this node's disk.
-    async fn fetch_from(&self, node: &Node, blob: &BlobId, quota: u64) -> Result<(), UserError> {
+    async fn fetch_from(&self, node: &Node, blob: &BlobId, quota: u64) -> Result<(), BlobError> {
         let mut offset = self.write_within(quota, blob, 0, Vec::new()).await?;
         while offset < blob.bytes() {
-            let Some(piece) = self.peers.read(node, blob, offset).await.ok().filter(|piece| !piece.is_empty()) else {
+            let Ok(piece) = self.peers.read(node, blob, offset).await else { break };
+            if piece.is_empty() {
                 break;
-            };
+            }
             offset = self.write_within(quota, blob, offset, piece).await?;
         }
         Ok(())
@@ -198,16 +212,14 @@ impl Blobs {
         let others = view.list::<Node>().filter(|node| node.id != self.node);
         let mut asked: FuturesUnordered<_> =
             others.map(|node| async move { (node, self.peers.fetch(node, blobs).await) }).collect();
-        let (mut copies, needed) = (1, view.count::<Node>() / 2 + 1);
-        let mut refusal = UserError::new(
-            ErrorCode::BlobMissing,
-            format!("the project's files must be on {needed} nodes, so nothing was applied"),
-        );
+        let mut copies = 1;
+        let needed = view.count::<Node>() / 2 + 1;
+        let mut refusals = Vec::new();
         while copies < needed {
             match asked.next().await {
                 Some((_, Ok(()))) => copies += 1,
-                Some((node, Err(error))) => refusal.message += &format!("; {}: {}", node.hostname, error.message),
-                None => return Err(refusal),
+                Some((node, Err(error))) => refusals.push((node.hostname.clone(), error)),
+                None => return Err(BlobError::TooFewCopies { needed, refusals }.into()),
             }
         }
         Ok(())
@@ -216,9 +228,10 @@ impl Blobs {
     /// Fetches the blobs of all revisions that this node lacks. A missing blob is an error only if an active revision needs it,
     /// because backups omit the blobs of older revisions.
     pub async fn fetch_missing(&self) -> Result<(), UserError> {
-        let (view, mut result) = (self.store.view(), Ok(()));
+        let view = self.store.view();
+        let mut result = Ok(());
         let is_active = |blob: &BlobId| {
-            view.list::<jaco_types::Deployment>()
+            view.list::<Deployment>()
                 .filter_map(|deployment| view.active_spec(&deployment.name))
                 .any(|spec| spec.blobs().contains(blob))
         };
@@ -227,7 +240,7 @@ impl Blobs {
                 && let Err(error) = self.fetch_one(&blob, None, u64::MAX).await
                 && is_active(&blob)
             {
-                result = Err(error);
+                result = Err(error.into());
             }
         }
         result
@@ -239,7 +252,8 @@ impl Blobs {
             return Ok(());
         }
         let Ok(view) = self.store.linearizable_view().await else { return Ok(()) };
-        let (used, now) = (referenced(&view), self.now());
-        self.on_disk(move |disk| disk.collect_garbage(&used, now).map_err(failed)).await
+        let used = referenced(&view);
+        let now = self.now();
+        Ok(self.on_disk(move |disk| Ok(disk.collect_garbage(&used, now)?)).await?)
     }
 }
