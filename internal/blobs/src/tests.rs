@@ -1,7 +1,11 @@
+//! Tests the blobs on the disk of one node.
+
+mod replication;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use jaco_types::{BlobId, ErrorCode};
+use jaco_types::{BlobId, ErrorCode, UserError};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
@@ -67,5 +71,46 @@ fn a_blob_goes_a_day_after_its_last_use() {
         let used = BTreeSet::from_iter(is_used.then(|| blob.clone()));
         disk.collect_garbage(&used, SystemTime::now() + Duration::from_hours(hours)).unwrap();
         assert_eq!((disk.has(&blob), disk.is_empty()), (files == 1, files == 0), "{hours}");
+    }
+}
+
+#[test]
+fn a_blob_that_cannot_be_read_is_not_served_and_not_deleted() {
+    let (folder, disk) = disk();
+    let blob = id(b"a");
+    disk.write(&blob, 0, b"a", QUOTA).unwrap();
+    // A link to a directory can be opened and deleted, but each read fails.
+    let path = folder.path().join(format!("blobs/{blob}"));
+    std::fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink(folder.path(), &path).unwrap();
+    assert!(disk.open(&blob).is_none());
+    assert!(disk.has(&blob), "it may be the only copy");
+    let error = UserError::from(disk.read(&blob, 1).unwrap_err());
+    assert_eq!(error.code, ErrorCode::Internal);
+    assert_eq!(error.details["reason"], "Is a directory (os error 21)");
+}
+
+#[test]
+fn a_refusal_by_the_quota_has_the_amounts_and_spares_whole_blobs_of_any_age() {
+    let (folder, disk) = disk();
+    let old = id(b"old");
+    disk.write(&old, 0, b"old", QUOTA).unwrap();
+    let file = std::fs::File::open(folder.path().join(format!("blobs/{old}"))).unwrap();
+    file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    let text = "the node holds 1 MiB of project files, and 3 MiB more exceed its quota of 2 MiB; raise blob_quota in \
+                jacod.yaml on every node, or wait: files that no revision uses go after a day";
+    let refusal = UserError::new(ErrorCode::RequestTooLarge, text).with("reason", "blob_quota").with("limit", 2 << 20);
+    assert_eq!(disk.write(&BlobId::of([1; 32], 3 << 20), 0, &[], 2 << 20), Err(refusal));
+    assert!(disk.has(&old));
+}
+
+#[test]
+fn an_abandoned_upload_goes_after_an_hour_even_if_a_revision_names_its_blob() {
+    let (_folder, disk) = disk();
+    let blob = id(b"whole");
+    disk.write(&blob, 0, b"wh", QUOTA).unwrap();
+    for (minutes, is_gone) in [(59, false), (61, true)] {
+        disk.collect_garbage(&[blob.clone()].into(), SystemTime::now() + Duration::from_mins(minutes)).unwrap();
+        assert_eq!(disk.is_empty(), is_gone, "{minutes}");
     }
 }
