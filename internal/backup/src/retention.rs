@@ -19,7 +19,10 @@ fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
 pub fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io::Result<usize> {
     let mut sets = list(directory)?;
     sets.retain(|(path, index)| {
-        **path <= *new && (&index.cluster_id, index.has_volumes) == (&like.cluster_id, like.has_volumes)
+        let seems_newer = **path > *new;
+        let is_same_cluster = index.cluster_id == like.cluster_id;
+        let is_same_kind = index.has_volumes == like.has_volumes;
+        is_same_cluster && is_same_kind && !seems_newer
     });
     let too_old = too_old(&sets, keep);
     for set in &too_old {
@@ -30,7 +33,9 @@ pub fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io
 
 /// Keeps the `keep` newest sets, the `keep` newest complete ones, and each set with the last copy of a volume that has failed since. Pure.
 fn too_old(newest_first: &[(PathBuf, Index)], keep: usize) -> Vec<&Path> {
-    let (mut newer_complete, mut saved_since, mut too_old) = (0, BTreeSet::new(), Vec::new());
+    let mut newer_complete = 0;
+    let mut saved_since = BTreeSet::new();
+    let mut too_old = Vec::new();
     for (position, (path, index)) in newest_first.iter().enumerate() {
         let is_complete = index.missing.is_empty();
         let is_recent = position < keep;

@@ -5,16 +5,12 @@ use std::time::SystemTime;
 use std::{fs, io};
 
 use jaco_archive::at_path;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 use serde::{Deserialize, Serialize};
 
-/// The file with the backup of the store.
-pub const STATE: &str = "cluster.tar.gz";
-/// The file with the [`Index`].
-pub const INDEX: &str = "index.json";
-/// The folder with the blobs of images, each under its SHA-256.
-pub const IMAGES: &str = "images";
-const PREFIX: &str = "jaco-";
+use crate::error::FindError;
+use crate::names::PREFIX;
+pub use crate::names::{IMAGES, INDEX, STATE};
 
 /// The file `index.json` of a set.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -75,7 +71,8 @@ pub fn folder_for_now(directory: &Path) -> PathBuf {
 
 /// The folder of the newest set. Sets from the future come from a wrong clock, and count only if there is no other.
 pub fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
-    let (folders, now) = (folders(directory)?, folder_for_now(directory));
+    let folders = folders(directory)?;
+    let now = folder_for_now(directory);
     Ok(folders.iter().find(|folder| **folder <= now).or(folders.first()).cloned())
 }
 
@@ -105,15 +102,15 @@ pub struct Found {
 
 impl Found {
     /// `path` is a file, a set, or a directory of sets, which means its newest.
+    ///
+    /// Errors: `validation_failed` for a directory that has no backup, or cannot be read.
     pub fn at(path: &Path) -> Result<Found, UserError> {
         if !path.is_dir() || path.join(STATE).exists() {
             return Ok(Found { path: path.to_owned(), is_set: path.is_dir() });
         }
-        let invalid = |text: String| UserError::new(ErrorCode::ValidationFailed, text);
-        let newest = newest(path).map_err(|error| invalid(error.to_string()))?;
-        let none =
-            || invalid(format!("{} holds no backup: neither {STATE} nor a folder {PREFIX}<time>", path.display()));
-        Ok(Found { path: newest.ok_or_else(none)?, is_set: true })
+        let newest =
+            newest(path).map_err(FindError::Unreadable)?.ok_or_else(|| FindError::NoBackup(path.to_owned()))?;
+        Ok(Found { path: newest, is_set: true })
     }
 
     /// The file with the cluster's state.
