@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use jaco_types::{
-    BuildContext, BuildSpec, Dockerfile, ErrorCode, MAX_CONTEXT_BYTES, MAX_SECRET_BYTES, SecretSource, ServiceName,
-    UserError, size_text,
+    BuildContext, BuildSpec, Dockerfile, MAX_CONTEXT_BYTES, MAX_SECRET_BYTES, SecretSource, ServiceName, UserError,
+    size_text,
 };
 
 use crate::context::{Context, Listing, rules};
 use crate::digests::Digests;
-use crate::folders::{Folders, invalid};
+use crate::error::{Problem, ProjectError, invalid};
+use crate::folders::Folders;
 use crate::survey::Project;
 
 const MAX_DOCKERFILE_BYTES: usize = 1 << 20;
@@ -49,8 +50,9 @@ pub fn contexts(
     let mut read: Vec<(&BuildSpec, Option<Arc<Context>>)> = Vec::new();
     let mut contexts = BTreeMap::new();
     for (name, build) in builds().filter(|(_, build)| choices.all || !build.is_optional) {
+        let of_service = |error: ProjectError| UserError::from(error).with("service", name);
         if let Some(obstacle) = &build.obstacle {
-            return Err(UserError::new(ErrorCode::ValidationFailed, obstacle).with("service", name));
+            return Err(of_service(ProjectError::Unbuildable { obstacle: obstacle.clone() }));
         }
         let same =
             read.iter().find(|(other, _)| other.context == build.context && other.dockerfile == build.dockerfile);
@@ -58,7 +60,7 @@ pub fn contexts(
             (Some((_, context)), _) => context.clone(),
             (None, BuildContext::Url(_)) => None,
             (None, BuildContext::Directory(path)) => {
-                Some(Arc::new(reader.context(path, &build.dockerfile).map_err(|error| error.with("service", name))?))
+                Some(Arc::new(reader.context(path, &build.dockerfile).map_err(of_service)?))
             }
         };
         read.push((build, context.clone()));
@@ -77,30 +79,30 @@ pub fn build_secrets(
     let value = |id: &str, source: &SecretSource| match source {
         SecretSource::File(path) => read_file(&folders, path, MAX_SECRET_BYTES),
         SecretSource::Environment(name) => {
-            let unset = format!("the variable {name} is not set; write it into .env, or pass `-e {name}`");
-            project.variables.get(name).map(|value| value.clone().into_bytes()).ok_or_else(|| invalid(id, unset))
+            let text = project.variables.get(name).ok_or_else(|| invalid(id, Problem::UnsetVariable(name.clone())))?;
+            Ok(text.clone().into_bytes())
         }
-        SecretSource::Content | SecretSource::External(_) => Err(invalid(id, "a build cannot use this kind of secret")),
+        SecretSource::Content | SecretSource::External(_) => Err(invalid(id, Problem::SecretNotForBuilds)),
     };
     let values = build.secrets.iter().map(|(id, source)| Ok((id.clone(), value(id, source)?)));
-    let values = values.collect::<Result<BTreeMap<_, _>, UserError>>()?;
+    let values = values.collect::<Result<BTreeMap<_, _>, ProjectError>>()?;
     if values.values().map(Vec::len).sum::<usize>() > MAX_SECRET_BYTES {
-        let text = format!("the secrets of a build together may have {}", size_text(MAX_SECRET_BYTES as u64));
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_SECRET_BYTES));
+        return Err(ProjectError::BuildSecretsTooLarge.into());
     }
     Ok(values)
 }
 
-fn read_file(folders: &Folders, path: &str, limit: usize) -> Result<Vec<u8>, UserError> {
-    let (absolute, mut content) = (folders.locate_allowed(path)?, Vec::new());
+fn read_file(folders: &Folders, path: &str, limit: usize) -> Result<Vec<u8>, ProjectError> {
+    let absolute = folders.locate_allowed(path)?;
+    let mut content = Vec::new();
     if !absolute.is_file() {
-        return Err(invalid(path, "it must be a regular file"));
+        return Err(invalid(path, Problem::NoFile));
     }
     std::fs::File::open(absolute)
         .and_then(|file| file.take(limit as u64 + 1).read_to_end(&mut content))
         .map_err(|error| invalid(path, error))?;
     if content.len() > limit {
-        return Err(invalid(path, format!("it has more than {}", size_text(limit as u64))));
+        return Err(invalid(path, Problem::TooLarge { limit_bytes: limit as u64 }));
     }
     Ok(content)
 }
@@ -112,29 +114,30 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn context(&self, path: &str, dockerfile: &Dockerfile) -> Result<Context, UserError> {
+    fn context(&self, path: &str, dockerfile: &Dockerfile) -> Result<Context, ProjectError> {
         let root = self.folders.locate_allowed(path)?;
         if !root.is_dir() {
-            return Err(invalid(path, "the context of a build must be a directory"));
+            return Err(invalid(path, Problem::ContextIsNoDirectory));
         }
         let (name, text) = match dockerfile {
             Dockerfile::Path(name) => (Some(name.as_str()), self.dockerfile(path, name)?),
             Dockerfile::Inline(text) => (None, text.reveal().as_bytes().to_vec()),
         };
-        let unreadable = |error| invalid(path, format!("{error}; .dockerignore excludes what the build does not need"));
+        let unreadable = |error| invalid(path, Problem::UnreadableContext(error));
         let rules = rules(&root, name.map(|name| root.join(name)).as_deref()).map_err(|error| invalid(path, error))?;
         let listing = Listing::of(&root, &rules, |file| self.secret_files.contains(file)).map_err(unreadable)?;
         check_size(path, &listing, text.len() as u64)?;
         let is_listed = listing.files().any(|(file, _)| Some(file) == name);
         let mut digests = Digests::open(self.cache, &root, SystemTime::now());
-        let context = listing.read((!is_listed).then_some(text), &mut digests).map_err(unreadable)?;
+        let added = if is_listed { None } else { Some(text) };
+        let context = listing.read(added, &mut digests).map_err(unreadable)?;
         // Without them the next apply only takes longer.
         drop(digests.keep());
         Ok(context)
     }
 
     /// Like Docker, it takes `dockerfile` if there is no `Dockerfile`.
-    fn dockerfile(&self, context: &str, name: &str) -> Result<Vec<u8>, UserError> {
+    fn dockerfile(&self, context: &str, name: &str) -> Result<Vec<u8>, ProjectError> {
         let read = |name: &str| {
             let path = if name.starts_with(['/', '~']) { name.to_owned() } else { format!("{context}/{name}") };
             read_file(&self.folders, &path, MAX_DOCKERFILE_BYTES)
@@ -143,7 +146,7 @@ impl Reader<'_> {
     }
 }
 
-fn check_size(path: &str, listing: &Listing, dockerfile_bytes: u64) -> Result<(), UserError> {
+fn check_size(path: &str, listing: &Listing, dockerfile_bytes: u64) -> Result<(), ProjectError> {
     let total = listing.files().map(|(_, bytes)| bytes).fold(dockerfile_bytes, u64::saturating_add);
     if total <= MAX_CONTEXT_BYTES {
         return Ok(());
@@ -155,11 +158,6 @@ fn check_size(path: &str, listing: &Listing, dockerfile_bytes: u64) -> Result<()
     }
     let by_size = BTreeSet::from_iter(tops.into_iter().map(|(top, bytes)| (bytes, top)));
     let largest = by_size.iter().rev().take(NAMED_ENTRIES).map(|(bytes, top)| format!("{top} {}", size_text(*bytes)));
-    let text = format!(
-        "the context {path} has {} and the limit is {} GiB; the largest are {}; exclude some in .dockerignore",
-        size_text(total),
-        MAX_CONTEXT_BYTES >> 30,
-        Vec::from_iter(largest).join(", ")
-    );
-    Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_CONTEXT_BYTES).with("path", path))
+    let largest = Vec::from_iter(largest).join(", ");
+    Err(ProjectError::ContextTooLarge { path: path.to_owned(), bytes: total, largest })
 }

@@ -69,7 +69,9 @@ impl Listing {
             excluded.retain(|(directory, _)| path.starts_with(directory));
             if rules.excludes(&name) {
                 let enters = metadata.is_dir() && rules.may_include_below(&name);
-                excluded.extend(enters.then(|| (name, metadata.clone())));
+                if enters {
+                    excluded.push((name, metadata.clone()));
+                }
                 return Ok(enters);
             }
             let is_special = !(metadata.is_dir() || metadata.is_file() || metadata.is_symlink());

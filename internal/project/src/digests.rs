@@ -51,10 +51,11 @@ impl Digests {
     /// Keeps the digests that were asked for.
     pub(crate) fn keep(self) -> io::Result<()> {
         let is_worth_it = self.bytes >= WORTH_KEEPING_BYTES && self.used != self.known;
-        let Some((file, folder)) = self.file.as_ref().filter(|_| is_worth_it).and_then(|f| Some((f, f.parent()?)))
-        else {
+        if !is_worth_it {
             return Ok(());
-        };
+        }
+        let Some(file) = &self.file else { return Ok(()) };
+        let Some(folder) = file.parent() else { return Ok(()) };
         let records = Vec::from_iter(self.used.into_iter().flat_map(|(version, digest)| [version, digest]).flatten());
         std::fs::create_dir_all(folder)?;
         let mut new = tempfile::NamedTempFile::new_in(folder)?;
@@ -71,7 +72,9 @@ fn version(file: &Metadata) -> Version {
 }
 
 fn hash(path: &Path, listed: &Version) -> io::Result<[u8; 32]> {
-    let (mut file, mut hash, mut piece) = (File::open(path)?, Sha256::new(), [0; 64 * 1024]);
+    let mut file = File::open(path)?;
+    let mut hash = Sha256::new();
+    let mut piece = [0; 64 * 1024];
     while let count @ 1.. = file.read(&mut piece)? {
         hash.update(&piece[..count]);
     }

@@ -46,7 +46,11 @@ impl DockerIgnore {
 impl Rule {
     fn parse(line: &str) -> Option<Rule> {
         let exception = line.strip_prefix('!').map(str::trim);
-        let pattern = cleaned(Some(exception.unwrap_or(line)).filter(|pattern| !pattern.is_empty())?);
+        let written = exception.unwrap_or(line);
+        if written.is_empty() {
+            return None;
+        }
+        let pattern = cleaned(written);
         let regex = Regex::new(&format!("(?s)^{}(?:/|$)", expression(&pattern)?)).ok()?;
         Some(Rule { pattern, regex, is_exception: exception.is_some() })
     }
@@ -66,7 +70,9 @@ fn expression(pattern: &str) -> Option<String> {
     {
         return Some(format!(".*{}", String::from_iter(ending.chars().map(literal))));
     }
-    let (mut expression, mut rest, mut is_in_class) = (String::new(), pattern.chars().peekable(), false);
+    let mut expression = String::new();
+    let mut rest = pattern.chars().peekable();
+    let mut is_in_class = false;
     while let Some(c) = rest.next() {
         match (c, is_in_class) {
             ('\\', _) => expression += &literal(rest.next()?),
@@ -84,7 +90,7 @@ fn expression(pattern: &str) -> Option<String> {
             _ => expression += &literal(c),
         }
     }
-    (!is_in_class).then_some(expression)
+    if is_in_class { None } else { Some(expression) }
 }
 
 #[cfg(test)]

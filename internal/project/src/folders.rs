@@ -1,14 +1,9 @@
 //! Finds the paths of a project on this machine, and refuses those outside of it.
 
-use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use jaco_types::{ErrorCode, UserError};
-
-pub(crate) fn invalid(path: &str, text: impl Display) -> UserError {
-    UserError::new(ErrorCode::ProjectFileInvalid, format!("{path}: {text}")).with("path", path)
-}
+use crate::error::{Problem, ProjectError, invalid};
 
 /// Where a project lies.
 pub(crate) struct Folders {
@@ -25,7 +20,8 @@ impl Folders {
         let base = Path::new(".").join(directory);
         let base = base.canonicalize().unwrap_or(base);
         let git_root = base.ancestors().find(|folder| folder.join(".git").exists());
-        let (root, is_in_git) = (git_root.unwrap_or(&base).to_owned(), git_root.is_some());
+        let root = git_root.unwrap_or(&base).to_owned();
+        let is_in_git = git_root.is_some();
         Folders { base, root, is_in_git, allow_outside }
     }
 
@@ -37,31 +33,31 @@ impl Folders {
     }
 
     /// The file that a preview gets in the place of one with the original's variables or secrets.
-    pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, UserError> {
+    pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let own = format!("{path}{}", jaco_manifest::PREVIEW_ENDING);
         if !self.locate(&own).exists() {
-            return Err(invalid(path, format!("a preview does not get this file; write one for previews as {own}")));
+            return Err(invalid(path, Problem::WithheldFromPreview { own_path: own }));
         }
         self.locate_allowed(&own)
     }
 
     /// As [`Self::locate`], for a path that is going to be read.
-    pub(crate) fn locate_allowed(&self, path: &str) -> Result<PathBuf, UserError> {
+    pub(crate) fn locate_allowed(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let absolute = self.locate(path);
         match absolute.metadata() {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(invalid(path, "it does not exist; create the file, or the directory if it is one"))
-            }
-            Err(error) => Err(invalid(path, error)),
-            Ok(_) if absolute.starts_with(&self.root) || self.allow_outside => Ok(absolute),
-            Ok(_) => Err(invalid(
-                path,
-                format!(
-                    "{} is outside of the project {}; --allow-outside sends it",
-                    absolute.display(),
-                    self.root.display()
-                ),
-            )),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(invalid(path, Problem::Missing)),
+            Err(error) => return Err(invalid(path, error)),
+            Ok(_) => {}
         }
+        let is_outside = !absolute.starts_with(&self.root);
+        if is_outside && !self.allow_outside {
+            return Err(invalid(path, Problem::Outside { absolute, root: self.root.clone() }));
+        }
+        Ok(absolute)
+    }
+
+    /// Whether nothing has this path. A link without a target is not missing: it may lead to a disk that is not mounted.
+    pub(crate) fn is_missing(&self, path: &str) -> bool {
+        self.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
     }
 }

@@ -11,6 +11,7 @@ mod builds;
 mod context;
 mod digests;
 mod dockerignore;
+mod error;
 mod folders;
 mod local;
 mod plan;

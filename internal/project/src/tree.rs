@@ -41,17 +41,17 @@ impl IgnoreFiles {
 
     /// The nearest file with a rule for the path decides.
     pub(crate) fn matches(&mut self, path: &Path, is_directory: bool) -> bool {
-        let verdict =
-            path.ancestors().skip(1).take_while(|directory| directory.starts_with(&self.root)).find_map(|directory| {
-                let rules = self
-                    .by_directory
-                    .entry(directory.to_owned())
-                    .or_insert_with(|| Gitignore::new(directory.join(self.name)).0);
-                Some(rules.matched_path_or_any_parents(path, is_directory))
-                    .filter(|rule| !rule.is_none())
-                    .map(|rule| rule.is_ignore())
-            });
-        verdict == Some(true)
+        for directory in path.ancestors().skip(1).take_while(|directory| directory.starts_with(&self.root)) {
+            let rules = self
+                .by_directory
+                .entry(directory.to_owned())
+                .or_insert_with(|| Gitignore::new(directory.join(self.name)).0);
+            let rule = rules.matched_path_or_any_parents(path, is_directory);
+            if !rule.is_none() {
+                return rule.is_ignore();
+            }
+        }
+        false
     }
 }
 
@@ -88,8 +88,11 @@ impl Tree {
         let mut entries = vec![(PathBuf::new(), root.metadata()?)];
         walk(root, |path, metadata| {
             let absolute = root.join(path);
-            if absolute == root || is_excluded(&absolute, metadata.is_dir()) || volumes.contains(&absolute) {
-                return Ok(absolute == root);
+            if absolute == root {
+                return Ok(true);
+            }
+            if is_excluded(&absolute, metadata.is_dir()) || volumes.contains(&absolute) {
+                return Ok(false);
             }
             entries.push((path.to_owned(), metadata.clone()));
             if entries.len() > MAX_ENTRIES {
@@ -172,7 +175,8 @@ pub(crate) fn pack_data(root: &Path, volumes: &BTreeSet<PathBuf>, secrets: &BTre
             }
             Entry::read(root, path, metadata, &mut first_names)?
                 .map_or(Ok(()), |entry| add(packer, &absolute, &entry, metadata))?;
-            Ok(absolute == root || !volumes.contains(&absolute))
+            let is_inner_volume = absolute != root && volumes.contains(&absolute);
+            Ok(!is_inner_volume)
         })
     })
 }
@@ -194,7 +198,9 @@ fn add(packer: &mut Packer<impl Write>, path: &Path, entry: &Entry, listed: &Met
 fn blob(fill: impl FnOnce(&mut Packer<BufWriter<SpooledTempFile>>) -> io::Result<()>) -> io::Result<Blob> {
     let mut packer = Packer::new(BufWriter::new(SpooledTempFile::new(IN_MEMORY)));
     fill(&mut packer)?;
-    let (mut content, mut hash, mut piece) = (packer.finish()?.into_inner()?, Sha256::new(), vec![0; 64 * 1024]);
+    let mut content = packer.finish()?.into_inner()?;
+    let mut hash = Sha256::new();
+    let mut piece = vec![0; 64 * 1024];
     content.rewind()?;
     while let count @ 1.. = content.read(&mut piece)? {
         hash.update(&piece[..count]);

@@ -2,7 +2,7 @@
 
 use jaco_manifest::model::Options;
 use jaco_manifest::{Disk, ProjectRequest, check};
-use jaco_types::{ADDED_DOCKERFILE, ContextContent};
+use jaco_types::{ADDED_DOCKERFILE, ContextContent, ErrorCode};
 
 use super::*;
 

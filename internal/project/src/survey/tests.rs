@@ -1,5 +1,7 @@
 //! Tests what the paths of small projects on the disk become.
 
+mod data;
+
 use jaco_manifest::model::Options;
 use jaco_manifest::{Disk, ProjectRequest, check};
 
@@ -7,19 +9,23 @@ use super::*;
 
 /// Surveys a project that the script makes, and whose one service has these volumes.
 fn surveyed(script: &str, volumes: &str, choices: &Choices) -> Survey {
-    let folder = tempfile::tempdir().unwrap();
+    surveyed_in(tempfile::tempdir().unwrap().path(), script, volumes, choices, Vec::new)
+}
+
+/// The same with the project in `folder/p`, on a machine whose containers have these mounts.
+fn surveyed_in(folder: &Path, script: &str, volumes: &str, choices: &Choices, mounts: fn() -> LocalMounts) -> Survey {
     let script = format!(
         "mkdir p; cd p; echo 'deployment: p' >jaco.yaml; echo 'services: {{a: {{image: x, volumes: [{volumes}]}}}}' \
          >compose.yml; {script}"
     );
-    assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(&folder).status().unwrap().success());
-    let jaco_path = Some(format!("{}/p/jaco.yaml", folder.path().display()));
+    assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(folder).status().unwrap().success());
+    let jaco_path = Some(format!("{}/p/jaco.yaml", folder.display()));
     let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
     let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
     survey(
         Project { spec: &spec, directory: Path::new(&read.directory), variables: &read.variables, withheld: None },
         choices,
-        Vec::new,
+        mounts,
     )
 }
 

@@ -1,0 +1,117 @@
+//! Says why the files of a project cannot be sent, and gives each failure its code and details.
+
+use std::io;
+use std::path::PathBuf;
+
+use jaco_types::{ErrorCode, MAX_CONTEXT_BYTES, MAX_SECRET_BYTES, UserError, size_text};
+
+/// Why a project cannot be sent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProjectError {
+    /// `path` is as the spec has it. For a secret without a file it is the secret's key.
+    #[error("{path}: {problem}")]
+    Invalid { path: String, problem: Problem },
+    /// An option names a directory that becomes no volume.
+    #[error("no service writes to a directory {given}; name it as the compose file does")]
+    NoSuchVolume { given: String },
+    #[error("{path} has both {first} and {second}")]
+    TwoChoices { path: String, first: &'static str, second: &'static str },
+    #[error(
+        "{key}: secrets and configs together may have {}; mount large files under `volumes` with `:ro`",
+        size_text(MAX_SECRET_BYTES as u64)
+    )]
+    SecretsTooLarge { key: String },
+    #[error(
+        "the project's files have {} and the limit is {} MiB; the largest are {largest}; exclude some in \
+         .jacoignore, or raise --files-limit",
+        size_text(*.bytes),
+        .limit_bytes >> 20
+    )]
+    FilesTooLarge { bytes: u64, limit_bytes: u64, largest: String },
+    /// The reader of the compose file has found a key that keeps a service from being built.
+    #[error("{obstacle}")]
+    Unbuildable { obstacle: String },
+    #[error("the secrets of a build together may have {}", size_text(MAX_SECRET_BYTES as u64))]
+    BuildSecretsTooLarge,
+    #[error(
+        "the context {path} has {} and the limit is {} GiB; the largest are {largest}; exclude some in .dockerignore",
+        size_text(*.bytes),
+        MAX_CONTEXT_BYTES >> 30
+    )]
+    ContextTooLarge { path: String, bytes: u64, largest: String },
+}
+
+/// What is wrong with one path or secret.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error("it does not exist; create the file, or the directory if it is one")]
+    Missing,
+    #[error("{} is outside of the project {}; --allow-outside sends it", .absolute.display(), .root.display())]
+    Outside { absolute: PathBuf, root: PathBuf },
+    #[error("a preview does not get this file; write one for previews as {own_path}")]
+    WithheldFromPreview { own_path: String },
+    #[error("it is not copied while {0}")]
+    InUse(InUse),
+    #[error("the variable {0} is not set; write it into .env, or pass `-e {0}`")]
+    UnsetVariable(String),
+    #[error("a secret or config must be a regular file")]
+    SecretIsNoFile,
+    #[error("a build cannot use this kind of secret")]
+    SecretNotForBuilds,
+    #[error("it must be a regular file")]
+    NoFile,
+    #[error("it has more than {}", size_text(*.limit_bytes))]
+    TooLarge { limit_bytes: u64 },
+    #[error("the context of a build must be a directory")]
+    ContextIsNoDirectory,
+    #[error("{0}; .dockerignore excludes what the build does not need")]
+    UnreadableContext(io::Error),
+}
+
+/// A container of this machine may be writing to a directory.
+#[derive(Debug, thiserror::Error)]
+#[error("the running container {container} mounts it (`docker compose stop` stops it)")]
+pub(crate) struct InUse {
+    pub(crate) container: String,
+}
+
+/// Why a directory that a service writes to is taken for live data, and not for a seed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LiveData {
+    #[error("it cannot be read ({0})")]
+    Unreadable(io::Error),
+    #[error("git ignores it")]
+    Ignored,
+    /// For example a database beside its configuration file.
+    #[error("git ignores most of it ({largest}; name what is no data in .jacoignore)")]
+    MostlyIgnored { largest: String },
+    #[error("it has more than {} MiB ({largest})", .limit_bytes >> 20)]
+    TooLarge { limit_bytes: u64, largest: String },
+    #[error(transparent)]
+    InUse(InUse),
+}
+
+pub(crate) fn invalid(path: &str, problem: impl Into<Problem>) -> ProjectError {
+    ProjectError::Invalid { path: path.to_owned(), problem: problem.into() }
+}
+
+impl From<ProjectError> for UserError {
+    fn from(error: ProjectError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            ProjectError::Invalid { path, .. } => coded(ErrorCode::ProjectFileInvalid).with("path", path),
+            ProjectError::NoSuchVolume { .. } | ProjectError::TwoChoices { .. } => coded(ErrorCode::Usage),
+            ProjectError::Unbuildable { .. } => coded(ErrorCode::ValidationFailed),
+            ProjectError::SecretsTooLarge { .. } => coded(ErrorCode::RequestTooLarge),
+            ProjectError::FilesTooLarge { limit_bytes, .. } => {
+                coded(ErrorCode::RequestTooLarge).with("limit", limit_bytes)
+            }
+            ProjectError::BuildSecretsTooLarge => coded(ErrorCode::RequestTooLarge).with("limit", MAX_SECRET_BYTES),
+            ProjectError::ContextTooLarge { path, .. } => {
+                coded(ErrorCode::RequestTooLarge).with("limit", MAX_CONTEXT_BYTES).with("path", path)
+            }
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Decides what a directory becomes that a service writes to: an empty volume, a seeded one, or a copy of live data.
+//!
+//! A later apply may update and delete the files of a seed, which would ruin a database. So a directory that may be
+//! one is not sent until the operator chooses.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use jaco_manifest::project_paths::{below, normal};
+use jaco_types::{BlobId, ProjectMount};
+
+use super::{Surveyor, is_named_like_a_file};
+use crate::error::{InUse, LiveData, Problem, ProjectError, invalid};
+use crate::local::is_tracked;
+use crate::plan::{Becomes, Choices, Found, Planned};
+use crate::tree::{Tree, pack_data};
+
+/// Files that only keep an empty directory in git.
+const PLACEHOLDERS: [&str; 5] = [".gitkeep", ".gitignore", ".keep", "README", "README.md"];
+
+/// An operator's choice for one directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Choice {
+    CopyData,
+    EmptyData,
+    MergeFiles,
+    KeepFiles,
+}
+
+impl Choice {
+    const ALL: [Choice; 4] = [Choice::CopyData, Choice::EmptyData, Choice::MergeFiles, Choice::KeepFiles];
+
+    fn flag(self) -> &'static str {
+        match self {
+            Choice::CopyData => "--copy-data",
+            Choice::EmptyData => "--empty-data",
+            Choice::MergeFiles => "--merge-files",
+            Choice::KeepFiles => "--keep-files",
+        }
+    }
+
+    /// The directories for which it was made, as the operator has named them.
+    fn directories(self, choices: &Choices) -> &[String] {
+        match self {
+            Choice::CopyData => &choices.copy_data,
+            Choice::EmptyData => &choices.empty_data,
+            Choice::MergeFiles => &choices.merge_files,
+            Choice::KeepFiles => &choices.keep_files,
+        }
+    }
+}
+
+impl Surveyor<'_> {
+    /// Whether the path is a directory that a service writes to, itself or through a directory above it.
+    pub(super) fn is_volume(&self, path: &str, all: &BTreeMap<&str, Vec<&ProjectMount>>) -> bool {
+        let mut reaching = all
+            .iter()
+            .filter(|(outer, _)| **outer == path || below(path, outer).is_some())
+            .flat_map(|(_, mounts)| mounts);
+        let mut names = all.get(path).into_iter().flatten().map(|mount| mount.target.as_str()).chain([path]);
+        reaching.any(|mount| !mount.read_only)
+            && self
+                .folders
+                .locate(path)
+                .metadata()
+                .map_or_else(|_| !names.any(is_named_like_a_file), |found| found.is_dir())
+    }
+
+    /// Whether an argument names this path, as the compose file does or from the current folder.
+    fn refers_to(&self, given: &str, path: &str) -> bool {
+        normal(given) == path || Path::new(given).canonicalize().is_ok_and(|given| given == self.folders.locate(path))
+    }
+
+    /// An error for each directory of the choices that is none of these volumes.
+    pub(super) fn choices_without_volume(&self, volumes: &[&str]) -> Vec<ProjectError> {
+        let named = Choice::ALL.into_iter().flat_map(|choice| choice.directories(self.choices));
+        let unknown = named.filter(|given| !volumes.iter().any(|path| self.refers_to(given, path)));
+        unknown.map(|given| ProjectError::NoSuchVolume { given: given.clone() }).collect()
+    }
+
+    fn choice_for(&self, path: &str) -> Result<Option<Choice>, ProjectError> {
+        let is_made =
+            |choice: &Choice| choice.directories(self.choices).iter().any(|given| self.refers_to(given, path));
+        match Vec::from_iter(Choice::ALL.into_iter().filter(is_made))[..] {
+            [] => Ok(None),
+            [only] => Ok(Some(only)),
+            [first, second, ..] => {
+                Err(ProjectError::TwoChoices { path: path.to_owned(), first: first.flag(), second: second.flag() })
+            }
+        }
+    }
+
+    pub(super) fn plan_volume(&mut self, path: &str) -> Result<(), ProjectError> {
+        let choice = self.choice_for(path)?;
+        let keeps_files = choice == Some(Choice::KeepFiles);
+        // A preview is applied by a script, which cannot answer a question. Its data is thrown away anyway.
+        let merges_unasked = self.is_preview() && !keeps_files;
+        if choice == Some(Choice::MergeFiles) || merges_unasked {
+            self.survey.merged.insert(path.to_owned());
+        }
+        match choice {
+            Some(Choice::CopyData) => self.copy_data(path)?,
+            Some(Choice::EmptyData) => self.note(path, Found::EmptiedData, Becomes::EmptiedVolume),
+            Some(Choice::KeepFiles) => self.plan_seed(path, Found::KeptSeed)?,
+            Some(Choice::MergeFiles) | None => self.plan_seed(path, Found::Seed)?,
+        }
+        Ok(())
+    }
+
+    /// `found` names the seed, if the directory gives one.
+    fn plan_seed(&mut self, path: &str, found: fn(BlobId) -> Found) -> Result<(), ProjectError> {
+        if self.folders.is_missing(path) {
+            self.note(path, Found::Nothing, Becomes::Volume);
+            return Ok(());
+        }
+        match self.seed_unless_live(&self.folders.locate_allowed(path)?) {
+            Ok(tree) => {
+                let becomes = if tree.files().next().is_none() { Becomes::Volume } else { Becomes::SeededVolume };
+                self.ship(path, tree, found, becomes);
+            }
+            Err(_) if self.is_preview() => self.note(path, Found::EmptiedData, Becomes::EmptiedVolume),
+            Err(why) => {
+                let found = Found::LiveData(format!("it looks like live data, as {why}"));
+                self.note(path, found, Becomes::NotSent(why.to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes a path for which no project files are sent.
+    fn note(&mut self, path: &str, found: Found, becomes: Becomes) {
+        self.survey.plan.push(Planned::without_files(path, becomes));
+        self.survey.paths.insert(path.to_owned(), found);
+    }
+
+    /// The content of a directory that is written to, or why it is taken for live data.
+    fn seed_unless_live(&mut self, absolute: &Path) -> Result<Tree, LiveData> {
+        let tree = self.list(absolute).map_err(LiveData::Unreadable)?;
+        let content = tree.files().filter(|(file, _)| !PLACEHOLDERS.iter().any(|name| file.ends_with(name)));
+        let (ignored, others): (Vec<_>, Vec<_>) =
+            content.partition(|(file, _)| self.git.as_mut().is_some_and(|git| git.matches(file, false)));
+        if others.is_empty() {
+            return if ignored.is_empty() { Ok(tree) } else { Err(LiveData::Ignored) };
+        }
+        let size = |files: &[(PathBuf, u64)]| files.iter().map(|(_, size)| *size).fold(0, u64::saturating_add);
+        if size(&ignored) > size(&others) {
+            return Err(LiveData::MostlyIgnored { largest: self.largest(ignored.into_iter()) });
+        }
+        if tree.bytes() > self.limit() {
+            return Err(LiveData::TooLarge { limit_bytes: self.limit(), largest: self.largest(tree.files()) });
+        }
+        // Files under version control are no database, whichever container mounts them.
+        let is_under_version_control = self.git.is_some() && is_tracked(absolute);
+        if !is_under_version_control {
+            self.check_unused(absolute).map_err(LiveData::InUse)?;
+        }
+        Ok(tree)
+    }
+
+    /// Mounts above the project do not count: monitoring containers mount all of `/`.
+    fn check_unused(&self, absolute: &Path) -> Result<(), InUse> {
+        for (source, container) in self.local_mounts.iter() {
+            let mounts_a_part = source.starts_with(absolute);
+            let mounts_a_parent = absolute.starts_with(source) && source.starts_with(&self.folders.root);
+            if mounts_a_part || mounts_a_parent {
+                return Err(InUse { container: container.clone() });
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_data(&mut self, path: &str) -> Result<(), ProjectError> {
+        let absolute = self.folders.locate_allowed(path)?;
+        self.check_unused(&absolute).map_err(|in_use| invalid(path, Problem::InUse(in_use)))?;
+        let blob = pack_data(&absolute, &self.volumes, &self.secret_files).map_err(|error| invalid(path, error))?;
+        self.note(path, Found::CopiedData(blob.id.clone()), Becomes::CopiedVolume(blob.id.bytes()));
+        self.survey.blobs.push(blob);
+        Ok(())
+    }
+}
