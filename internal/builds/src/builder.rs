@@ -1,4 +1,4 @@
-//! Takes the builds of this node in turn, each from its files to the image in the node's store, and remembers the results.
+//! Runs the builds of this node one at a time, each from its files to the image in the node's store, and remembers the results.
 
 #[cfg(test)]
 mod tests;
@@ -14,17 +14,18 @@ use std::time::{Duration, SystemTime};
 use jaco_proto::v1;
 use jaco_proto::v1::build_event::Event;
 use jaco_types::{
-    ADDED_DOCKERFILE, BuildContext, ContextContent, ContextEntry, DeploymentName, Dockerfile, ErrorCode, Hostname,
-    ImageInfo, UserError, context_digest,
+    ADDED_DOCKERFILE, BuildContext, ContextContent, ContextEntry, DeploymentName, Dockerfile, Hostname, ImageInfo,
+    UserError, context_digest,
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
 use crate::arguments::{Names, arguments};
 use crate::cache::Cache;
-use crate::docker::{Docker, Found, Places, SILENT_ENGINE};
+use crate::docker::{Docker, Found, Places};
 use crate::engine_cache::{CacheCleanup, EngineCache, now_ms};
-use crate::job::{Events, Job, client_gone, failed, on_node, report};
+use crate::error::{BuildError, CleanupError, ContextError, Unable};
+use crate::job::{Events, Job, report};
 use crate::reserve::{Memory, shortage};
 use crate::transfer::{Messages, Transfer, Turn};
 use crate::{tarball, tree};
@@ -76,6 +77,13 @@ impl Options {
     }
 }
 
+/// The result of a build, until an apply of its deployment comes for it with the ticket.
+struct KeptResult {
+    deployment: DeploymentName,
+    ticket: String,
+    image: v1::BuiltImageResponse,
+}
+
 /// Builds the images of this node.
 pub struct Builder {
     options: Options,
@@ -86,8 +94,8 @@ pub struct Builder {
     found: Mutex<Option<Found>>,
     queue: Semaphore,
     turn: Arc<Semaphore>,
-    /// By deployment and ticket, the oldest first.
-    results: Mutex<VecDeque<((DeploymentName, String), v1::BuiltImageResponse)>>,
+    /// The oldest first.
+    results: Mutex<VecDeque<KeptResult>>,
 }
 
 impl Builder {
@@ -117,8 +125,9 @@ impl Builder {
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
         let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
         let problem = match tokio::time::timeout(STATUS_LIMIT, self.docker(has_closed_images)).await {
-            Ok(docker) => docker.err().unwrap_or_default(),
-            Err(_) => format!("its `docker` has not answered within {STATUS_LIMIT:?}; the machine may be overloaded"),
+            Ok(Ok(_)) => String::new(),
+            Ok(Err(unable)) => unable.to_string(),
+            Err(_) => Unable::SlowProgram(STATUS_LIMIT).to_string(),
         };
         v1::BuilderStatusResponse {
             problem,
@@ -131,8 +140,8 @@ impl Builder {
     /// The result of a build of this deployment; empty for a ticket that is not known.
     pub fn result(&self, deployment: &DeploymentName, ticket: &str) -> v1::BuiltImageResponse {
         let results = self.results();
-        let found = results.iter().find(|((owner, id), _)| owner == deployment && id == ticket);
-        found.map(|(_, result)| result.clone()).unwrap_or_default()
+        let found = results.iter().find(|result| result.deployment == *deployment && result.ticket == ticket);
+        found.map(|result| result.image.clone()).unwrap_or_default()
     }
 
     /// Builds an image, has `store` take it over from the engine's tag, and returns its ticket.
@@ -147,24 +156,19 @@ impl Builder {
         (messages, events): (Messages, &Events),
         store: impl FnOnce(String) -> Stored,
     ) -> Result<String, UserError> {
-        let _place = self.queue.try_acquire().map_err(|_| {
-            let text = format!("{MAX_QUEUED} builds already run or wait there; try again later");
-            UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_QUEUED).with("unit", "builds")
-        })?;
+        let _place = self.queue.try_acquire().map_err(|_| BuildError::QueueFull { limit: MAX_QUEUED })?;
         let turn = self.take_turn(events).await?;
-        let docker = self.docker(!job.closed_repositories.is_empty()).await.map_err(failed)?;
-        let tag = self.new_tag(&docker).await.map_err(on_node)?;
+        let docker = self.docker(!job.closed_repositories.is_empty()).await.map_err(BuildError::Unable)?;
+        let tag = self.new_tag(&docker).await.map_err(BuildError::from)?;
         let transfer = Transfer { messages, events, patience: self.options.patience };
-        let (began_at, limit) = (now_ms(), self.options.time_limit.as_millis().try_into().unwrap_or(i64::MAX));
+        let began_at = now_ms();
+        let limit = self.options.time_limit.as_millis().try_into().unwrap_or(i64::MAX);
         self.engine_cache.note_build(began_at..=began_at.saturating_add(limit)).await;
         let built = tokio::select! {
             biased;
-            () = events.closed() => Err(client_gone()),
+            () = events.closed() => Err(BuildError::ClientGone),
             error = shortage(self.options.memory, [&self.options.directory, &docker.engine_root]) => Err(error),
-            () = tokio::time::sleep(self.options.time_limit) => {
-                let text = format!("it was stopped after {} minutes", self.options.time_limit.as_secs() / 60);
-                Err(failed(text).with("limit", "time"))
-            }
+            () = tokio::time::sleep(self.options.time_limit) => Err(BuildError::OutOfTime(self.options.time_limit)),
             built = self.run(&turn, &docker, (&job, &tag), transfer) => built,
         };
         self.engine_cache.note_build(began_at..=now_ms()).await;
@@ -172,34 +176,30 @@ impl Builder {
             *self.found() = None;
         }
         let stored = match built {
-            Ok(fingerprint) => store(tag)
-                .await
-                .map(|image| (fingerprint, image))
-                .map_err(|why| failed(format!("the node cannot store its image: {why}"))),
+            Ok(fingerprint) => store(tag).await.map(|image| (fingerprint, image)).map_err(BuildError::NotStored),
             Err(error) => Err(error),
         };
         let root = self.tree_root();
         let ((), removed) = tokio::join!(self.remove_tags(&docker), turn.blocking(move || tree::remove(&root)));
-        if let Err(error) = removed {
+        if let Err(error) = removed.map_err(UserError::from) {
             tracing::warn!(%error, "the context of a build stays laid out until the next build");
         }
-        stored.map(|(fingerprint, image)| self.remember(job.deployment, fingerprint, image))
+        let (fingerprint, image) = stored?;
+        Ok(self.remember(job.deployment, fingerprint, image))
     }
 
     /// Removes what this node's builds have left in the engine's build cache, and returns the bytes.
     ///
     /// Errors: `docker_error`.
     pub async fn clean_up_cache(&self, cleanup: CacheCleanup) -> Result<u64, UserError> {
-        let failed =
-            |error| UserError::new(ErrorCode::DockerError, format!("the build cache cannot be cleaned up: {error}"));
-        self.engine_cache.clean_up(cleanup).await.map_err(failed)
+        Ok(self.engine_cache.clean_up(cleanup).await.map_err(CleanupError)?)
     }
 
-    /// The program for a build. The error says why the node cannot build.
-    async fn docker(&self, needs_policy: bool) -> Result<Docker, String> {
+    /// The program for a build.
+    async fn docker(&self, needs_policy: bool) -> Result<Docker, Unable> {
         // The engine is asked each time, as it may have been replaced by one that ignores the policy.
         let engine = match self.engine_cache.api_version().await {
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(SILENT_ENGINE.to_owned()),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(Unable::SilentEngine),
             answer => answer.ok(),
         };
         // Without an engine a new search tells what is missing.
@@ -208,14 +208,12 @@ impl Builder {
             Some(found) => found,
             None => {
                 let found = Docker::find(&self.places).await;
-                *self.found() = found.clone().ok();
+                *self.found() = found.as_ref().ok().cloned();
                 found?
             }
         };
         if needs_policy && !found.supports_policy(engine) {
-            return Err(
-                "a limited token needs Docker 25 or later there, to keep it from other deployments' images".into()
-            );
+            return Err(Unable::NoSourcePolicy);
         }
         Docker::new(found, &self.places)
     }
@@ -224,13 +222,15 @@ impl Builder {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn take_turn(&self, events: &Events) -> Result<Turn, UserError> {
+    async fn take_turn(&self, events: &Events) -> Result<Turn, BuildError> {
         if self.turn.available_permits() == 0 {
             report(events, Event::Waiting(self.options.hostname.to_string())).await?;
         }
         tokio::select! {
-            permit = Arc::clone(&self.turn).acquire_owned() => Ok(Turn(Arc::new(permit.map_err(|_| client_gone())?))),
-            () = events.closed() => Err(client_gone()),
+            permit = Arc::clone(&self.turn).acquire_owned() => {
+                Ok(Turn(Arc::new(permit.map_err(|_| BuildError::ClientGone)?)))
+            }
+            () = events.closed() => Err(BuildError::ClientGone),
         }
     }
 
@@ -241,8 +241,9 @@ impl Builder {
         docker: &Docker,
         (job, tag): (&Job, &str),
         mut transfer: Transfer<'_>,
-    ) -> Result<String, UserError> {
-        let (events, namespace) = (transfer.events, &self.namespace(&job.deployment).map_err(on_node)?);
+    ) -> Result<String, BuildError> {
+        let events = transfer.events;
+        let namespace = &self.namespace(&job.deployment)?;
         docker.entrust(job, namespace)?;
         report(events, Event::Ready(self.options.hostname.to_string())).await?;
         let named = match &job.build.dockerfile {
@@ -264,16 +265,19 @@ impl Builder {
         // The name `-` would mean standard input.
         let is_file = |name: &&str| *name != "-" && matches!(listing.find(name), Some(ContextContent::File { .. }));
         let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
-        let dockerfile = dockerfile.ok_or_else(|| failed(format!("the context has no file {named:?}")))?;
+        let dockerfile = dockerfile.ok_or_else(|| ContextError::NoDockerfile(named.to_owned()))?;
         let entries: Arc<[ContextEntry]> = listing.entries.into();
         let mut tree = None;
         if tree::suits(&entries) {
-            let (root, folder, entries) = (self.tree_root(), folder.clone(), Arc::clone(&entries));
+            let root = self.tree_root();
+            let folder = folder.clone();
+            let entries = Arc::clone(&entries);
             let dockerfile = dockerfile.to_owned();
             tree = turn.blocking(move || tree::lay_out(&root, &folder, &entries, &dockerfile)).await?;
         }
         if let Some(tree) = tree {
-            let (context, dockerfile) = (&*tree.context.to_string_lossy(), &*tree.dockerfile.to_string_lossy());
+            let context = &*tree.context.to_string_lossy();
+            let dockerfile = &*tree.dockerfile.to_string_lossy();
             let arguments = arguments(job, &Names { context, dockerfile, tag, namespace });
             again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
         } else {
@@ -306,7 +310,8 @@ impl Builder {
     /// A tag that no other build can guess. It is noted on the disk, so that the next build removes it after a crash.
     async fn new_tag(&self, docker: &Docker) -> io::Result<String> {
         self.remove_tags(docker).await;
-        let (notes, id) = (self.options.directory.join("tags"), random_id());
+        let notes = self.options.directory.join("tags");
+        let id = random_id();
         std::fs::create_dir_all(&notes)?;
         std::fs::write(notes.join(&id), "")?;
         Ok(tag_of(&id))
@@ -323,17 +328,21 @@ impl Builder {
 
     /// Keeps the result of a build for the apply of its deployment, and returns the ticket.
     pub fn remember(&self, deployment: DeploymentName, fingerprint: String, image: ImageInfo) -> String {
-        let (mut results, ticket) = (self.results(), random_id());
+        let mut results = self.results();
+        let ticket = random_id();
         if results.len() >= KEPT_RESULTS {
             results.pop_front();
         }
-        let (digest, architectures) = (image.digest, image.architectures.into_iter().collect());
-        results
-            .push_back(((deployment, ticket.clone()), v1::BuiltImageResponse { fingerprint, digest, architectures }));
+        let image = v1::BuiltImageResponse {
+            fingerprint,
+            digest: image.digest,
+            architectures: image.architectures.into_iter().collect(),
+        };
+        results.push_back(KeptResult { deployment, ticket: ticket.clone(), image });
         ticket
     }
 
-    fn results(&self) -> MutexGuard<'_, VecDeque<((DeploymentName, String), v1::BuiltImageResponse)>> {
+    fn results(&self) -> MutexGuard<'_, VecDeque<KeptResult>> {
         self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -344,8 +353,8 @@ async fn build_from_archive(
     arguments: &[String],
     (folder, entries): (PathBuf, Arc<[ContextEntry]>),
     events: &Events,
-) -> Result<(), UserError> {
-    let (reader, writer) = io::pipe().map_err(on_node)?;
+) -> Result<(), BuildError> {
+    let (reader, writer) = io::pipe()?;
     let feeding = turn.blocking(move || match tarball::write(&folder, &entries, writer) {
         // The builder reports why it has stopped reading.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
@@ -358,11 +367,13 @@ async fn build_from_archive(
 
 /// With the containerd store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If the cleanup removes their
 /// last image just then, the build fails at its very end. The second attempt unpacks them anew.
-async fn again_if_layer_is_lost<Built: Future<Output = Result<(), UserError>>>(
+async fn again_if_layer_is_lost<Built: Future<Output = Result<(), BuildError>>>(
     build: impl Fn() -> Built,
-) -> Result<(), UserError> {
+) -> Result<(), BuildError> {
     match build().await {
-        Err(error) if error.message.contains("failed to prepare extraction snapshot") => build().await,
+        Err(BuildError::Docker { reason, .. }) if reason.contains("failed to prepare extraction snapshot") => {
+            build().await
+        }
         result => result,
     }
 }

@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-use jaco_types::{ContextContent, ContextEntry, DeploymentName, ErrorCode, UserError};
+use jaco_types::{ContextContent, ContextEntry, DeploymentName};
 use sha2::{Digest, Sha256};
+
+use crate::error::ContextError;
 
 /// The file with what a folder counts against the quota. Its time is that of the folder's last use.
 const SIZE: &str = "size";
@@ -74,23 +76,20 @@ impl Cache {
             remove_damaged(&folder)?;
             checked().insert(folder.clone());
         }
-        let (mut names, mut wanted, mut total) = (HashSet::new(), Vec::new(), 0);
+        let mut names = HashSet::new();
+        let mut wanted = Vec::new();
+        let mut total = 0;
         for (index, entry) in (0..).zip(entries) {
             let ContextContent::File { bytes, digest } = entry.content else { continue };
             if bytes > 0 && names.insert(digest) {
                 total += bytes.next_multiple_of(BLOCK_BYTES);
                 let is_here = folder.join(file_name(&digest)).metadata().is_ok_and(|file| file.len() == bytes);
-                wanted.extend((!is_here).then_some(Wanted { index, bytes, digest }));
+                if !is_here {
+                    wanted.push(Wanted { index, bytes, digest });
+                }
             }
         }
-        for file in fs::read_dir(&folder)? {
-            let (file, mut digest) = (file?, [0; 32]);
-            if hex::decode_to_slice(file.file_name().as_encoded_bytes(), &mut digest).is_err()
-                || !names.contains(&digest)
-            {
-                fs::remove_file(file.path())?;
-            }
-        }
+        remove_unlisted(&folder, &names)?;
         let total = total.max(self.quota_bytes / MAX_FOLDERS);
         self.make_room(&folder, total)?;
         fs::write(folder.join(SIZE), total.to_string())?;
@@ -124,12 +123,27 @@ impl Cache {
     }
 }
 
+/// Removes every file that is not named after one of these digests.
+fn remove_unlisted(folder: &Path, listed: &HashSet<[u8; 32]>) -> io::Result<()> {
+    for file in fs::read_dir(folder)? {
+        let file = file?;
+        let mut digest = [0; 32];
+        let is_named_after_digest = hex::decode_to_slice(file.file_name().as_encoded_bytes(), &mut digest).is_ok();
+        let is_listed = is_named_after_digest && listed.contains(&digest);
+        if !is_listed {
+            fs::remove_file(file.path())?;
+        }
+    }
+    Ok(())
+}
+
 /// Removes every file that is not named after its content.
 fn remove_damaged(folder: &Path) -> io::Result<()> {
     let mut buffer = vec![0; 60 << 10];
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let (mut file, mut hash) = (File::open(entry.path())?, Sha256::new());
+        let mut file = File::open(entry.path())?;
+        let mut hash = Sha256::new();
         while let count @ 1.. = file.read(&mut buffer)? {
             hash.update(&buffer[..count]);
         }
@@ -158,10 +172,7 @@ impl Receiver {
     }
 
     pub(crate) fn write(&mut self, mut data: &[u8]) -> io::Result<()> {
-        let mismatch = || {
-            let text = "a file of the context is not as it was listed; apply again when nothing writes to it";
-            io::Error::other(UserError::new(ErrorCode::DigestMismatch, text))
-        };
+        let mismatch = || io::Error::other(ContextError::NotAsListed);
         while !data.is_empty() {
             let wanted = self.wanted.front_mut().ok_or_else(mismatch)?;
             let (mut file, mut hash) = match self.partial.take() {
@@ -171,7 +182,8 @@ impl Receiver {
             let (piece, rest) = data.split_at(data.len().min(usize::try_from(wanted.bytes).unwrap_or(usize::MAX)));
             file.write_all(piece)?;
             hash.update(piece);
-            (data, wanted.bytes) = (rest, wanted.bytes - piece.len() as u64);
+            data = rest;
+            wanted.bytes -= piece.len() as u64;
             if wanted.bytes > 0 {
                 self.partial = Some((file, hash));
             } else if hash.finalize()[..] == wanted.digest {

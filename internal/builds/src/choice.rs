@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use jaco_proto::v1;
 use jaco_types::{Node, Placement, ServiceSpec, UserError};
 
-use crate::job::failed;
+use crate::error::BuildError;
 
 /// If any node of the right architecture has this label, only those nodes build.
 const LABEL: &str = "builder";
@@ -62,17 +62,30 @@ pub struct Candidate<'a> {
     pub status: Result<v1::BuilderStatusResponse, String>,
 }
 
+/// What speaks for a node, the weightiest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_open: bool,
+    last_build_ms: u64,
+    is_follower: bool,
+    is_idle: bool,
+    available_memory_bytes: u64,
+}
+
 /// The node that last built for the deployment, since it has the caches. Or else an idle follower with the most memory.
 ///
 /// Errors: `build_failed` with the reason of each node.
 pub fn choose<'a>(candidates: &[Candidate<'a>], architecture: &str) -> Result<&'a Node, UserError> {
     let rank = |candidate: &Candidate<'a>| {
         let status = candidate.status.as_ref().ok().filter(|status| status.problem.is_empty())?;
-        let (is_open, is_follower) = (!candidate.node.cordoned, !candidate.is_leader);
-        Some((
-            (is_open, status.last_build_ms, is_follower, !status.is_busy, status.available_memory_bytes),
-            candidate.node,
-        ))
+        let rank = Rank {
+            is_open: !candidate.node.cordoned,
+            last_build_ms: status.last_build_ms,
+            is_follower: !candidate.is_leader,
+            is_idle: !status.is_busy,
+            available_memory_bytes: status.available_memory_bytes,
+        };
+        Some((rank, candidate.node))
     };
     if let Some((_, node)) = candidates.iter().filter_map(rank).max_by_key(|(rank, _)| *rank) {
         return Ok(node);
@@ -80,10 +93,10 @@ pub fn choose<'a>(candidates: &[Candidate<'a>], architecture: &str) -> Result<&'
     let reason = |Candidate { node, status, .. }: &Candidate<'_>| {
         format!("{}: {}", node.hostname, status.as_ref().map_or_else(|why| why, |status| &status.problem))
     };
-    Err(failed(match candidates {
-        [] => format!("no node that may build has the architecture {architecture:?}; a build runs in no emulator"),
-        _ => format!("no node can build: {}", Vec::from_iter(candidates.iter().take(5).map(reason)).join("; ")),
-    }))
+    if candidates.is_empty() {
+        return Err(BuildError::NoNodeOfArchitecture(architecture.to_owned()).into());
+    }
+    Err(BuildError::NoAbleNode(candidates.iter().take(5).map(reason).collect()).into())
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use jaco_proto::v1::build_event::Event;
-use jaco_types::UserError;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -18,7 +17,8 @@ use tokio::process::{Child, Command};
 
 use crate::arguments::{configuration, secret_file, source_policy};
 use crate::engine_cache::ApiVersion;
-use crate::job::{Events, Job, failed, on_node, report};
+use crate::error::{BuildError, Unable};
+use crate::job::{Events, Job, report};
 
 /// From this version on, the program reaches BuildKit only through its plugin buildx.
 const FIRST_WITHOUT_BUILDKIT: u32 = 23;
@@ -27,7 +27,6 @@ const FIRST_WITH_POLICY: u32 = 25;
 /// The version of that engine's API.
 const FIRST_API_WITH_POLICY: ApiVersion = ApiVersion { major: 1, minor: 44 };
 const POLICY_FILE: &str = "policy.json";
-pub(crate) const SILENT_ENGINE: &str = "its engine does not answer";
 /// The time for a command that builds nothing.
 const SHORT: Duration = Duration::from_secs(10);
 /// A longer line of output is split.
@@ -94,27 +93,27 @@ pub(crate) struct Docker {
 }
 
 impl Docker {
-    /// The first `docker` on the search path that supports BuildKit. The error says why the node cannot build.
-    pub(crate) async fn find(places: &Places) -> Result<Found, String> {
-        let mut problem = "it has no `docker` program; install docker-cli and docker-buildx there";
+    /// The first `docker` on the search path that supports BuildKit.
+    pub(crate) async fn find(places: &Places) -> Result<Found, Unable> {
+        let mut problem = Unable::NoProgram;
         for folder in std::env::split_paths(&places.search_path) {
             let Some(file) = FileIdentity::of_program_in(&folder) else { continue };
-            let docker = Docker::in_folder(folder.clone(), places).map_err(|error| on_node(error).message)?;
+            let docker = Docker::in_folder(folder.clone(), places)?;
             let major_version = docker.major_version().await;
             let has_own_buildkit = major_version.is_some_and(|major| major < FIRST_WITHOUT_BUILDKIT);
             if has_own_buildkit || docker.ask(&["buildx", "version"]).await.is_some() {
                 let root = docker.ask(&["info", "--format={{.DockerRootDir}}"]).await;
-                let engine_root = root.filter(|root| !root.is_empty()).ok_or(SILENT_ENGINE)?.into();
+                let engine_root = root.filter(|root| !root.is_empty()).ok_or(Unable::SilentEngine)?.into();
                 return Ok(Found { folder, engine_root, major_version, file });
             }
-            problem = "its `docker` lacks the plugin buildx; install docker-buildx or docker-buildx-plugin there";
+            problem = Unable::NoBuildx;
         }
-        Err(problem.to_owned())
+        Err(problem)
     }
 
     /// The program that a search has found.
-    pub(crate) fn new(Found { folder, engine_root, .. }: Found, places: &Places) -> Result<Docker, String> {
-        Ok(Docker { engine_root, ..Docker::in_folder(folder, places).map_err(|error| on_node(error).message)? })
+    pub(crate) fn new(Found { folder, engine_root, .. }: Found, places: &Places) -> Result<Docker, Unable> {
+        Ok(Docker { engine_root, ..Docker::in_folder(folder, places)? })
     }
 
     fn in_folder(folder: PathBuf, places: &Places) -> io::Result<Docker> {
@@ -143,29 +142,31 @@ impl Docker {
     }
 
     /// Writes the logins and secrets of a job to where its arguments name them. The engine keeps the contexts of each `namespace` apart.
-    pub(crate) fn entrust(&self, job: &Job, namespace: &str) -> Result<(), UserError> {
-        let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content).map_err(on_node);
+    pub(crate) fn entrust(&self, job: &Job, namespace: &str) -> Result<(), BuildError> {
+        let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content);
         write("config.json", configuration(&self.folder, &job.logins).as_bytes())?;
-        std::fs::create_dir(self.home.path().join("buildx")).map_err(on_node)?;
+        std::fs::create_dir(self.home.path().join("buildx"))?;
         for name in [".buildNodeID", "buildx/.buildNodeID"] {
             write(name, namespace.as_bytes())?;
         }
         if !job.closed_repositories.is_empty() {
             write(POLICY_FILE, source_policy(&job.closed_repositories).as_bytes())?;
         }
-        job.build.secrets.keys().enumerate().try_for_each(|(index, id)| {
-            let missing = || failed(format!("the client has sent no value for the secret {id}"));
-            write(&secret_file(index), job.secrets.get(id).ok_or_else(missing)?)
-        })
+        for (index, id) in job.build.secrets.keys().enumerate() {
+            let value = job.secrets.get(id).ok_or_else(|| BuildError::SecretNotSent { id: id.clone() })?;
+            write(&secret_file(index), value)?;
+        }
+        Ok(())
     }
 
     /// Runs a build, and reports its output. Dropping the future kills the program, and the engine then stops the build.
-    pub(crate) async fn build(&self, arguments: &[String], input: Stdio, events: &Events) -> Result<(), UserError> {
-        let (mut process, output) = self.start(arguments, input).map_err(on_node)?;
-        let (mut output, mut last) = (BufReader::new(output), VecDeque::new());
+    pub(crate) async fn build(&self, arguments: &[String], input: Stdio, events: &Events) -> Result<(), BuildError> {
+        let (mut process, output) = self.start(arguments, input)?;
+        let mut output = BufReader::new(output);
+        let mut last = VecDeque::new();
         loop {
             let mut line = Vec::new();
-            if (&mut output).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await.map_err(on_node)? == 0 {
+            if (&mut output).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await? == 0 {
                 break;
             }
             let line = String::from_utf8_lossy(&line).trim_end().to_owned();
@@ -175,15 +176,14 @@ impl Docker {
             }
             report(events, Event::Output(line)).await?;
         }
-        let status = process.0.wait().await.map_err(on_node)?;
+        let status = process.0.wait().await?;
         if status.success() {
             return Ok(());
         }
         let lines = || last.iter().rev().filter(|line| !line.is_empty() && status.code().is_some());
         let reason = lines().find_map(|line| line.strip_prefix("ERROR: ")).or(lines().next().map(String::as_str));
         let reason = reason.map_or_else(|| format!("docker has ended with {status}"), |line| format!("{line:.500}"));
-        let reason = format!("{reason}{}", advice(&reason));
-        Err(failed(reason).with("output", Vec::from(last).join("\n")))
+        Err(BuildError::Docker { reason, output: Vec::from(last).join("\n") })
     }
 
     fn start(&self, arguments: &[String], input: Stdio) -> io::Result<(Group, pipe::Receiver)> {
@@ -210,18 +210,6 @@ impl Docker {
         confine(&mut command);
         command
     }
-}
-
-/// What to do about a failure whose cause is on the node. The builder's message does not tell that.
-fn advice(reason: &str) -> &'static str {
-    let says = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
-    if says(&["401 Unauthorized", "pull access denied", "no basic auth credentials", "failed to authorize"]) {
-        return "; if the base image is private, store a login with `jaco registry login`";
-    }
-    if says(&[r#""git": executable file not found"#]) {
-        return "; install git on that node";
-    }
-    ""
 }
 
 /// Makes the program end with the daemon, whose unit kills no children, and keeps the daemon's capabilities from it.

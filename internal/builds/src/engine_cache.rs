@@ -68,14 +68,22 @@ struct Record {
     used_at: i64,
 }
 
+#[derive(Default)]
+struct LastCleanup {
+    /// In milliseconds since the Unix epoch.
+    began_at: i64,
+    /// It kept no record, as it was a prune or the disk was short of room.
+    had_no_quota: bool,
+}
+
 pub(crate) struct EngineCache {
     socket: PathBuf,
     /// Has the spans of the builds whose records may still exist.
     file: PathBuf,
     /// Held while the file changes.
     writing: Mutex<()>,
-    /// Held during a cleanup. It has the time of the last one, and whether the disk was short of room then.
-    last_look: Mutex<(i64, bool)>,
+    /// Held during a cleanup.
+    last_cleanup: Mutex<LastCleanup>,
     /// Where the engine keeps its cache, once a call has told that.
     root: std::sync::OnceLock<PathBuf>,
 }
@@ -87,8 +95,14 @@ pub(crate) fn now_ms() -> i64 {
 impl EngineCache {
     /// Ends the span of a build that a crash has cut off.
     pub(crate) fn new(socket: PathBuf, file: PathBuf) -> Self {
-        let (writing, last_look, root) = Default::default();
-        let (cache, now) = (EngineCache { socket, file, writing, last_look, root }, now_ms());
+        let cache = EngineCache {
+            socket,
+            file,
+            writing: Mutex::default(),
+            last_cleanup: Mutex::default(),
+            root: Default::default(),
+        };
+        let now = now_ms();
         let spans = cache.spans();
         if spans.iter().any(|span| *span.end() > now) {
             let ended = Vec::from_iter(spans.iter().map(|span| *span.start()..=now.min(*span.end())));
@@ -103,7 +117,8 @@ impl EngineCache {
     }
 
     async fn change_spans(&self, change: impl FnOnce(&mut Vec<Span>)) -> io::Result<()> {
-        let (_writing, mut spans) = (self.writing.lock().await, self.spans());
+        let _writing = self.writing.lock().await;
+        let mut spans = self.spans();
         change(&mut spans);
         self.write_spans(&spans)
     }
@@ -127,13 +142,17 @@ impl EngineCache {
 
     /// Removes records, and returns their bytes. A node that has never built asks its engine nothing.
     pub(crate) async fn clean_up(&self, cleanup: CacheCleanup) -> io::Result<u64> {
-        let (mut last_look, spans, now) = (self.last_look.lock().await, self.spans(), now_ms());
+        let mut last = self.last_cleanup.lock().await;
+        let spans = self.spans();
+        let now = now_ms();
         if spans.is_empty() {
             return Ok(0);
         }
         let quota = if cleanup == CacheCleanup::Routine { quota(self.root().await?) } else { 0 };
-        let is_known = spans.iter().all(|span| *span.end() < last_look.0) && now - last_look.0 < DAY_MS;
-        if cleanup == CacheCleanup::Routine && is_known && last_look.1 == (quota == 0) {
+        let has_built_since = spans.iter().any(|span| *span.end() >= last.began_at);
+        let has_room_changed = last.had_no_quota != (quota == 0);
+        let is_due = has_built_since || has_room_changed || now - last.began_at >= DAY_MS;
+        if cleanup == CacheCleanup::Routine && !is_due {
             return Ok(0);
         }
         let records = self.records().await?;
@@ -147,7 +166,7 @@ impl EngineCache {
         }
         let is_needed = |span: &Span| *span.end() >= now || records.iter().any(|record| span.contains(&record.made_at));
         self.change_spans(|spans| spans.retain(is_needed)).await?;
-        *last_look = (now, quota == 0);
+        *last = LastCleanup { began_at: now, had_no_quota: quota == 0 };
         Ok(freed)
     }
 
@@ -184,10 +203,14 @@ impl EngineCache {
         let usage: Usage = serde_json::from_slice(&self.call(Method::GET, "/system/df?type=build-cache").await?)?;
         let time = |text: &str| text.parse().ok().map(Timestamp::as_millisecond);
         let record = |Listed { id, size, created_at, last_used_at }| {
-            let (made_at, bytes) = (time(&created_at)?, size.try_into().unwrap_or_default());
+            let made_at = time(&created_at)?;
+            let bytes = size.try_into().unwrap_or_default();
             let used_at = last_used_at.as_deref().and_then(time).unwrap_or(made_at);
             // The id becomes a part of a pattern.
-            id.bytes().all(|c| c.is_ascii_alphanumeric()).then_some(Record { id, bytes, made_at, used_at })
+            if !id.bytes().all(|c| c.is_ascii_alphanumeric()) {
+                return None;
+            }
+            Some(Record { id, bytes, made_at, used_at })
         };
         Ok(usage.build_cache.into_iter().flatten().filter_map(record).collect())
     }
@@ -207,7 +230,8 @@ impl EngineCache {
         if answer.status() == StatusCode::BAD_REQUEST {
             answer = self.send(method, &format!("/v1.41{path}")).await?;
         }
-        let (status, body) = (answer.status(), answer.into_body());
+        let status = answer.status();
+        let body = answer.into_body();
         if !status.is_success() {
             return Err(io::Error::other(format!(
                 "the engine answers {status}: {:.200}",
@@ -249,7 +273,9 @@ fn unwanted<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> 
     let mut total = 0;
     own.retain(|record| {
         total += record.bytes;
-        total >= quota || now - record.used_at >= UNUSED_FOR_MS
+        let is_beyond_quota = total >= quota;
+        let is_too_old = now - record.used_at >= UNUSED_FOR_MS;
+        is_beyond_quota || is_too_old
     });
     own.sort_by_key(|record| std::cmp::Reverse(record.made_at));
     own

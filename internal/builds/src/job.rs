@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
 use jaco_types::secret::SecretText;
-use jaco_types::{BuildSpec, DeploymentName, ErrorCode, UserError};
+use jaco_types::{BuildSpec, DeploymentName, UserError};
 use tokio::sync::mpsc;
+
+use crate::error::BuildError;
 
 /// A build whose rights were checked.
 pub struct Job {
@@ -38,25 +40,6 @@ pub struct Login {
 /// Takes the events of a build to its client. The build stops when the receiver is dropped.
 pub type Events = mpsc::Sender<Result<v1::BuildEvent, UserError>>;
 
-pub(crate) async fn report(events: &Events, event: v1::build_event::Event) -> Result<(), UserError> {
-    events.send(Ok(v1::BuildEvent { event: Some(event) })).await.map_err(|_| client_gone())
-}
-
-pub(crate) fn failed(text: impl Into<String>) -> UserError {
-    UserError::new(ErrorCode::BuildFailed, text)
-}
-
-pub(crate) fn client_gone() -> UserError {
-    failed("the client has gone")
-}
-
-/// The error for a file or a program of the node.
-pub(crate) fn on_node(error: std::io::Error) -> UserError {
-    match error.downcast::<UserError>() {
-        Ok(error) => error,
-        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-            UserError::new(ErrorCode::DiskFull, "the node has no room for the files of the build")
-        }
-        Err(error) => failed(format!("the node cannot prepare it: {error}")),
-    }
+pub(crate) async fn report(events: &Events, event: v1::build_event::Event) -> Result<(), BuildError> {
+    events.send(Ok(v1::BuildEvent { event: Some(event) })).await.map_err(|_| BuildError::ClientGone)
 }

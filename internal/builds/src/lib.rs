@@ -12,6 +12,7 @@ mod cache;
 mod choice;
 mod docker;
 mod engine_cache;
+mod error;
 mod job;
 mod listing;
 mod reserve;

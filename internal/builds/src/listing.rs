@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use jaco_proto::v1;
-use jaco_types::{ContextContent, ContextEntry, ErrorCode, MAX_CONTEXT_BYTES, MAX_CONTEXT_ENTRIES, UserError};
+use jaco_types::{ContextContent, ContextEntry, MAX_CONTEXT_BYTES, MAX_CONTEXT_ENTRIES};
+
+use crate::error::{ContextError, EntryProblem};
 
 /// Maximum length of all paths and targets of links together, which the node holds in memory.
 const MAX_NAME_BYTES: usize = 32 << 20;
@@ -19,16 +21,11 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    pub(crate) fn add(&mut self, entry: v1::ContextEntry) -> Result<(), UserError> {
+    pub(crate) fn add(&mut self, entry: v1::ContextEntry) -> Result<(), ContextError> {
         let shown = format!("{:.200}", entry.path);
-        let invalid = |why: &str| {
-            UserError::new(ErrorCode::ProjectFileInvalid, format!("the context's entry {shown:?} {why}"))
-                .with("path", &shown)
-        };
-        let entry = entry.read().ok_or_else(|| invalid("has no valid digest"))?;
-        if let Some(why) = self.problem(&entry) {
-            return Err(invalid(why));
-        }
+        let invalid = |problem| ContextError::InvalidEntry { path: shown.clone(), problem };
+        let entry = entry.read().ok_or_else(|| invalid(EntryProblem::Digest))?;
+        self.check(&entry).map_err(invalid)?;
         self.bytes = self.bytes.saturating_add(entry.bytes());
         self.name_bytes += entry.path.len() + target(&entry).map_or(0, str::len);
         self.entries.push(entry);
@@ -38,8 +35,7 @@ impl Listing {
             (self.name_bytes as u64, MAX_NAME_BYTES as u64, "bytes of names"),
         ];
         let Some((_, limit, unit)) = limits.into_iter().find(|(count, limit, _)| count > limit) else { return Ok(()) };
-        let text = format!("the context has more than {limit} {unit}; exclude some files in .dockerignore");
-        Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", unit))
+        Err(ContextError::TooLarge { limit, unit })
     }
 
     /// The content of the entry with this path.
@@ -48,17 +44,21 @@ impl Listing {
         self.entries.get(place).map(|entry| &entry.content)
     }
 
-    fn problem(&self, entry: &ContextEntry) -> Option<&'static str> {
+    fn check(&self, entry: &ContextEntry) -> Result<(), EntryProblem> {
         let is_name = |text: &str| !text.is_empty() && text.len() < MAX_PATH_BYTES && !text.contains('\0');
         let is_plain = is_name(&entry.path) && entry.path.split('/').all(|part| !matches!(part, "" | "." | ".."));
         if !is_plain || !target(entry).is_none_or(is_name) || entry.mode > 0o7777 {
-            return Some("has no valid path, target or mode");
+            return Err(EntryProblem::Form);
         }
         if self.entries.last().is_some_and(|last| Path::new(&last.path) >= Path::new(&entry.path)) {
-            return Some("is out of order");
+            return Err(EntryProblem::Order);
         }
-        let parent = entry.path.rsplit_once('/').map(|(parent, _)| self.find(parent));
-        parent.is_some_and(|parent| parent != Some(&ContextContent::Directory)).then_some("lies in no directory")
+        if let Some((parent, _)) = entry.path.rsplit_once('/')
+            && self.find(parent) != Some(&ContextContent::Directory)
+        {
+            return Err(EntryProblem::NoParent);
+        }
+        Ok(())
     }
 }
 
@@ -68,13 +68,15 @@ fn target(entry: &ContextEntry) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use jaco_types::{ErrorCode, UserError};
+
     use super::*;
 
     fn add_all(entries: &[(&str, ContextContent)]) -> Result<(), ErrorCode> {
         let mut listing = Listing::default();
         entries.iter().try_for_each(|(path, content)| {
             let entry = ContextEntry { path: (*path).to_owned(), mode: 0o644, content: content.clone() };
-            listing.add((&entry).into()).map_err(|error| error.code)
+            listing.add((&entry).into()).map_err(|error| UserError::from(error).code)
         })
     }
 

@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use jaco_types::{ErrorCode, UserError, size_text};
-
-use crate::job::failed;
+use crate::error::BuildError;
 
 /// A step can take about a gigabyte of memory in a second.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -24,35 +22,26 @@ fn reserve(total_bytes: u64) -> u64 {
     (total_bytes / 20).clamp(128 << 20, 1 << 30)
 }
 
-fn check_memory(memory: Memory) -> Result<(), UserError> {
+fn check_memory(memory: Memory) -> Result<(), BuildError> {
     if memory.available_bytes >= reserve(memory.total_bytes) {
         return Ok(());
     }
-    let text = format!(
-        "it was stopped, because the node had less than {} of memory left; give a larger node the label `builder`",
-        size_text(reserve(memory.total_bytes))
-    );
-    Err(failed(text).with("limit", "memory"))
+    Err(BuildError::OutOfMemory { reserve_bytes: reserve(memory.total_bytes) })
 }
 
 /// Refuses to write `bytes` to the disk of this folder if its reserve would not stay. A disk that cannot be asked refuses nothing.
-pub(crate) fn check_disk(folder: &Path, bytes: u64) -> Result<(), UserError> {
+pub(crate) fn check_disk(folder: &Path, bytes: u64) -> Result<(), BuildError> {
     let Ok(disk) = rustix::fs::statvfs(folder) else { return Ok(()) };
-    let (free, kept) =
-        (disk.f_bavail.saturating_mul(disk.f_frsize), reserve(disk.f_blocks.saturating_mul(disk.f_frsize)));
-    if free >= kept.saturating_add(bytes) {
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let reserve_bytes = reserve(disk.f_blocks.saturating_mul(disk.f_frsize));
+    if free_bytes >= reserve_bytes.saturating_add(bytes) {
         return Ok(());
     }
-    let text = format!(
-        "it would leave less than {} on the disk of {}; make room there, or give another node the label `builder`",
-        size_text(kept),
-        folder.display()
-    );
-    Err(UserError::new(ErrorCode::DiskFull, text))
+    Err(BuildError::OutOfDisk { reserve_bytes, folder: folder.to_owned() })
 }
 
 /// Returns when a reserve is touched. Nothing reports that on every kernel, so it polls.
-pub(crate) async fn shortage(memory: fn() -> Option<Memory>, folders: [&Path; 2]) -> UserError {
+pub(crate) async fn shortage(memory: fn() -> Option<Memory>, folders: [&Path; 2]) -> BuildError {
     let mut ticks = tokio::time::interval(INTERVAL);
     loop {
         ticks.tick().await;

@@ -5,10 +5,11 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use jaco_types::{ContextContent, ContextEntry, ErrorCode, UserError};
+use jaco_types::{ContextContent, ContextEntry};
 use tar::{EntryType, Header};
 
 use crate::cache::file_name;
+use crate::error::ContextError;
 
 /// `folder` has the files under their digests.
 ///
@@ -51,6 +52,5 @@ pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write)
 }
 
 fn damaged(path: &str) -> io::Error {
-    let text = format!("the node's copy of {path:?} was damaged; apply again to send it anew");
-    io::Error::other(UserError::new(ErrorCode::DigestMismatch, text))
+    io::Error::other(ContextError::Damaged(path.to_owned()))
 }

@@ -10,11 +10,11 @@ use futures_util::stream::BoxStream;
 use jaco_proto::v1;
 use jaco_proto::v1::build_event::Event;
 use jaco_proto::v1::build_request::Message;
-use jaco_types::{ErrorCode, UserError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::cache::{Cache, Receiver};
-use crate::job::{Events, Job, client_gone, failed, on_node, report};
+use crate::error::BuildError;
+use crate::job::{Events, Job, report};
 use crate::listing::Listing;
 use crate::reserve::check_disk;
 
@@ -29,12 +29,11 @@ impl Turn {
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
-    ) -> Result<T, UserError> {
+    ) -> Result<T, BuildError> {
         let permit = Arc::clone(&self.0);
-        let (result, _permit) = tokio::task::spawn_blocking(move || (work(), permit))
-            .await
-            .map_err(|error| UserError::internal("a thread of the build has failed", error))?;
-        result.map_err(on_node)
+        let (result, _permit) =
+            tokio::task::spawn_blocking(move || (work(), permit)).await.map_err(BuildError::Thread)?;
+        Ok(result?)
     }
 }
 
@@ -53,9 +52,11 @@ impl Transfer<'_> {
         turn: &Turn,
         cache: &Cache,
         (job, context): (&Job, &str),
-    ) -> Result<(Listing, PathBuf), UserError> {
+    ) -> Result<(Listing, PathBuf), BuildError> {
         let listing = self.listing().await?;
-        let (cache, deployment, context) = (cache.clone(), job.deployment.clone(), context.to_owned());
+        let cache = cache.clone();
+        let deployment = job.deployment.clone();
+        let context = context.to_owned();
         let ((folder, wanted), listing) =
             turn.blocking(move || Ok((cache.prepare(&deployment, &context, &listing.entries)?, listing))).await?;
         check_disk(&folder, wanted.iter().map(|file| file.bytes).sum())?;
@@ -63,16 +64,16 @@ impl Transfer<'_> {
         report(self.events, Event::Wanted(v1::WantedFiles { entries })).await?;
         let mut receiver = Receiver::new(folder.clone(), wanted);
         while !receiver.is_done() {
-            let Message::Data(data) = self.next().await? else { return Err(out_of_turn()) };
+            let Message::Data(data) = self.next().await? else { return Err(BuildError::UnexpectedMessage) };
             receiver = turn.blocking(move || receiver.write(&data).map(|()| receiver)).await?;
         }
         Ok((listing, folder))
     }
 
-    async fn listing(&mut self) -> Result<Listing, UserError> {
+    async fn listing(&mut self) -> Result<Listing, BuildError> {
         let mut listing = Listing::default();
         loop {
-            let Message::Listing(part) = self.next().await? else { return Err(out_of_turn()) };
+            let Message::Listing(part) = self.next().await? else { return Err(BuildError::UnexpectedMessage) };
             part.entries.into_iter().try_for_each(|entry| listing.add(entry))?;
             if part.is_last {
                 return Ok(listing);
@@ -80,13 +81,9 @@ impl Transfer<'_> {
         }
     }
 
-    async fn next(&mut self) -> Result<Message, UserError> {
-        let silent = |_| failed(format!("the client has sent nothing for {} s", self.patience.as_secs()));
+    async fn next(&mut self) -> Result<Message, BuildError> {
+        let silent = |_| BuildError::ClientSilent(self.patience);
         let next = tokio::time::timeout(self.patience, self.messages.next()).await.map_err(silent)?;
-        next.ok_or_else(client_gone)?.message.ok_or_else(out_of_turn)
+        next.ok_or(BuildError::ClientGone)?.message.ok_or(BuildError::UnexpectedMessage)
     }
-}
-
-fn out_of_turn() -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, "a message of the client does not fit this stage of the build")
 }

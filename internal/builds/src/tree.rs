@@ -45,7 +45,8 @@ pub(crate) fn lay_out(
 ) -> io::Result<Option<Tree>> {
     remove(root)?;
     // The engine finds its copy of a context by the folder's name.
-    let (context, apart) = (root.join(folder.file_name().unwrap_or_default()), root.join("dockerfile"));
+    let context = root.join(folder.file_name().unwrap_or_default());
+    let apart = root.join("dockerfile");
     for path in [&context, &apart] {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     }
@@ -53,7 +54,8 @@ pub(crate) fn lay_out(
     if apart.metadata()?.mtime_nsec() != 1 {
         return Ok(None);
     }
-    let (mut linked, last_change) = (HashSet::new(), folder.metadata()?.mtime());
+    let mut linked = HashSet::new();
+    let last_change = folder.metadata()?.mtime();
     for ContextEntry { path, mode, content } in entries {
         let place = context.join(path);
         match content {

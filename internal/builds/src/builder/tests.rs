@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::StreamExt;
 use jaco_proto::v1::build_request::Message;
-use jaco_types::{BuildSpec, SecretSource};
+use jaco_types::{BuildSpec, ErrorCode, SecretSource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -262,7 +262,10 @@ async fn a_build_that_never_ends_is_stopped() {
 async fn a_node_says_why_it_cannot_build() {
     let node = Node::new(|options| options.search_path = options.directory.clone().into());
     assert!(node.builder.status(&name("shop"), false).await.problem.contains("install docker-cli"));
-    assert_eq!(crate::reserve::check_disk(node.folder.path(), u64::MAX).unwrap_err().code, ErrorCode::DiskFull);
+    assert_eq!(
+        UserError::from(crate::reserve::check_disk(node.folder.path(), u64::MAX).unwrap_err()).code,
+        ErrorCode::DiskFull
+    );
 }
 
 #[tokio::test]
