@@ -71,11 +71,13 @@ impl Images {
 
 /// Copies the files of a folder that are named after their SHA-256 into the image store of a data directory. It blocks.
 pub fn restore_blobs(folder: &Path, data_dir: &Path) -> Result<(), ImageError> {
-    let (disk, mut buffer) = (Arc::new(Disk::open(data_dir, |_| 0)), vec![0; 1 << 20]);
+    let disk = Arc::new(Disk::open(data_dir, |_| 0));
+    let mut buffer = vec![0; 1 << 20];
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let Some(digest) = entry.file_name().to_str().and_then(Digest::from_hex) else { continue };
-        let (mut file, mut writer) = (File::open(entry.path())?, disk.writer(entry.metadata()?.len())?);
+        let mut file = File::open(entry.path())?;
+        let mut writer = disk.writer(entry.metadata()?.len())?;
         while let count @ 1.. = file.read(&mut buffer)? {
             writer.write(&buffer[..count])?;
         }

@@ -10,7 +10,7 @@ use jaco_types::{DeploymentRevision, PushedImage, Stored, UserError};
 use crate::copies::Tree;
 use crate::digest::Digest;
 use crate::disk::Disk;
-use crate::error::ImageError;
+use crate::error::{ImageError, KeepError};
 use crate::images::Images;
 use crate::needs::{Image, architectures, is_keeper, keepers, needed_images};
 
@@ -69,7 +69,8 @@ impl Images {
                     view.version::<DeploymentRevision>(&key) > Some(index) && images.any(|image| image.digest == digest)
                 })
         };
-        let (mut memory, now) = (self.memory(), self.clock.monotonic());
+        let mut memory = self.memory();
+        let now = self.clock.monotonic();
         memory.promises.retain(|digest, promise| now < promise.until && !named_since(*digest, promise.index));
         memory.promises.keys().copied().collect()
     }
@@ -77,7 +78,9 @@ impl Images {
     /// The needed images that other nodes keep, and have confirmed to have: a keeper may lack the room. An image without an origin is never
     /// among them, as a node that has lost its vote may have its last copy.
     async fn kept_elsewhere(&self, view: &View) -> BTreeSet<Digest> {
-        let (voters, mut answers, mut confirmed) = (self.cluster.voters(), BTreeMap::new(), BTreeSet::new());
+        let voters = self.cluster.voters();
+        let mut answers = BTreeMap::new();
+        let mut confirmed = BTreeSet::new();
         for (digest, needed) in needed_images(view) {
             let Some(repository) = &needed.image.repository else { continue };
             if is_keeper(view, self.node, &voters, &needed.image) {
@@ -90,7 +93,9 @@ impl Images {
                 }
                 all_have_it &= answers.get(&keeper.id).is_some_and(|whole| whole.contains(&digest));
             }
-            confirmed.extend(all_have_it.then_some(digest));
+            if all_have_it {
+                confirmed.insert(digest);
+            }
         }
         confirmed
     }
@@ -104,8 +109,7 @@ impl Images {
             return Ok(Freed::default());
         }
         let Ok(_alone) = self.arriving.try_write() else {
-            let text = "an image is arriving on this node; try again when the apply has ended";
-            return Err(UserError::new(jaco_types::ErrorCode::Conflict, text));
+            return Err(KeepError::ImageArriving.into());
         };
         // The promises come first: one that ends meanwhile has its revision in the later view.
         let mut kept = self.promised(&self.store.view());
@@ -127,8 +131,10 @@ impl Sweep {
         let blobs_of = |images: &BTreeSet<Digest>| {
             BTreeSet::from_iter(images.iter().flat_map(|image| Tree::read(disk, *image, &self.architectures).blobs))
         };
-        let (kept, passing) = (blobs_of(&self.kept), blobs_of(&self.passing));
-        let (mut freed, mut deleted) = (Freed::default(), BTreeSet::new());
+        let kept = blobs_of(&self.kept);
+        let passing = blobs_of(&self.passing);
+        let mut freed = Freed::default();
+        let mut deleted = BTreeSet::new();
         for blob in disk.list()? {
             if kept.contains(&blob.digest) {
                 // Its time without use begins when its last revision goes.

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use jaco_types::{ErrorCode, Node, UserError};
+use jaco_types::{Node, UserError};
 
 use crate::digest::Digest;
 use crate::disk::Disk;
-use crate::error::ImageError;
+use crate::error::{ImageError, KeepError};
 use crate::fetch::Wanted;
 use crate::images::{Images, Pause, Promise};
 use crate::manifest::Manifest;
@@ -50,7 +50,8 @@ impl Tree {
 
 /// Returns whether all manifests were there.
 fn add_blobs(disk: &Disk, top: Digest, architectures: &BTreeSet<String>, blobs: &mut BTreeSet<Digest>) -> bool {
-    let (mut unread, mut has_all) = (vec![top], true);
+    let mut unread = vec![top];
+    let mut has_all = true;
     while let Some(digest) = unread.pop() {
         if !blobs.insert(digest) {
             continue;
@@ -70,31 +71,34 @@ impl Images {
     /// Those of the needed images of which this node has a whole copy.
     pub async fn whole_images(&self) -> Result<Vec<Digest>, ImageError> {
         let view = self.store.view();
-        let (images, architectures) = (needed_images(&view).into_keys(), architectures(&view));
+        let images = needed_images(&view).into_keys();
+        let architectures = architectures(&view);
         self.on_disk(move |disk| Ok(images.filter(|image| Tree::read(disk, *image, &architectures).is_whole).collect()))
             .await
     }
 
     /// Returns once a majority of the voters has an image that exists only in the cluster.
     pub async fn replicate(self: &Arc<Self>, image: Digest) -> Result<(), UserError> {
-        let (view, voters) = (self.store.view(), self.cluster.voters());
+        let view = self.store.view();
+        let voters = self.cluster.voters();
         let keep = async |node: &Node| {
             let kept = if node.id == self.node {
                 self.keep_for_apply(image).await.map_err(UserError::from)
             } else {
                 self.cluster.keep(node, image).await
             };
-            kept.map_err(|error| format!("; {}: {}", node.hostname, error.message))
+            kept.map_err(|error| (node.hostname.clone(), error))
         };
         let nodes = view.list::<Node>().filter(|node| voters.contains(&node.id));
         let mut asked = FuturesUnordered::from_iter(nodes.map(|node| keep(node).boxed()));
-        let (mut copies, needed) = (0, voters.len() / 2 + 1);
-        let mut refusal = format!("image {image:.19} must be on {needed} of the voters before it is used");
+        let mut copies = 0;
+        let needed = voters.len() / 2 + 1;
+        let mut refusals = Vec::new();
         while copies < needed {
             match asked.next().await {
                 Some(Ok(())) => copies += 1,
-                Some(Err(why)) => refusal += &why,
-                None => return Err(UserError::new(ErrorCode::ImagePullFailed, refusal).with("digest", image)),
+                Some(Err(refusal)) => refusals.push(refusal),
+                None => return Err(KeepError::TooFewCopies { digest: image.to_string(), needed, refusals }.into()),
             }
         }
         Ok(())
@@ -116,8 +120,10 @@ impl Images {
     /// Gets the images that this node must keep and lacks. That is an error only for an image of an active revision, and not if
     /// just its origin fails: the engines may well reach one that this daemon does not.
     pub async fn make_copies(self: &Arc<Self>) -> Result<(), UserError> {
-        let (view, voters) = (self.store.view(), self.cluster.voters());
-        let (needed, architectures) = (needed_images(&view), architectures(&view));
+        let view = self.store.view();
+        let voters = self.cluster.voters();
+        let needed = needed_images(&view);
+        let architectures = architectures(&view);
         self.memory().pauses.retain(|image, _| needed.contains_key(image));
         let mut kept = Vec::from_iter(needed.into_values());
         let missed = missed_images(&view);
@@ -151,7 +157,7 @@ impl Images {
     /// Gets a whole copy of an image, or of its stand-ins.
     pub async fn make_copy(self: &Arc<Self>, needed: &Needed) -> Result<(), ImageError> {
         // An origin is not asked for the images of old revisions: they were fetched in their time.
-        let repository = needed.image.repository.clone().filter(|_| needed.is_active);
+        let repository = if needed.is_active { needed.image.repository.clone() } else { None };
         let Err(error) = self.fetch_tree(&Image { digest: needed.image.digest, repository }).await else {
             return Ok(());
         };
@@ -167,7 +173,8 @@ impl Images {
     /// Gets all blobs of an image that the nodes' architectures use.
     pub(crate) async fn fetch_tree(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
         let architectures = architectures(&self.store.view());
-        let (mut unread, mut seen) = (vec![image.digest], BTreeSet::new());
+        let mut unread = vec![image.digest];
+        let mut seen = BTreeSet::new();
         while let Some(digest) = unread.pop() {
             if !seen.insert(digest) {
                 continue;
@@ -179,7 +186,7 @@ impl Images {
                 let wanted =
                     Wanted { digest: blob.digest, size: Some(blob.size), repository: image.repository.clone() };
                 async move {
-                    self.await_turn(wanted.digest, earlier(large_layers, wanted.digest)).await;
+                    self.await_earlier(wanted.digest, earlier(large_layers, wanted.digest)).await;
                     self.fetch(&wanted).await
                 }
                 .boxed()

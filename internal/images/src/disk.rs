@@ -132,7 +132,8 @@ impl Disk {
 
     pub(crate) fn list(&self) -> io::Result<Vec<Stored>> {
         let stored = |entry: fs::DirEntry| {
-            let (digest, file) = (Digest::from_hex(entry.file_name().to_str()?)?, entry.metadata().ok()?);
+            let digest = Digest::from_hex(entry.file_name().to_str()?)?;
+            let file = entry.metadata().ok()?;
             Some(Stored { digest, size: file.len(), used_at: file.modified().ok()? })
         };
         Ok(entries(&self.folder(BLOBS))?.into_iter().filter_map(stored).collect())

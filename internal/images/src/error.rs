@@ -3,7 +3,7 @@
 use std::io;
 
 use jaco_origin::OriginError;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, Hostname, UserError};
 
 /// Why an image or one of its blobs cannot be had. The texts are for users.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -68,5 +68,32 @@ impl From<ImageError> for UserError {
             | ImageError::Invalid(_) => ErrorCode::ImagePullFailed,
         };
         UserError::new(code, error.to_string())
+    }
+}
+
+/// Why the nodes' copies of images cannot be made or cleaned up now.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeepError {
+    /// No majority has the image. `refusals` has the answer of each voter that lacks it.
+    #[error("image {digest:.19} must be on {needed} of the voters before it is used{}", listed(.refusals))]
+    TooFewCopies { digest: String, needed: usize, refusals: Vec<(Hostname, UserError)> },
+    /// A cleanup would delete the blobs that have arrived so far, since nothing names them yet.
+    #[error("an image is arriving on this node; try again when the apply has ended")]
+    ImageArriving,
+}
+
+fn listed(refusals: &[(Hostname, UserError)]) -> String {
+    refusals.iter().map(|(host, error)| format!("; {host}: {}", error.message)).collect()
+}
+
+impl From<KeepError> for UserError {
+    fn from(error: KeepError) -> Self {
+        let message = error.to_string();
+        match error {
+            KeepError::TooFewCopies { digest, .. } => {
+                UserError::new(ErrorCode::ImagePullFailed, message).with("digest", digest)
+            }
+            KeepError::ImageArriving => UserError::new(ErrorCode::Conflict, message),
+        }
     }
 }

@@ -106,7 +106,8 @@ impl Images {
     }
 
     pub(crate) async fn store_manifest(&self, bytes: Bytes) -> Result<Digest, ImageError> {
-        let (digest, now) = (Digest::of(&bytes), self.now());
+        let digest = Digest::of(&bytes);
+        let now = self.now();
         self.on_disk(move |disk| {
             let mut writer = disk.writer(bytes.len() as u64)?;
             writer.write(&bytes)?;
@@ -138,7 +139,8 @@ impl Images {
 
     /// Returns the last progress: that the blob is stored.
     async fn try_sources(&self, wanted: &Wanted, progress: &watch::Sender<Progress>) -> Result<Progress, ImageError> {
-        let (mut failed, mut failure) = (Vec::new(), ImageError::Missing);
+        let mut failed = Vec::new();
+        let mut failure = ImageError::Missing;
         while let Some((node, pieces)) = self.next_node(wanted, &failed).await {
             match self.receive(wanted, pieces, progress).await {
                 Err(error) if !error.is_local() => {
@@ -202,13 +204,15 @@ impl Images {
         pieces: Pieces,
         progress: &watch::Sender<Progress>,
     ) -> Result<Progress, ImageError> {
-        let (digest, most) = (wanted.digest, wanted.size.unwrap_or(MAX_MANIFEST_BYTES));
+        let digest = wanted.digest;
+        let most = wanted.size.unwrap_or(MAX_MANIFEST_BYTES);
         let writer = self.on_disk(move |disk| disk.writer(most)).await?;
         let file = Arc::new(writer.share()?);
         let show = |written| drop(progress.send_replace(Progress::Writing { file: Arc::clone(&file), written }));
         show(0);
         let writer = write_all(writer, pieces, most, show).await?;
-        let (size, now) = (writer.written(), self.now());
+        let size = writer.written();
+        let now = self.now();
         blocking(move || writer.finish(digest, now)).await?;
         Ok(Progress::Stored { file, size })
     }

@@ -27,7 +27,7 @@ pub(crate) fn earlier(large_layers: &[Digest], blob: Digest) -> &[Digest] {
 
 impl Images {
     /// Returns when none of the `earlier` layers is on its way, or at once for a blob that is here.
-    pub(crate) async fn await_turn(&self, blob: Digest, earlier: &[Digest]) {
+    pub(crate) async fn await_earlier(&self, blob: Digest, earlier: &[Digest]) {
         let transfer = |layer| self.memory().transfers.get(&layer).cloned();
         for layer in earlier.iter().copied() {
             if self.disk.size(blob).is_some() {

@@ -17,7 +17,8 @@ fn forget<'v, T: Stored + 'v>(transaction: &mut Transaction, view: &View, record
 impl Images {
     /// Every node does so in its routine cleanup. The first one wins.
     pub(crate) async fn forget_records(&self) -> Result<(), UserError> {
-        let (view, mut transaction) = (self.store.view(), Transaction::new(Actor::Runtime));
+        let view = self.store.view();
+        let mut transaction = Transaction::new(Actor::Runtime);
         forget(&mut transaction, &view, view.list::<LatePin>().filter(|pin| !view.needs_late_pin(pin)));
         let expired = view.list::<PushedImage>().filter(|push| view.is_expired(push, self.clock.now_ms()));
         forget(&mut transaction, &view, expired);

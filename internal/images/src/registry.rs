@@ -5,7 +5,7 @@
 
 mod pull;
 mod push;
-mod session;
+mod shared;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -29,7 +29,7 @@ use crate::error::ImageError;
 use crate::images::Images;
 use crate::manifest::{Manifest, Platform};
 use crate::needs::Image;
-use session::{Answer, Refusal, Session, random_word};
+use shared::{Answer, Refusal, Shared, random_word};
 
 /// An engine opens one connection for each layer that it moves, three to five by default.
 const MOST_CONNECTIONS: usize = 64;
@@ -50,7 +50,7 @@ pub enum Form {
 /// A registry that is open.
 pub struct Registry {
     reference: String,
-    session: Arc<Session>,
+    shared: Arc<Shared>,
     _open: DropGuard,
     _arriving: Option<OwnedRwLockReadGuard<()>>,
 }
@@ -79,11 +79,12 @@ impl Registry {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let login = Login { username: "jaco".to_owned(), password: random_word()? };
-        let (session, open) = (Arc::new(Session::new(Arc::clone(images), login, offered)), CancellationToken::new());
-        let served = open.clone().run_until_cancelled_owned(serve(listener, Arc::clone(&session)));
+        let shared = Arc::new(Shared::new(Arc::clone(images), login, offered));
+        let open = CancellationToken::new();
+        let served = open.clone().run_until_cancelled_owned(serve(listener, Arc::clone(&shared)));
         images.spawn(async move { served.await.unwrap_or_default() });
         let reference = format!("{address}/{REPOSITORY}{version}");
-        Ok(Registry { reference, session, _open: open.drop_guard(), _arriving: None })
+        Ok(Registry { reference, shared, _open: open.drop_guard(), _arriving: None })
     }
 
     /// The name to pull, or to push to.
@@ -93,22 +94,23 @@ impl Registry {
 
     /// The login that the engine needs.
     pub fn login(&self) -> &Login {
-        &self.session.login
+        &self.shared.login
     }
 
     /// The first failure of the store during a request. It says more than the engine's message.
     pub fn failure(&self) -> Option<ImageError> {
-        self.session.state().failure.clone()
+        self.shared.state().failure.clone()
     }
 
     fn pushed_digest(&self) -> Result<Digest, ImageError> {
-        let digest = self.session.state().tags.get(TAG).copied();
+        let digest = self.shared.state().tags.get(TAG).copied();
         digest.ok_or_else(|| ImageError::Invalid("the engine has pushed no manifest".to_owned()))
     }
 
     /// The image that the engine has pushed. It is kept for the apply that will name it.
     pub async fn into_image(self) -> Result<ImageInfo, ImageError> {
-        let (images, digest) = (&self.session.images, self.pushed_digest()?);
+        let images = &self.shared.images;
+        let digest = self.pushed_digest()?;
         let (top, _) = images.manifest(digest, None).await?;
         let mut manifests = vec![top];
         for child in manifests.iter().flat_map(Manifest::children).map(|child| child.digest).collect::<Vec<_>>() {
@@ -128,11 +130,11 @@ impl Registry {
     /// Records that the engine has pushed its copy of this image. The engine has checked the digest when it pulled.
     pub async fn into_stand_in(self, image: Digest) -> Result<(), ImageError> {
         let manifest = self.pushed_digest()?;
-        self.session.images.on_disk(move |disk| disk.set_stand_in(image, own_architecture(), manifest)).await
+        self.shared.images.on_disk(move |disk| disk.set_stand_in(image, own_architecture(), manifest)).await
     }
 }
 
-async fn serve(listener: TcpListener, session: Arc<Session>) {
+async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -143,16 +145,16 @@ async fn serve(listener: TcpListener, session: Arc<Session>) {
             Ok((stream, _)) => stream,
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
-                session.failed(error.into());
+                shared.failed(error.into());
                 return;
             }
         };
         // Without it the last piece of a small answer waits for the engine's acknowledgement.
         let _ = stream.set_nodelay(true);
-        let session = Arc::clone(&session);
+        let shared = Arc::clone(&shared);
         let service = service_fn(move |request| {
-            let session = Arc::clone(&session);
-            async move { answer(&session, request).await.or_else(Refusal::into_response) }
+            let shared = Arc::clone(&shared);
+            async move { answer(&shared, request).await.or_else(Refusal::into_response) }
         });
         let mut server = http1::Builder::new();
         server.timer(TokioTimer::new()).header_read_timeout(HEADER_LIMIT);
@@ -161,24 +163,25 @@ async fn serve(listener: TcpListener, session: Arc<Session>) {
 }
 
 /// The name of the repository does not matter: the password decides what a client reaches.
-async fn answer(session: &Arc<Session>, request: Request<Incoming>) -> Answer {
-    session.check_login(request.headers())?;
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-    let takes_uploads = session.offered.is_none();
+async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Answer {
+    shared.check_login(request.headers())?;
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
+    let takes_uploads = shared.offered.is_none();
     match (method, Vec::from_iter(path.split('/')).as_slice()) {
-        (Method::GET | Method::HEAD, ["", "v2", ""]) => session::empty(http::Response::builder()),
+        (Method::GET | Method::HEAD, ["", "v2", ""]) => shared::empty(http::Response::builder()),
         (Method::GET | Method::HEAD, ["", "v2", _, .., "manifests", reference]) => {
-            pull::manifest(session, reference).await
+            pull::manifest(shared, reference).await
         }
-        (Method::HEAD, ["", "v2", _, .., "blobs", digest]) => pull::blob_size(session, digest),
-        (Method::GET, ["", "v2", _, .., "blobs", digest]) => pull::blob(session, digest, request.headers()).await,
+        (Method::HEAD, ["", "v2", _, .., "blobs", digest]) => pull::blob_size(shared, digest),
+        (Method::GET, ["", "v2", _, .., "blobs", digest]) => pull::blob(shared, digest, request.headers()).await,
         (Method::PUT, ["", "v2", _, .., "manifests", reference]) if takes_uploads => {
-            push::manifest(session, reference, request).await
+            push::manifest(shared, reference, request).await
         }
         (Method::POST, ["", "v2", _, .., "blobs", "uploads", ""]) if takes_uploads => {
-            push::begin(session, request).await
+            push::begin(shared, request).await
         }
-        (_, ["", "v2", _, .., "blobs", "uploads", id]) if takes_uploads => push::go_on(session, id, request).await,
+        (_, ["", "v2", _, .., "blobs", "uploads", id]) if takes_uploads => push::go_on(shared, id, request).await,
         (Method::GET, _) => Err(Refusal::new(StatusCode::NOT_FOUND, "UNSUPPORTED", "there is no such address")),
         _ => Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "UNSUPPORTED", "this registry does not do that")),
     }

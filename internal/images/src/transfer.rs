@@ -117,9 +117,12 @@ async fn read_recent(file: Arc<File>, offset: u64, end: u64) -> Result<Bytes, Im
 
 /// The bytes of a stored blob from `offset` on. A whole blob that turns out to be damaged is deleted, and its last piece held back.
 pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, u64), offset: u64) -> Pieces {
-    let (file, hasher) = (Arc::new(file), (offset == 0).then(Hasher::new));
+    let file = Arc::new(file);
+    let hasher = (offset == 0).then(Hasher::new);
     let pieces = stream::try_unfold((offset, hasher), move |(offset, mut hasher)| {
-        let (disk, file, mut piece) = (Arc::clone(&disk), Arc::clone(&file), new_piece(offset, size));
+        let disk = Arc::clone(&disk);
+        let file = Arc::clone(&file);
+        let mut piece = new_piece(offset, size);
         blocking(move || {
             // An empty file is hashed too: a power cut may leave one.
             if offset >= size && hasher.is_none() {
@@ -152,7 +155,8 @@ pub(crate) async fn write_all(
     while let Some(first) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(silent)? {
         // A network gives small pieces, and each write costs a change of threads.
         let first = first?;
-        let (mut bytes, mut batch) = (first.len() as u64, vec![first]);
+        let mut bytes = first.len() as u64;
+        let mut batch = vec![first];
         while bytes < BATCH_BYTES
             && let Some(next) = pieces.next().now_or_never().flatten().transpose()?
         {

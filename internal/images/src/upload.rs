@@ -108,7 +108,8 @@ impl Images {
     async fn parts_of(self: &Arc<Self>, image: Digest) -> Vec<(Digest, Vec<(Digest, Descriptor)>)> {
         let Ok((top, _)) = self.manifest(image, None).await else { return Vec::new() };
         let children = top.children_for(&crate::needs::architectures(&self.store.view()));
-        let (children, mut manifests) = (Vec::from_iter(children.iter().map(|child| child.digest)), vec![top]);
+        let children = Vec::from_iter(children.iter().map(|child| child.digest));
+        let mut manifests = vec![top];
         for child in children {
             manifests.extend(self.manifest(child, None).await.ok().map(|(manifest, _)| manifest));
         }
@@ -129,7 +130,8 @@ impl Images {
     }
 
     async fn diff_id_of(self: &Arc<Self>, layer: &Descriptor) -> Result<Digest, ImageError> {
-        let (digest, now) = (layer.digest, self.now());
+        let digest = layer.digest;
+        let now = self.now();
         self.fetch(&Wanted { digest, size: Some(layer.size), repository: None }).await?;
         let (file, size) = self.disk.use_blob(digest, now).ok_or(ImageError::Missing)?;
         if size != layer.size {
@@ -153,10 +155,12 @@ impl Upload {
 
     /// Stores a layer that is compressed with gzip, if it has this diff id.
     pub async fn receive(&mut self, diff_id: Digest, pieces: Pieces) -> Result<(), ImageError> {
-        let (most, now) = (self.max_unpacked_bytes, self.images.now());
+        let most = self.max_unpacked_bytes;
+        let now = self.images.now();
         let writer = self.images.on_disk(|disk| disk.writer(0)).await?;
         let writer = write_all(writer, pieces, u64::MAX, |_| ()).await?;
-        let (digest, size) = (writer.digest(), writer.written());
+        let digest = writer.digest();
+        let size = writer.written();
         blocking(move || {
             if unpacked_digest(writer.share()?, most)? != diff_id {
                 return Err(ImageError::Mismatch(format!("the layer {diff_id:.19}")));
@@ -192,7 +196,9 @@ impl Upload {
 fn unpacked_digest(mut file: File, most: u64) -> Result<Digest, ImageError> {
     file.rewind()?;
     let mut unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file));
-    let (mut hasher, mut buffer, mut size) = (Hasher::new(), vec![0; 1 << 16], 0);
+    let mut hasher = Hasher::new();
+    let mut buffer = vec![0; 1 << 16];
+    let mut size = 0;
     loop {
         let count = unpacked.read(&mut buffer).map_err(|_| ImageError::Mismatch("a compressed layer".to_owned()))?;
         size += count as u64;

@@ -8,28 +8,28 @@ use http::{HeaderMap, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
-use super::session::{Answer, DIGEST_HEADER, Refusal, Session, empty, full, parse_digest};
+use super::shared::{Answer, DIGEST_HEADER, Refusal, Shared, empty, full, parse_digest};
 use crate::digest::Digest;
 use crate::fetch::Wanted;
 use crate::order::earlier;
 
-pub(super) async fn manifest(session: &Session, reference: &str) -> Answer {
+pub(super) async fn manifest(shared: &Shared, reference: &str) -> Answer {
     let unknown = || Refusal::new(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown");
     let digest = if reference.contains(':') {
         parse_digest(reference)?
     } else {
-        session.state().tags.get(reference).copied().ok_or_else(unknown)?
+        shared.state().tags.get(reference).copied().ok_or_else(unknown)?
     };
     // Before a push the engine asks whether the manifest is here. A layer of a stored one may be gone, so only the push's own count.
-    let is_offered = session.offered.as_ref().is_some_and(|image| image.digest == digest);
-    if !is_offered && !session.state().sizes.contains_key(&digest) {
+    let is_offered = shared.offered.as_ref().is_some_and(|image| image.digest == digest);
+    if !is_offered && !shared.state().sizes.contains_key(&digest) {
         return Err(unknown());
     }
-    let repository = session.offered.as_ref().and_then(|image| image.repository.as_ref());
-    let (manifest, bytes) = session.images.manifest(digest, repository).await.map_err(|error| session.failed(error))?;
-    session.state().sizes.extend(manifest.blobs().chain(manifest.children()).map(|blob| (blob.digest, blob.size)));
+    let repository = shared.offered.as_ref().and_then(|image| image.repository.as_ref());
+    let (manifest, bytes) = shared.images.manifest(digest, repository).await.map_err(|error| shared.failed(error))?;
+    shared.state().sizes.extend(manifest.blobs().chain(manifest.children()).map(|blob| (blob.digest, blob.size)));
     if let layers @ [_, ..] = &manifest.large_layers()[..] {
-        session.state().large_layers = layers.to_vec();
+        shared.state().large_layers = layers.to_vec();
     }
     let response = Response::builder()
         .header(header::CONTENT_TYPE, manifest.media_type())
@@ -39,23 +39,23 @@ pub(super) async fn manifest(session: &Session, reference: &str) -> Answer {
 }
 
 /// A pull reaches the blobs of its image. A push may ask for any, so that it sends only those that this node lacks.
-fn size_of(session: &Session, digest: Digest) -> Result<u64, Refusal> {
-    let size = match session.offered {
-        Some(_) => session.state().sizes.get(&digest).copied(),
-        None => session.images.disk.use_blob(digest, session.images.now()).map(|(_, size)| size),
+fn size_of(shared: &Shared, digest: Digest) -> Result<u64, Refusal> {
+    let size = match shared.offered {
+        Some(_) => shared.state().sizes.get(&digest).copied(),
+        None => shared.images.disk.use_blob(digest, shared.images.now()).map(|(_, size)| size),
     };
     size.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "BLOB_UNKNOWN", "blob unknown"))
 }
 
-pub(super) fn blob_size(session: &Session, digest: &str) -> Answer {
+pub(super) fn blob_size(shared: &Shared, digest: &str) -> Answer {
     let digest = parse_digest(digest)?;
-    let size = size_of(session, digest)?;
+    let size = size_of(shared, digest)?;
     empty(Response::builder().header(header::CONTENT_LENGTH, size).header(DIGEST_HEADER, digest.to_string()))
 }
 
-pub(super) async fn blob(session: &Arc<Session>, digest: &str, headers: &HeaderMap) -> Answer {
+pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap) -> Answer {
     let digest = parse_digest(digest)?;
-    let size = size_of(session, digest)?;
+    let size = size_of(shared, digest)?;
     let mut response = Response::builder()
         .header(header::CONTENT_TYPE, "application/octet-stream")
         .header(header::ACCEPT_RANGES, "bytes")
@@ -67,23 +67,25 @@ pub(super) async fn blob(session: &Arc<Session>, digest: &str, headers: &HeaderM
         let sent = format!("bytes {}-{}/{size}", range.start, range.end - 1);
         response = response.status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, sent);
     }
-    let repository = session.offered.as_ref().and_then(|image| image.repository.clone());
-    let (images, earlier) = (Arc::clone(&session.images), earlier(&session.state().large_layers, digest).to_vec());
+    let repository = shared.offered.as_ref().and_then(|image| image.repository.clone());
+    let images = Arc::clone(&shared.images);
+    let earlier = earlier(&shared.state().large_layers, digest).to_vec();
     let is_first = earlier.is_empty();
     let read = async move {
-        images.await_turn(digest, &earlier).await;
+        images.await_earlier(digest, &earlier).await;
         images.read(&Wanted { digest, size: Some(size), repository }, range.start).await
     };
     // An engine waits for the head of an answer only for a short time.
     let pieces = if is_first {
-        read.await.map_err(|error| session.failed(error))?
+        read.await.map_err(|error| shared.failed(error))?
     } else {
         stream::once(read).try_flatten().boxed()
     };
-    let (length, session) = (range.end - range.start, Arc::clone(session));
+    let length = range.end - range.start;
+    let shared = Arc::clone(shared);
     let mut left = length;
     let frames =
-        pieces.inspect_err(move |error| drop(session.failed(error.clone()))).try_filter_map(move |mut piece| {
+        pieces.inspect_err(move |error| drop(shared.failed(error.clone()))).try_filter_map(move |mut piece| {
             piece.truncate(usize::try_from(left).unwrap_or(usize::MAX));
             left -= piece.len() as u64;
             future::ok((!piece.is_empty()).then(|| Frame::data(piece)))
@@ -98,5 +100,5 @@ fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
         (first, "") => first.parse().ok()?..size,
         (first, last) => first.parse().ok()?..size.min(last.parse::<u64>().ok()?.saturating_add(1)),
     };
-    (!range.is_empty()).then_some(range)
+    if range.is_empty() { None } else { Some(range) }
 }

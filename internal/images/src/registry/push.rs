@@ -5,7 +5,7 @@ use http::{Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-use super::session::{Answer, DIGEST_HEADER, Refusal, Session, empty, parse_digest, random_word};
+use super::shared::{Answer, DIGEST_HEADER, Refusal, Shared, empty, parse_digest, random_word};
 use crate::cluster::Pieces;
 use crate::digest::Digest;
 use crate::disk::{Writer, blocking};
@@ -36,15 +36,15 @@ fn created(location: &str, digest: Digest) -> Answer {
     empty(response.header(header::LOCATION, format!("{location}/{digest}")))
 }
 
-pub(super) async fn manifest(session: &Session, reference: &str, request: Request<Incoming>) -> Answer {
+pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<Incoming>) -> Answer {
     let location = repository_path(request.uri(), "/manifests/") + "/manifests";
-    let bytes = collect(pieces(request), MAX_MANIFEST_BYTES).await.map_err(|error| session.failed(error))?;
+    let bytes = collect(pieces(request), MAX_MANIFEST_BYTES).await.map_err(|error| shared.failed(error))?;
     let is_tag = !reference.contains(':');
     if !is_tag && parse_digest(reference)? != Digest::of(&bytes) {
-        return Err(session.failed(ImageError::Mismatch(format!("{reference:.19}"))));
+        return Err(shared.failed(ImageError::Mismatch(format!("{reference:.19}"))));
     }
-    let manifest = Manifest::parse(&bytes).map_err(|error| session.failed(error))?;
-    let disk = &session.images.disk;
+    let manifest = Manifest::parse(&bytes).map_err(|error| shared.failed(error))?;
+    let disk = &shared.images.disk;
     if let Some(blob) =
         manifest.blobs().chain(manifest.children()).find(|blob| disk.size(blob.digest) != Some(blob.size))
     {
@@ -52,71 +52,73 @@ pub(super) async fn manifest(session: &Session, reference: &str, request: Reques
         return Err(Refusal::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", text));
     }
     let size = bytes.len() as u64;
-    let digest = session.images.store_manifest(bytes).await.map_err(|error| session.failed(error))?;
-    session.state().sizes.insert(digest, size);
+    let digest = shared.images.store_manifest(bytes).await.map_err(|error| shared.failed(error))?;
+    shared.state().sizes.insert(digest, size);
     if is_tag {
-        session.state().tags.insert(reference.to_owned(), digest);
+        shared.state().tags.insert(reference.to_owned(), digest);
     }
     created(&location, digest)
 }
 
 /// Begins an upload. With a digest the request has the whole blob, and a mount of a blob that is here needs none.
-pub(super) async fn begin(session: &Session, request: Request<Incoming>) -> Answer {
-    let (images, blobs) = (&session.images, repository_path(request.uri(), "/blobs/") + "/blobs");
+pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Answer {
+    let images = &shared.images;
+    let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
     if let Some(Ok(digest)) = digest_in(request.uri(), "mount")
         && images.disk.use_blob(digest, images.now()).is_some()
     {
         return created(&blobs, digest);
     }
-    if session.state().uploads.len() >= MOST_UPLOADS {
+    if shared.state().uploads.len() >= MOST_UPLOADS {
         return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", "too many uploads are open"));
     }
-    let writer = images.on_disk(|disk| disk.writer(0)).await.map_err(|error| session.failed(error))?;
+    let writer = images.on_disk(|disk| disk.writer(0)).await.map_err(|error| shared.failed(error))?;
     if let Some(digest) = digest_in(request.uri(), "digest") {
-        return finish(session, writer, digest?, request).await;
+        return finish(shared, writer, digest?, request).await;
     }
-    let id = random_word().map_err(|error| session.failed(error))?;
-    keep_open(session, &blobs, (&id, writer), StatusCode::ACCEPTED)
+    let id = random_word().map_err(|error| shared.failed(error))?;
+    keep_open(shared, &blobs, (&id, writer), StatusCode::ACCEPTED)
 }
 
 /// Answers a later request of an upload. One that fails in the middle ends the upload.
-pub(super) async fn go_on(session: &Session, id: &str, request: Request<Incoming>) -> Answer {
+pub(super) async fn go_on(shared: &Shared, id: &str, request: Request<Incoming>) -> Answer {
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
     let unknown = || Refusal::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload is open");
-    let writer = session.state().uploads.remove(id).ok_or_else(unknown)?;
+    let writer = shared.state().uploads.remove(id).ok_or_else(unknown)?;
     let start = |range: &http::HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse::<u64>().ok();
     if request.headers().get(header::CONTENT_RANGE).is_some_and(|range| start(range) != Some(writer.written())) {
-        return keep_open(session, &blobs, (id, writer), StatusCode::RANGE_NOT_SATISFIABLE);
+        return keep_open(shared, &blobs, (id, writer), StatusCode::RANGE_NOT_SATISFIABLE);
     }
     match (request.method().clone(), digest_in(request.uri(), "digest")) {
-        (Method::PUT, Some(digest)) => finish(session, writer, digest?, request).await,
+        (Method::PUT, Some(digest)) => finish(shared, writer, digest?, request).await,
         (Method::PATCH, _) => {
-            let writer = append(session, writer, request).await?;
-            keep_open(session, &blobs, (id, writer), StatusCode::ACCEPTED)
+            let writer = append(shared, writer, request).await?;
+            keep_open(shared, &blobs, (id, writer), StatusCode::ACCEPTED)
         }
-        (Method::GET, _) => keep_open(session, &blobs, (id, writer), StatusCode::NO_CONTENT),
+        (Method::GET, _) => keep_open(shared, &blobs, (id, writer), StatusCode::NO_CONTENT),
         (Method::DELETE, _) => empty(Response::builder().status(StatusCode::NO_CONTENT)),
         _ => Err(Refusal::new(StatusCode::BAD_REQUEST, "BLOB_UPLOAD_INVALID", "an upload ends with PUT and a digest")),
     }
 }
 
-fn keep_open(session: &Session, blobs: &str, (id, writer): (&str, Writer), status: StatusCode) -> Answer {
+fn keep_open(shared: &Shared, blobs: &str, (id, writer): (&str, Writer), status: StatusCode) -> Answer {
     let response = Response::builder()
         .status(status)
         .header(header::LOCATION, format!("{blobs}/uploads/{id}"))
         .header(header::RANGE, format!("0-{}", writer.written().saturating_sub(1)));
-    session.state().uploads.insert(id.to_owned(), writer);
+    shared.state().uploads.insert(id.to_owned(), writer);
     empty(response)
 }
 
 /// Only the room on the disk limits a layer.
-async fn append(session: &Session, writer: Writer, request: Request<Incoming>) -> Result<Writer, Refusal> {
-    write_all(writer, pieces(request), u64::MAX, |_| ()).await.map_err(|error| session.failed(error))
+async fn append(shared: &Shared, writer: Writer, request: Request<Incoming>) -> Result<Writer, Refusal> {
+    write_all(writer, pieces(request), u64::MAX, |_| ()).await.map_err(|error| shared.failed(error))
 }
 
-async fn finish(session: &Session, writer: Writer, digest: Digest, request: Request<Incoming>) -> Answer {
+async fn finish(shared: &Shared, writer: Writer, digest: Digest, request: Request<Incoming>) -> Answer {
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
-    let (writer, now) = (append(session, writer, request).await?, session.images.now());
-    blocking(move || writer.finish(digest, now)).await.map_err(|error| session.failed(error))?;
+    let writer = append(shared, writer, request).await?;
+    let now = shared.images.now();
+    blocking(move || writer.finish(digest, now)).await.map_err(|error| shared.failed(error))?;
     created(&blobs, digest)
 }

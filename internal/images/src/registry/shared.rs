@@ -22,7 +22,8 @@ pub(super) const DIGEST_HEADER: &str = "docker-content-digest";
 pub(super) type Body = UnsyncBoxBody<Bytes, ImageError>;
 pub(super) type Answer = Result<Response<Body>, Refusal>;
 
-pub(super) struct Session {
+/// What all requests to one registry share.
+pub(super) struct Shared {
     pub(super) images: Arc<Images>,
     pub(super) login: Login,
     /// The image of a pull. A registry without one takes a push.
@@ -42,9 +43,9 @@ pub(super) struct State {
     pub(super) failure: Option<ImageError>,
 }
 
-impl Session {
+impl Shared {
     pub(super) fn new(images: Arc<Images>, login: Login, offered: Option<Image>) -> Self {
-        Session { images, login, offered, state: Mutex::default() }
+        Shared { images, login, offered, state: Mutex::default() }
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
