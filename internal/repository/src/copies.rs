@@ -86,6 +86,14 @@ pub(crate) fn saved(view: &View, copy: &VolumeCopy, bytes: u64, saved_at_ms: u64
     }
 }
 
+/// What speaks for a saved volume as the data of a copy, the weightiest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Likeness {
+    has_same_replica: bool,
+    has_same_name: bool,
+    is_same_node: bool,
+}
+
 /// Finds the data of a copy among the volumes of one backup of its deployment.
 ///
 /// Each replica may have a copy of its own, and copies move. So the replica decides, and the node only where that is not known.
@@ -111,20 +119,24 @@ pub(crate) fn find_saved<'a, T>(
         if saved.volume != copy.volume && saved.source != copy.source {
             return None;
         }
-        let (has_same_replica, is_same_node) = (saved.writers.iter().any(is_same_replica), saved.host == host);
+        let has_same_replica = saved.writers.iter().any(is_same_replica);
+        let is_same_node = saved.host == host;
         let is_meant = match (copy.writers.is_empty(), saved.writers.is_empty()) {
             (false, false) => has_same_replica,
             // The saved one may have been a stale copy that no replica had.
             (false, true) => is_same_node,
             (true, _) => is_same_node || valid().count() == 1,
         };
-        is_meant.then_some((has_same_replica, saved.volume == copy.volume, is_same_node))
+        is_meant.then_some(Likeness { has_same_replica, has_same_name: saved.volume == copy.volume, is_same_node })
     };
     let ranked = Vec::from_iter(candidates.filter_map(|candidate| Some((likeness(volume_of(candidate))?, candidate))));
     let best = ranked.iter().map(|(likeness, _)| *likeness).max()?;
     let mut found = ranked.into_iter().filter(|(likeness, _)| *likeness == best).map(|(_, candidate)| candidate);
-    // Nothing tells which of several is meant.
-    found.next().filter(|_| found.next().is_none())
+    match (found.next(), found.next()) {
+        (Some(only), None) => Some(only),
+        // Nothing tells which of several is meant.
+        (Some(_), Some(_)) | (None, _) => None,
+    }
 }
 
 #[cfg(test)]

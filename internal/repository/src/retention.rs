@@ -18,13 +18,50 @@ use crate::copies;
 /// A part without its store may belong to a run that is still under way, such as that of a restored cluster.
 const UNCONFIRMED_STAY_MS: u64 = 2 * 24 * 3600 * 1000;
 
+/// What the policy knows of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Taken {
+    time_ms: u64,
+    is_whole: bool,
+}
+
 /// The snapshots to delete. Those of stores come first, so that a deletion that is cut off leaves no backup that seems whole.
 pub(crate) fn spent_snapshots(view: &View, catalog: &Catalog, settings: &BackupSettings, now_ms: u64) -> Vec<String> {
-    let mut kept: BTreeSet<&String> = BTreeSet::new();
+    let kept_parts = kept_parts(view, catalog, settings, now_ms);
+    let taken = Vec::from_iter(
+        catalog.backups.iter().map(|backup| Taken { time_ms: backup.taken_at_ms, is_whole: backup.is_whole }),
+    );
+    let kept_stores = kept_positions(&taken, settings.policy(None).keep, now_ms);
+    let mut spent_stores = Vec::new();
+    let mut spent_parts = Vec::new();
+    for (position, backup) in catalog.backups.iter().enumerate() {
+        let parts = Vec::from_iter(backup.deployments.values().flat_map(|saved| saved.snapshots()));
+        let is_kept_by_policy = kept_stores.contains(&position);
+        // A part counts only together with the snapshot of its store.
+        let confirms_kept_part = parts.iter().any(|part| kept_parts.contains(part));
+        if !is_kept_by_policy && !confirms_kept_part {
+            spent_stores.push(backup.snapshot.clone());
+        }
+        spent_parts.extend(parts.into_iter().filter(|part| !kept_parts.contains(part)).cloned());
+    }
+    let newest = catalog.backups.first().map_or(0, |backup| backup.taken_at_ms).min(now_ms);
+    let abandoned = catalog.unconfirmed.iter().filter(|(_, time_ms)| time_ms + UNCONFIRMED_STAY_MS < newest);
+    spent_stores.into_iter().chain(spent_parts).chain(abandoned.map(|(id, _)| id.clone())).collect()
+}
+
+/// The snapshots of volumes that stay: by the policy of their deployment, or as the last backup of a copy.
+fn kept_parts<'c>(
+    view: &'c View,
+    catalog: &'c Catalog,
+    settings: &BackupSettings,
+    now_ms: u64,
+) -> BTreeSet<&'c String> {
+    let mut kept = BTreeSet::new();
     for name in catalog.deployments() {
         let all = Vec::from_iter(catalog.of(name));
-        let times = Vec::from_iter(all.iter().map(|saved| (saved.taken_at_ms(), saved.is_whole)));
-        let positions = kept_positions(&times, settings.policy(Some(name)).keep, now_ms);
+        let taken =
+            Vec::from_iter(all.iter().map(|saved| Taken { time_ms: saved.taken_at_ms(), is_whole: saved.is_whole }));
+        let positions = kept_positions(&taken, settings.policy(Some(name)).keep, now_ms);
         kept.extend(positions.into_iter().filter_map(|position| all.get(position)).flat_map(|saved| saved.snapshots()));
     }
     // A volume that was left out, or lost with its node, is in no newer backup. Its last one stays as long as its record.
@@ -34,43 +71,29 @@ pub(crate) fn spent_snapshots(view: &View, catalog: &Catalog, settings: &BackupS
             backups.find_map(|saved| copies::find_saved(view, copy, saved.volumes.iter(), |(_, volume)| volume));
         kept.extend(newest.map(|(snapshot, _)| snapshot));
     }
-    let times = Vec::from_iter(catalog.backups.iter().map(|backup| (backup.taken_at_ms, backup.is_whole)));
-    let stores = kept_positions(&times, settings.policy(None).keep, now_ms);
-    let (mut spent, mut parts) = (Vec::new(), Vec::new());
-    for (position, backup) in catalog.backups.iter().enumerate() {
-        let own = Vec::from_iter(backup.deployments.values().flat_map(|saved| saved.snapshots()));
-        if !stores.contains(&position) && !own.iter().any(|part| kept.contains(part)) {
-            spent.push(backup.snapshot.clone());
-        }
-        parts.extend(own.into_iter().filter(|part| !kept.contains(part)).cloned());
-    }
-    let newest = catalog.backups.first().map_or(0, |backup| backup.taken_at_ms).min(now_ms);
-    let abandoned = catalog.unconfirmed.iter().filter(|(_, time_ms)| time_ms + UNCONFIRMED_STAY_MS < newest);
-    spent.into_iter().chain(parts).chain(abandoned.map(|(id, _)| id.clone())).collect()
+    kept
 }
 
-/// `backups` has the time of each and whether it is whole, the newest first. The whole ones are judged as if there were no others.
-fn kept_positions(backups: &[(u64, bool)], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
-    let all = Vec::from_iter(backups.iter().enumerate().map(|(position, (time_ms, _))| (position, *time_ms)));
+/// `backups` has the newest first. The whole ones are judged as if there were no others.
+fn kept_positions(backups: &[Taken], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
     // A backup from the future comes from a wrong clock. It stays, and takes no other's place.
-    let (future, past): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, time_ms)| *time_ms > now_ms);
-    let whole = Vec::from_iter(past.iter().copied().filter(|(position, _)| backups[*position].1));
-    future
-        .into_iter()
-        .map(|(position, _)| position)
-        .chain(by_policy(&past, keep))
-        .chain(by_policy(&whole, keep))
-        .collect()
+    let (future, past): (Vec<_>, Vec<_>) =
+        backups.iter().copied().enumerate().partition(|(_, taken)| taken.time_ms > now_ms);
+    let whole = Vec::from_iter(past.iter().copied().filter(|(_, taken)| taken.is_whole));
+    let mut kept = BTreeSet::from_iter(future.into_iter().map(|(position, _)| position));
+    kept.extend(by_policy(&past, keep));
+    kept.extend(by_policy(&whole, keep));
+    kept
 }
 
-fn by_policy(backups: &[(usize, u64)], keep: Retention) -> Vec<usize> {
-    let newest = backups.first().map_or(0, |(_, time_ms)| *time_ms);
-    let is_recent =
-        |(_, time_ms): &&(usize, u64)| u128::from(newest.saturating_sub(*time_ms)) <= keep.within.as_millis();
-    let mut kept = Vec::from_iter(backups.iter().filter(is_recent).map(|(position, _)| *position));
+/// Takes backups with their positions, the newest first, and returns the positions of those that stay.
+fn by_policy(backups: &[(usize, Taken)], keep: Retention) -> Vec<usize> {
+    let newest = backups.first().map_or(0, |(_, taken)| taken.time_ms);
+    let is_recent = |taken: &Taken| u128::from(newest.saturating_sub(taken.time_ms)) <= keep.within.as_millis();
+    let mut kept = Vec::from_iter(backups.iter().filter(|(_, taken)| is_recent(taken)).map(|(position, _)| *position));
     let mut keep_last_of = |count: u32, period: fn(Date) -> (i16, i16)| {
         let mut seen = BTreeSet::new();
-        let lasts = backups.iter().filter(|(_, time_ms)| seen.insert(period(date(*time_ms))));
+        let lasts = backups.iter().filter(|(_, taken)| seen.insert(period(date(taken.time_ms))));
         kept.extend(lasts.take(count as usize).map(|(position, _)| *position));
     };
     keep_last_of(keep.daily, |date| (date.year(), date.day_of_year()));
@@ -98,7 +121,7 @@ mod tests {
     #[test]
     fn the_last_backup_of_each_period_stays() {
         let keep = Retention { within: Duration::from_hours(2), daily: 2, weekly: 2, monthly: 3 };
-        let hourly = Vec::from_iter((1..2000).map(|age| (NEW_YEAR_2027 - age * HOUR, true)));
+        let hourly = Vec::from_iter((1..2000).map(|age| Taken { time_ms: NEW_YEAR_2027 - age * HOUR, is_whole: true }));
         let kept = Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027));
         assert_eq!(kept, [0, 1, 2, 24, 4 * 24, 31 * 24, 61 * 24]);
         assert_eq!(Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027 + 9000 * HOUR)), kept, "a year later");
@@ -112,9 +135,10 @@ mod tests {
         ) {
             let keep = Retention { within: Duration::from_hours(within), daily, weekly, monthly: 1 };
             let now_ms = NEW_YEAR_2027 - 500 * HOUR;
-            let all = Vec::from_iter(ages.iter().map(|(age, is_whole)| (NEW_YEAR_2027 - age * HOUR, *is_whole)));
-            let whole = Vec::from_iter(all.iter().copied().filter(|(time_ms, is_whole)| *is_whole && *time_ms <= now_ms));
-            let kept = |backups: &[(u64, bool)]| {
+            let taken = |(age, is_whole): (u64, bool)| Taken { time_ms: NEW_YEAR_2027 - age * HOUR, is_whole };
+            let all = Vec::from_iter(ages.into_iter().map(taken));
+            let whole = Vec::from_iter(all.iter().copied().filter(|taken| taken.is_whole && taken.time_ms <= now_ms));
+            let kept = |backups: &[Taken]| {
                 BTreeSet::from_iter(kept_positions(backups, keep, now_ms).into_iter().map(|position| backups[position]))
             };
             prop_assert!(kept(&whole).is_subset(&kept(&all)));

@@ -56,7 +56,10 @@ impl Timing<'_> {
         if self.subject == BackupSubject::Prune {
             return Some(time_ms + DAY_MS);
         }
-        self.schedule.as_ref().filter(|_| !self.lacks_backup)?.next_after(time_ms).ok()
+        if self.lacks_backup {
+            return None;
+        }
+        self.schedule.as_ref()?.next_after(time_ms).ok()
     }
 
     fn last_ms(&self) -> u64 {
