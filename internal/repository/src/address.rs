@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use jaco_proto::v1;
+use jaco_types::UserError;
 use jaco_types::secret::SecretText;
-use jaco_types::{ErrorCode, UserError};
 use serde::{Deserialize, Serialize};
+
+use crate::error::{AccessError, AddressError};
 
 const MAX_ADDRESS_BYTES: usize = 1024;
 /// It is stored in one record.
@@ -35,32 +37,27 @@ pub struct SftpAddress {
     pub(crate) path: String,
 }
 
-fn invalid(text: impl Into<String>) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, text)
-}
-
 impl Address {
     /// Errors: `validation_failed`. It never repeats the text, which may have a password.
     pub fn parse(text: &str) -> Result<Address, UserError> {
-        let forms = "a repository is /DIRECTORY, s3:https://HOST/BUCKET[/PREFIX], sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH";
         if text.len() > MAX_ADDRESS_BYTES || text.contains(char::is_control) {
-            return Err(invalid(forms));
+            return Err(AddressError::Form.into());
         }
         if let Some(rest) = text.strip_prefix("s3:") {
             let rest = rest.strip_prefix("https://").or(rest.strip_prefix("http://")).unwrap_or(rest);
             if rest.contains('@') {
-                return Err(invalid("the address must have no login; put that into the file of --login-file"));
+                return Err(AddressError::HasLogin.into());
             }
             let has_bucket = rest.split_once('/').is_some_and(|(host, bucket)| !host.is_empty() && !bucket.is_empty());
-            return if has_bucket { Ok(Address::S3(text.to_owned())) } else { Err(invalid(forms)) };
+            return if has_bucket { Ok(Address::S3(text.to_owned())) } else { Err(AddressError::Form.into()) };
         }
         if let Some(rest) = text.strip_prefix("sftp:") {
-            return SftpAddress::parse(rest).map(Address::Sftp).ok_or_else(|| invalid(forms));
+            return SftpAddress::parse(rest).map(Address::Sftp).ok_or_else(|| AddressError::Form.into());
         }
         let path = text.trim_end_matches('/');
         // The engine reads a colon as the end of a path.
         if !path.starts_with('/') || path.contains(':') || path.split('/').any(|part| part == "." || part == "..") {
-            return Err(invalid(forms));
+            return Err(AddressError::Form.into());
         }
         Ok(Address::Directory(path.to_owned()))
     }
@@ -130,31 +127,23 @@ impl Secrets {
         let v1::RepositoryLogin { variables, ssh_key, known_hosts, authority } = login;
         let bytes = variables.values().chain([&ssh_key, &known_hosts, &authority]).map(String::len).sum::<usize>();
         if bytes > MAX_LOGIN_BYTES {
-            let text = format!("the files of the login have {bytes} bytes, and the limit is {MAX_LOGIN_BYTES}");
-            return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_LOGIN_BYTES));
+            return Err(AddressError::LoginTooLarge { bytes, limit: MAX_LOGIN_BYTES }.into());
         }
         let is_s3 = matches!(address, Address::S3(_));
         let is_sftp = matches!(address, Address::Sftp(_));
         let is_known = |name: &String| S3_KEYS.iter().chain(&S3_OPTIONS).any(|known| known == name);
         let has = |name: &str| variables.get(name).is_some_and(|value| !value.is_empty());
         if !is_s3 && (!variables.is_empty() || !authority.is_empty()) {
-            return Err(invalid("--login-file and --repository-ca-file are for a repository on S3"));
+            return Err(AddressError::OnlyForS3.into());
         }
         if !is_sftp && (!ssh_key.is_empty() || !known_hosts.is_empty()) {
-            return Err(invalid("--ssh-key-file and --known-hosts-file are for a repository over SFTP"));
+            return Err(AddressError::OnlyForSftp.into());
         }
         if is_s3 && (!S3_KEYS.into_iter().all(has) || !variables.keys().all(is_known)) {
-            return Err(invalid(format!(
-                "S3 needs --login-file with the lines {}=… and {}=…; it may also have {}, and nothing else",
-                S3_KEYS[0],
-                S3_KEYS[1],
-                S3_OPTIONS.join(" and ")
-            )));
+            return Err(AddressError::S3Login { needed: S3_KEYS, optional: S3_OPTIONS }.into());
         }
         if is_sftp && (!ssh_key.contains("PRIVATE KEY") || known_hosts.trim().is_empty()) {
-            return Err(invalid(
-                "SFTP needs --ssh-key-file with a private key, and --known-hosts-file with what `ssh-keyscan HOST` prints",
-            ));
+            return Err(AddressError::SftpLogin.into());
         }
         Ok(Secrets {
             variables: variables.into_iter().map(|(name, value)| (name, value.into())).collect(),
@@ -174,9 +163,8 @@ impl Secrets {
 
     /// The text that is sealed.
     pub fn to_text(&self) -> Result<SecretText, UserError> {
-        let text =
-            serde_json::to_string(self).map_err(|error| UserError::internal("the login cannot be stored", error));
-        text.map(SecretText::from)
+        let text = serde_json::to_string(self).map_err(|error| AccessError::LoginNotStored(error.to_string()))?;
+        Ok(SecretText::from(text))
     }
 
     /// Replaces each secret in a program's message.
@@ -189,6 +177,8 @@ impl Secrets {
 
 #[cfg(test)]
 mod tests {
+    use jaco_types::ErrorCode;
+
     use super::*;
 
     #[test]

@@ -10,13 +10,12 @@ use futures_util::future::join_all;
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Freeze, Order, Save, Upload};
 use jaco_state::View;
-use jaco_types::{
-    BackupResult, BackupSubject, Deployment, DeploymentName, ErrorCode, NodeId, SavedVolume, UserError, VolumeCopy,
-};
+use jaco_types::{BackupResult, BackupSubject, Deployment, DeploymentName, NodeId, SavedVolume, UserError, VolumeCopy};
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
 use crate::catalog::Tags;
+use crate::error::BackupError;
 use crate::lockstep::PartCall;
 use crate::part::SETTLED_LIMIT;
 use crate::restic::{Command, Label, failure};
@@ -77,15 +76,15 @@ pub(crate) async fn back_up(
     deployments: &BTreeSet<DeploymentName>,
     report: Report<'_>,
 ) -> Result<BTreeMap<BackupSubject, Outcome>, UserError> {
-    let (settings, access) = (settings::settings(view)?, backups.access(view)?);
-    let (began, began_ms) = (Instant::now(), backups.now_ms());
+    let settings = settings::settings(view)?;
+    let access = backups.access(view)?;
+    let began = Instant::now();
+    let began_ms = backups.now_ms();
     report("store", "copying", 0);
     let folder = backups.clear_work_folder().await?;
     let left_out = backups.parts().files.write(view, folder).await?;
     let mut store = Outcome { took: began.elapsed(), ..Outcome::default() };
-    store
-        .errors
-        .extend(left_out.into_iter().map(|text| UserError::new(ErrorCode::CopyFailed, format!("it lacks {text}"))));
+    store.errors.extend(left_out.into_iter().map(|text| UserError::from(BackupError::StoreLacks(text))));
 
     let tags = Tags { cluster: cluster_key(view), run: format!("{:016x}", rand::random::<u64>()) };
     let is_writable = SetOnce::new();
@@ -94,7 +93,8 @@ pub(crate) async fn back_up(
     let open = async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| drop(is_writable.set(()))) };
     let save_volumes = async {
         for (name, all) in copies::to_save(view, settings).into_iter().filter(|(name, _)| deployments.contains(*name)) {
-            let (began, mut outcome) = (Instant::now(), Outcome::default());
+            let began = Instant::now();
+            let mut outcome = Outcome::default();
             for moment in moments(view, &all) {
                 run.save(name, moment, settings.policy(Some(name)).freeze_limit, &mut outcome).await;
             }
@@ -234,9 +234,9 @@ impl<'a> Run<'a> {
             match part.reached.bytes.get(&copy.volume) {
                 Some(bytes) => part.volumes.push(copies::saved(self.view, copy, *bytes, 0)),
                 None if copies::is_needed(self.view, copy) => {
-                    let (name, host) = (copy.name(), copies::host_of(self.view, copy.node));
-                    let text = format!("on {host}: {name} is gone; `jaco backup restore --missing` brings it back");
-                    outcome.errors.push(UserError::new(ErrorCode::DataMissing, text));
+                    let name = copy.name();
+                    let host = copies::host_of(self.view, copy.node);
+                    outcome.errors.push(BackupError::VolumeGone { name, host }.into());
                 }
                 None => {}
             }

@@ -7,8 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{DeploymentName, ErrorCode, SavedVolume, ServiceName, UserError};
+use jaco_types::{DeploymentName, SavedVolume, ServiceName, UserError};
 use serde::Deserialize;
+
+use crate::error::BackupError;
 
 const FORMAT: &str = "jaco-format=1";
 /// Of a new snapshot that could not be restored. It counts as if it were not there, but a store still confirms its other parts.
@@ -185,12 +187,7 @@ fn read_volume(tag: &str, snapshot: &Snapshot) -> Option<SavedVolume> {
 impl Catalog {
     /// `printed` is the output of `restic snapshots --json`.
     pub(crate) fn read(printed: &[u8], cluster: &str) -> Result<Catalog, UserError> {
-        let all: Option<Vec<Snapshot>> = serde_json::from_slice(printed).map_err(|error| {
-            UserError::new(
-                ErrorCode::BackupIncompatible,
-                format!("the list of restic's snapshots cannot be read: {error}"),
-            )
-        })?;
+        let all: Option<Vec<Snapshot>> = serde_json::from_slice(printed).map_err(BackupError::UnreadableList)?;
         let is_own = |snapshot: &&Snapshot| {
             snapshot.tags.iter().any(|tag| tag == FORMAT) && snapshot.value("cluster") == Some(cluster)
         };
@@ -216,7 +213,8 @@ impl Catalog {
 
 /// Takes the parts that the snapshot of a store confirms out of `parts`.
 fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str), &'a Snapshot>) -> Option<Backup> {
-    let (run, is_whole) = (store.value("backup")?, store.value("store")? == "whole" && !store.is_damaged());
+    let run = store.value("backup")?;
+    let is_whole = store.value("store")? == "whole" && !store.is_damaged();
     let mut read_deployment = |tag: &'a str| {
         let [name, word, numbers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
         let mut saved = SavedDeployment { is_whole: word == "whole", revision: 0, volumes: Vec::new() };

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_state::View;
-use jaco_types::{BackupSubject, DeploymentName, ErrorCode, Node, NodeId, SavedVolume, UserError, size_text};
+use jaco_types::{BackupSubject, DeploymentName, Node, NodeId, SavedVolume, UserError, size_text};
 
 use crate::catalog::{DAMAGED_TAG, SavedDeployment};
+use crate::error::BackupError;
 use crate::lockstep::PartCall;
 use crate::restic::failure::is_damage;
 use crate::restic::{Access, CLUSTER_PATH, Command, STORE_FILE};
@@ -26,9 +27,7 @@ pub(crate) async fn drill(
     }
     report("repository", "checking it", 0);
     let catalog = backups.catalog(view, &access).await?;
-    let newest = catalog.backups.first().ok_or_else(|| {
-        UserError::new(ErrorCode::BackupNotFound, "the repository has no backup yet; `jaco backup now` makes one")
-    })?;
+    let newest = catalog.backups.first().ok_or(BackupError::NoneYet)?;
     backups.restic(&access, &Command::Check).await?;
     report("store", "restoring it", 0);
     let with_key = if key.is_some() { ", with the recovery key" } else { "" };
@@ -53,15 +52,11 @@ pub(crate) async fn drill(
             }
         }
         if !saved.is_whole {
-            let text = format!("the newest backup of {name}, of {time}, lacks a volume; `jaco backup status` says why");
-            errors.push(UserError::new(ErrorCode::BackupIncompatible, text));
+            errors.push(BackupError::LacksVolume { name: name.clone(), time }.into());
         }
     }
     if !newest.is_whole {
-        errors.push(UserError::new(
-            ErrorCode::BackupIncompatible,
-            "the newest backup lacks an image; `jaco backup status` says why",
-        ));
+        errors.push(BackupError::LacksImage.into());
     }
     // The first error gives the reason, and damage is what the next backups must know of.
     errors.sort_by_key(|error| !is_damage(error));
@@ -80,13 +75,14 @@ pub(crate) async fn try_run(
 ) -> Result<Vec<(BackupSubject, UserError)>, UserError> {
     let access = backups.access(view)?;
     let catalog = backups.catalog(view, &access).await?;
-    let backup = catalog.backups.iter().find(|backup| backup.run == run).ok_or_else(|| {
-        UserError::new(ErrorCode::BackupIncompatible, "the repository does not list the backup that it has just taken")
-    })?;
-    let (mut failures, mut damaged) = (Vec::new(), BTreeSet::new());
+    let backup = catalog.backups.iter().find(|backup| backup.run == run).ok_or(BackupError::NotListed)?;
+    let mut failures = Vec::new();
+    let mut damaged = BTreeSet::new();
     report("store", "restoring it", 0);
     if let Err(error) = restore_store(backups, &access, &backup.snapshot, None).await {
-        damaged.extend(is_damage(&error).then(|| backup.snapshot.clone()));
+        if is_damage(&error) {
+            damaged.insert(backup.snapshot.clone());
+        }
         failures.push((BackupSubject::Store, error));
     }
     for (name, saved) in &backup.deployments {

@@ -92,8 +92,9 @@ pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 
     }
     let (give_tunnel, tunnel) = mpsc::channel::<Box<dyn Write + Send>>();
     if let Some(TunnelEnd::Client) = order.tunnel {
-        let (listener, output, give_tunnel) =
-            (UnixListener::bind(folder.path().join(SOCKET))?, output.clone(), give_tunnel.clone());
+        let listener = UnixListener::bind(folder.path().join(SOCKET))?;
+        let output = output.clone();
+        let give_tunnel = give_tunnel.clone();
         thread::spawn(move || {
             // `restic init` connects twice, one after the other. OpenSSH's server takes the second greeting like the first.
             for connection in listener.incoming() {

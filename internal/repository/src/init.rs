@@ -8,24 +8,21 @@ use jaco_proto::v1::{self, part_order::Order};
 use jaco_scheduler::intent::find_node;
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
-    BackupResult, BackupSettings, CLUSTER_KEY, ClusterMeta, ErrorCode, Hostname, Node, RecoveryRecipient, Stored,
-    UserError,
+    BackupResult, BackupSettings, CLUSTER_KEY, ClusterMeta, Hostname, Node, RecoveryRecipient, Stored, UserError,
 };
 use serde::Deserialize;
 
 use crate::address::{Address, Secrets};
+use crate::error::{AccessError, InitError};
 use crate::lockstep::PartCall;
 use crate::restic::{Access, Command, failure};
 use crate::{Backups, Report, copies, done, results, schedule, status};
 
 /// Errors: `validation_failed` unless it is the recovery key of this cluster.
 pub(crate) fn check_recovery_key(view: &View, text: &str) -> Result<RecoveryKey, UserError> {
-    let invalid = |text: String| UserError::new(ErrorCode::ValidationFailed, text).with("field", "recovery-key-file");
-    let key = RecoveryKey::parse(text).map_err(|error| invalid(error.to_string()))?;
+    let key = RecoveryKey::parse(text).map_err(|error| InitError::MalformedKey(error.to_string()))?;
     if view.list::<RecoveryRecipient>().all(|recipient| recipient.public_key != key.public().to_string()) {
-        return Err(invalid(
-            "this is not the recovery key of the cluster; give the one that `jaco cluster init` printed".to_owned(),
-        ));
+        return Err(InitError::OtherKey.into());
     }
     Ok(key)
 }
@@ -38,8 +35,7 @@ pub(crate) async fn init(
 ) -> Result<v1::BackupEvent, UserError> {
     let view = backups.current_view().await?;
     if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::BACKUPS_LEVEL) {
-        let text = "a node runs a version that knows no repository: upgrade every node first";
-        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        return Err(InitError::OlderNode.into());
     }
     let key = check_recovery_key(&view, &request.recovery_key)?;
     let address = Address::parse(&request.address)?;
@@ -54,7 +50,9 @@ pub(crate) async fn init(
     let is_recorded = view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(is_same);
 
     report("repository", "opening it", 0);
-    let (key_hint, is_new) = open_or_make(backups, &access, &key, !is_recorded || request.anew).await?;
+    // The cluster's own repository may be missing only because its disk is not mounted.
+    let may_make = !is_recorded || request.anew;
+    let Opened { key_hint, is_new } = open_or_make(backups, &access, &key, may_make).await?;
     access.secrets.key_hint = key_hint;
     let plan = |view: &View| record(backups, view, &access, host.clone(), is_new || !is_recorded, actor).map(Some);
     update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
@@ -76,25 +74,30 @@ pub(crate) async fn init(
 }
 
 fn directory_node<'v>(view: &'v View, address: &Address, named: &str) -> Result<Option<&'v Node>, UserError> {
-    let usage = |text| Err(UserError::new(ErrorCode::Usage, text));
     match (address.is_directory(), named.is_empty()) {
         (true, false) => find_node(view, &Hostname::new(named)?).map(Some),
         (true, true) if view.count::<Node>() == 1 => Ok(view.list::<Node>().next()),
-        (true, true) => usage("a directory is on one node; name it with --node"),
-        (false, false) => usage("--node is for a repository in a directory; every node reaches S3 and SFTP by itself"),
+        (true, true) => Err(InitError::NodeNeeded.into()),
+        (false, false) => Err(InitError::NodeNotNeeded.into()),
         (false, true) => Ok(None),
     }
 }
 
-/// Returns the id of the cluster's key, and whether the repository is new.
+/// A repository that the cluster's password opens.
+struct Opened {
+    /// The id of that password's key.
+    key_hint: String,
+    is_new: bool,
+}
+
 async fn open_or_make(
     backups: &Backups,
     access: &Access,
     key: &RecoveryKey,
     may_make: bool,
-) -> Result<(String, bool), UserError> {
+) -> Result<Opened, UserError> {
     let refusal = match backups.write(access, &Command::Lock, &|_| {}).await {
-        Ok(keys) => return Ok((current_key(&keys), false)),
+        Ok(keys) => return Ok(Opened { key_hint: current_key(&keys), is_new: false }),
         Err(refusal) => refusal,
     };
     let by_recovery_key = Access { secrets: access.secrets.with_password(&key.reveal()), ..access.clone() };
@@ -113,7 +116,8 @@ async fn open_or_make(
         return Err(refusal);
     }
     backups.restic(&by_recovery_key, &Command::AddKey(access.secrets.password.clone())).await?;
-    Ok((current_key(&backups.write(access, &Command::Lock, &|_| {}).await?), is_new))
+    let keys = backups.write(access, &Command::Lock, &|_| {}).await?;
+    Ok(Opened { key_hint: current_key(&keys), is_new })
 }
 
 /// Empty if it is not known, which only costs time.
@@ -139,7 +143,7 @@ fn record(
     let mut transaction = Transaction::new(actor);
     let keyring = backups.parts().sealing.keyring_for(&mut transaction, view)?;
     let secrets = keyring.seal_text::<BackupSettings>(CLUSTER_KEY, &access.secrets.to_text()?);
-    let secrets = secrets.map_err(|error| UserError::internal("the login cannot be sealed", error))?;
+    let secrets = secrets.map_err(|error| AccessError::LoginNotSealed(error.to_string()))?;
     let repository = access.address.to_string();
     transaction.audit("backup_repository_set", [("repository", repository.clone())]);
     let mut settings = match view.get::<BackupSettings>(CLUSTER_KEY) {
@@ -160,8 +164,7 @@ fn record(
         settings.since_ms = backups.now_ms();
         for result in view.list::<BackupResult>() {
             if result.is_running {
-                let text = "a backup is running; change the repository when `jaco backup status` shows its end";
-                return Err(UserError::new(ErrorCode::Conflict, text));
+                return Err(InitError::BackupRunning.into());
             }
             let key = result.key();
             transaction

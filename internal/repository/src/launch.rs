@@ -5,10 +5,11 @@ use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 use jaco_volumes::{Call, Pieces};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
+use crate::error::ProgramError;
 use crate::helper::frames::{self, Kind};
 use crate::helper::{self, Order};
 
@@ -74,7 +75,7 @@ impl Launcher for InProcess {
 }
 
 fn broken(reason: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::CopyFailed, format!("the helper that runs restic has ended: {reason}"))
+    ProgramError::HelperEnded(reason.to_string()).into()
 }
 
 /// The frames to a helper. Dropping this and its [`FromHelper`] ends the program.
@@ -122,10 +123,9 @@ pub(crate) fn find_program(name: &str, package: &str) -> Result<PathBuf, UserErr
         ["/usr/local/bin", "/usr/bin", "/usr/lib/openssh", "/usr/libexec/openssh", "/usr/lib/ssh"];
     let search_path = std::env::var_os("PATH").unwrap_or_default();
     let mut folders = std::env::split_paths(&search_path).chain(FURTHER.map(PathBuf::from));
-    folders.find_map(|folder| folder.join(name).canonicalize().ok().filter(|path| path.is_file())).ok_or_else(|| {
-        let text = format!("{name} is not installed; install it, such as with `apt-get install {package}`");
-        UserError::new(ErrorCode::RepositoryUnavailable, text).with("reason", "no_program")
-    })
+    folders
+        .find_map(|folder| folder.join(name).canonicalize().ok().filter(|path| path.is_file()))
+        .ok_or_else(|| ProgramError::NotInstalled { name: name.to_owned(), package: package.to_owned() }.into())
 }
 
 /// Whether the engine has refused a container because a path of its node does not exist.

@@ -10,6 +10,7 @@ mod backup;
 mod catalog;
 mod copies;
 mod drill;
+mod error;
 pub mod helper;
 mod init;
 mod launch;
@@ -44,6 +45,7 @@ use tokio_util::task::TaskTracker;
 pub use address::{Address, Secrets};
 use catalog::Catalog;
 pub use catalog::{Backup, SavedDeployment};
+use error::{AccessError, TaskError};
 pub use launch::{InProcess, Input, Launcher, Needs};
 pub use lost_cluster::LostCluster;
 pub use restic::{Access, Command, IMAGES_FOLDER, Label, Program, Restic, STORE_FILE, Traffic, Tunnels};
@@ -150,7 +152,7 @@ impl Backups {
             jaco_state::Leadership::Leader { .. } => Ok(self.lead(request)),
             jaco_state::Leadership::Follower { leader } => {
                 let leader =
-                    leader.and_then(|leader| view.get::<Node>(&leader.to_string())).ok_or_else(tasks::no_leader)?;
+                    leader.and_then(|leader| view.get::<Node>(&leader.to_string())).ok_or(TaskError::NoLeader)?;
                 self.parts().peers.lead(leader, request).await
             }
         }
@@ -223,25 +225,18 @@ impl Backups {
     /// This node's way to the cluster's repository.
     fn access(&self, view: &View) -> Result<Access, UserError> {
         let settings = settings::settings(view)?;
-        let cannot_open =
-            |error: &dyn std::fmt::Display| UserError::internal("the repository's login cannot be opened", error);
         let text = self
             .parts()
             .sealing
             .keyring(view)?
             .open_text(settings, &settings.secrets)
-            .map_err(|error| cannot_open(&error))?;
-        let secrets = serde_json::from_str(text.reveal()).map_err(|_| cannot_open(&"it is no JSON"))?;
+            .map_err(|error| AccessError::LoginNotOpened(error.to_string()))?;
+        let secrets =
+            serde_json::from_str(text.reveal()).map_err(|_| AccessError::LoginNotOpened("it is no JSON".to_owned()))?;
         let mut other_node = None;
         if let Some(host) = &settings.node {
             let found = view.list::<Node>().find(|node| node.hostname == *host && !copies::is_lost(view, node.id));
-            let node = found.ok_or_else(|| {
-                let text = format!(
-                    "{host}, the node of the repository, is down or has left the cluster; start it, or attach its \
-                     disk to another node and name that with `jaco backup init`"
-                );
-                UserError::new(ErrorCode::RepositoryUnavailable, text).with("reason", "missing")
-            })?;
+            let node = found.ok_or_else(|| AccessError::NodeLost { host: host.clone() })?;
             other_node = (node.id != self.parts().node).then(|| node.clone());
         }
         Ok(Access { address: Address::parse(&settings.repository)?, other_node, secrets })
@@ -276,7 +271,7 @@ impl Backups {
         let folder = &self.parts().work_folder;
         drop(tokio::fs::remove_dir_all(folder).await);
         let made = tokio::fs::DirBuilder::new().mode(0o700).create(folder).await;
-        made.map_err(|error| UserError::new(ErrorCode::CopyFailed, format!("{}: {error}", folder.display())))?;
+        made.map_err(|cause| TaskError::WorkFolder { folder: folder.clone(), cause })?;
         Ok(folder)
     }
 }

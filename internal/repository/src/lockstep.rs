@@ -5,10 +5,11 @@ use jaco_proto::v1::part_answer::{Answer, Reached};
 use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{PartAnswer, PartOrder};
 use jaco_state::View;
-use jaco_types::{ErrorCode, Node, NodeId, UserError};
-use jaco_volumes::{Answers, cut_off};
+use jaco_types::{Node, NodeId, UserError};
+use jaco_volumes::Answers;
 use tokio::sync::mpsc;
 
+use crate::error::PartError;
 use crate::{Backups, Report, copies};
 
 /// The call for one node's part. Dropping it makes the node give up the part, and lets its services go on.
@@ -38,12 +39,7 @@ impl PartCall {
         let answers = match view.get::<Node>(&node.to_string()) {
             _ if node == backups.parts().node => Ok(backups.do_part(sent)),
             Some(record) if !copies::is_lost(view, node) => backups.parts().peers.part(record, sent).await,
-            Some(_) | None => {
-                let text = format!(
-                    "the node is down, or has left the cluster; if it is dead, `jaco backup restore --node {host}` replaces its data"
-                );
-                Err(UserError::new(ErrorCode::DataMissing, text))
-            }
+            Some(_) | None => Err(PartError::NodeLost { host: host.clone() }.into()),
         };
         let answers = answers.map_err(|error| on(&host, error))?;
         Ok(PartCall { subject: format!("{subject} on {host}"), host, orders, answers })
@@ -55,8 +51,7 @@ impl PartCall {
         drop(self.orders.send(PartOrder { order: Some(order) }));
         loop {
             let answer = self.answers.try_next().await;
-            let answer =
-                answer.and_then(|answer| answer.ok_or_else(|| cut_off("the connection to the node has ended")));
+            let answer = answer.and_then(|answer| answer.ok_or_else(|| PartError::ConnectionEnded.into()));
             match answer.map_err(|error| on(&self.host, error))?.answer {
                 Some(Answer::Progress(progress)) => report(&self.subject, &progress.doing, progress.bytes),
                 Some(Answer::Reached(reached)) => return Ok(reached),

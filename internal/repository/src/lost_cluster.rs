@@ -8,10 +8,11 @@ use jaco_identity::RecoveryKey;
 use jaco_proto::v1;
 use jaco_scheduler::intent::copies_to_await;
 use jaco_state::View;
-use jaco_types::{ErrorCode, SavedVolume, UserError};
+use jaco_types::{SavedVolume, UserError};
 
 use crate::address::{Address, Secrets};
 use crate::catalog::{Backup, Catalog, cluster_key};
+use crate::error::BackupError;
 use crate::launch::InProcess;
 use crate::restic::{Access, CLUSTER_PATH, Command, Program, Restic};
 use crate::{copies, time_text};
@@ -54,16 +55,9 @@ impl LostCluster {
     /// Errors: `backup_not_found`.
     pub fn newest(&self, at_ms: Option<u64>) -> Result<&Backup, UserError> {
         let found = self.catalog.backups.iter().find(|backup| at_ms.is_none_or(|at_ms| backup.ended_at_ms() <= at_ms));
-        found.ok_or_else(|| {
-            let text = match self.catalog.backups.last() {
-                Some(oldest) => {
-                    format!("the oldest backup is of {}; choose a later time", time_text(oldest.ended_at_ms()))
-                }
-                None => {
-                    format!("the repository {} has no backup of the cluster with this recovery key", self.access.name())
-                }
-            };
-            UserError::new(ErrorCode::BackupNotFound, text)
+        found.ok_or_else(|| match self.catalog.backups.last() {
+            Some(oldest) => BackupError::AllLater { oldest: time_text(oldest.ended_at_ms()) }.into(),
+            None => BackupError::NoneOfCluster { repository: self.access.name() }.into(),
         })
     }
 
@@ -74,7 +68,8 @@ impl LostCluster {
 
     /// The volumes for which the replicas of a restored store will wait, each with its node, and with its newest backup if it has one.
     pub fn needed_volumes(&self, view: &View, at_ms: Option<u64>) -> Vec<(String, String, Option<&SavedVolume>)> {
-        let (mut volumes, awaited) = (Vec::new(), copies_to_await(view, &self.repository.volumes));
+        let mut volumes = Vec::new();
+        let awaited = copies_to_await(view, &self.repository.volumes);
         for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy) || awaited.contains(copy)) {
             let backups =
                 self.catalog.backups.iter().filter_map(|backup| backup.deployments.get(copy.current_deployment()));

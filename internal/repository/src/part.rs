@@ -12,10 +12,11 @@ use futures_util::stream::BoxStream;
 use jaco_proto::v1::part_answer::{Answer, Reached};
 use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{PartAnswer, PartOrder, backup_event};
-use jaco_types::{ErrorCode, UserError};
-use jaco_volumes::{Output, cut_off};
+use jaco_types::UserError;
+use jaco_volumes::Output;
 
 use crate::Backups;
+use crate::error::PartError;
 use crate::restic::Command;
 
 /// No container starts or stops on settled volumes, so they are not kept so for long while another node copies or waits for a job.
@@ -30,7 +31,7 @@ struct Orders<'a> {
 impl Orders<'_> {
     /// Cancelling loses nothing.
     async fn next(&mut self) -> Result<Order, UserError> {
-        self.orders.next().await.and_then(|order| order.order).ok_or_else(given_up)
+        self.orders.next().await.and_then(|order| order.order).ok_or_else(|| PartError::GivenUp.into())
     }
 
     /// Confirms the last order, and waits for the next.
@@ -38,10 +39,6 @@ impl Orders<'_> {
         self.output.send(PartAnswer { answer: Some(Answer::Reached(reached)) }).await;
         self.next().await
     }
-}
-
-fn given_up() -> UserError {
-    cut_off("the node that leads this work has given it up")
 }
 
 fn progress(output: &Output<PartAnswer>, doing: &str, bytes: u64) {
@@ -64,9 +61,7 @@ pub(crate) async fn carry_out(
         }
         Order::AllowPrune(_) => match backups.0.restores.try_write() {
             Ok(_) => Ok(Reached::default()),
-            Err(_) => {
-                Err(UserError::new(ErrorCode::Conflict, "a restore is running; run `jaco backup prune` after it"))
-            }
+            Err(_) => Err(PartError::RestoreRuns.into()),
         },
         Order::Save(order) => save::save(backups, &access, &order, orders).await,
         Order::Fetch(order) => fetch::restore(backups, &access, &order, orders).await,
@@ -76,7 +71,7 @@ pub(crate) async fn carry_out(
         | Order::Freeze(_)
         | Order::Upload(_)
         | Order::Hold(_)
-        | Order::Replace(_) => Err(given_up()),
+        | Order::Replace(_) => Err(PartError::GivenUp.into()),
     };
     reached.map(|reached| PartAnswer { answer: Some(Answer::Reached(reached)) })
 }

@@ -16,11 +16,10 @@ use jaco_proto::v1::{self, restore_plan};
 use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes, take_restored};
 use jaco_scheduler::{namesake_on, node_name};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
-use jaco_types::{
-    BackupResult, BackupSubject, DeploymentName, ErrorCode, NodeId, Requester, SavedVolume, UserError, VolumeCopy,
-};
+use jaco_types::{BackupResult, BackupSubject, DeploymentName, NodeId, Requester, SavedVolume, UserError, VolumeCopy};
 use jaco_volumes::Output;
 
+use crate::error::RestoreError;
 use crate::lockstep::PartCall;
 use crate::{Backups, Report, copies, done, event, joined, reporter, results, time_text};
 
@@ -81,13 +80,14 @@ impl Restore<'_> {
         judge: fn(&View, &str, &str) -> Result<(), UserError>,
         output: &Output<v1::BackupEvent>,
     ) -> Result<v1::BackupEvent, UserError> {
-        let (backups, request, report) = (self.backups, self.request, reporter(output));
+        let backups = self.backups;
+        let request = self.request;
+        let report = reporter(output);
         // A prune is recorded before it asks the nodes, so at least one of the two sees the other.
         let _no_prune = backups.0.restores.read().await;
         let view = backups.current_view().await?;
         if view.get::<BackupResult>(&BackupSubject::Prune.key()).is_some_and(|prune| prune.is_running) {
-            let text = "old backups are being deleted; wait for the end of that, or cancel it with `jaco backup pause`";
-            return Err(UserError::new(ErrorCode::Conflict, text));
+            return Err(RestoreError::PruneRuns.into());
         }
         let catalog = backups.catalog(&view, &backups.access(&view)?).await?;
         let facts = plan::Facts { view: &view, catalog: &catalog, listed: self.listed, request };
@@ -104,11 +104,13 @@ impl Restore<'_> {
         }
         let rendered = plan.render(&view);
         if !request.plan.is_empty() && request.plan != rendered.digest {
-            let text = "the plan has changed since it was shown, so nothing was restored; run the command again";
-            return Err(UserError::new(ErrorCode::Conflict, text));
+            return Err(RestoreError::PlanChanged.into());
         }
         let could_do_nothing = plan.steps.is_empty() && second.is_none();
-        if let Some(error) = joined(plan.unmet.clone()).filter(|_| request.dry_run && could_do_nothing) {
+        if request.dry_run
+            && could_do_nothing
+            && let Some(error) = joined(plan.unmet.clone())
+        {
             return Err(error);
         }
         output.send(event(Event::Plan(rendered))).await;
@@ -121,19 +123,28 @@ impl Restore<'_> {
         if let Some(second) = &second {
             second.apply(backups).await?;
         }
+        self.carry_out(&view, plan, &report).await
+    }
+
+    /// Restores one deployment after the other. One that fails does not keep the others from being restored.
+    async fn carry_out(&self, view: &View, plan: &Plan, report: Report<'_>) -> Result<v1::BackupEvent, UserError> {
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&Step>> = BTreeMap::new();
         plan.steps.iter().for_each(|step| by_deployment.entry(step.copy.current_deployment()).or_default().push(step));
-        let (mut lines, mut errors) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut errors = Vec::new();
         for (name, steps) in by_deployment {
-            match self.restore(&view, name, &steps, &report).await {
-                Ok(()) => lines.extend(steps.iter().map(|step| restored(&view, step))),
+            match self.restore(view, name, &steps, report).await {
+                Ok(()) => lines.extend(steps.iter().map(|step| restored(view, step))),
                 Err(error) => {
                     errors.push(UserError { message: format!("{name} was not restored: {}", error.message), ..error })
                 }
             }
         }
-        if let Some(error) = errors.first_mut().filter(|_| second.is_some()) {
-            error.message += &format!(". Run `jaco delete {}` before you try again", request.second);
+        let second = &self.request.second;
+        if !second.is_empty()
+            && let Some(error) = errors.first_mut()
+        {
+            error.message += &format!(". Run `jaco delete {second}` before you try again");
         }
         errors.extend(plan.unmet.iter().cloned());
         match joined(errors) {
@@ -149,7 +160,8 @@ impl Restore<'_> {
     async fn audit(&self, view: &View, plan: &Plan) -> Result<(), UserError> {
         let mut transaction = Transaction::new(self.by.identity.as_str());
         for step in &plan.steps {
-            let (host, saved_at) = (copies::host_of(view, step.node), time_text(step.saved.saved_at_ms));
+            let host = copies::host_of(view, step.node);
+            let saved_at = time_text(step.saved.saved_at_ms);
             transaction.audit(
                 "backup_restore",
                 [("volume", step.copy.volume.clone()), ("host", host), ("saved_at", saved_at)],
@@ -224,14 +236,14 @@ impl Restore<'_> {
         let view = self.backups.current_view().await?;
         for Step { copy, node, .. } in steps {
             let host = copies::host_of(planned, copy.node);
-            let text = if copy.node != *node && !copies::is_lost(&view, copy.node) {
-                format!("{host} is back with {}, so the backup was not used", copy.name())
-            } else if view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_older) {
-                format!("{} has left {host} meanwhile; run the command again", copy.name())
-            } else {
-                continue;
-            };
-            return Err(UserError::new(ErrorCode::Conflict, text));
+            let replaces_lost_node = copy.node != *node;
+            if replaces_lost_node && !copies::is_lost(&view, copy.node) {
+                return Err(RestoreError::NodeIsBack { name: copy.name(), host }.into());
+            }
+            let has_left = view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_older);
+            if has_left {
+                return Err(RestoreError::CopyLeft { name: copy.name(), host }.into());
+            }
         }
         Ok(())
     }

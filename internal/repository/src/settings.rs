@@ -5,26 +5,19 @@ use std::time::Duration;
 use jaco_proto::v1;
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    BackupChoices, BackupSettings, CLUSTER_KEY, Deployment, DeploymentName, ErrorCode, LONGEST_FREEZE, Schedule,
-    UserError, VolumeCopy,
+    BackupChoices, BackupSettings, CLUSTER_KEY, Deployment, DeploymentName, LONGEST_FREEZE, Schedule, UserError,
+    VolumeCopy,
 };
+
+use crate::error::{AccessError, SettingsError};
 
 /// Each backup copies the volumes whole on their node, and freezes their services.
 const SHORTEST_INTERVAL_MS: u64 = 15 * 60_000;
 const MAX_ENTRIES: usize = 1000;
 
-fn invalid(text: String) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, text)
-}
-
 /// Errors: `backup_not_found` while the cluster has no repository.
 pub(crate) fn settings(view: &View) -> Result<&BackupSettings, UserError> {
-    view.get(CLUSTER_KEY).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::BackupNotFound,
-            "the cluster has no repository for backups; `jaco backup init` gives it one",
-        )
-    })
+    view.get(CLUSTER_KEY).ok_or_else(|| AccessError::NoRepository.into())
 }
 
 /// `None` if the request changes nothing.
@@ -58,10 +51,7 @@ pub(crate) fn change(
     }
     after.is_paused = request.is_paused.unwrap_or(before.is_paused);
     if after.left_out.len().max(after.deployments.len()) > MAX_ENTRIES {
-        let text = format!(
-            "at most {MAX_ENTRIES} volumes may be left out, and as many deployments have settings of their own"
-        );
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_ENTRIES));
+        return Err(SettingsError::TooManyEntries { limit: MAX_ENTRIES }.into());
     }
     if after == *before {
         return Ok(None);
@@ -90,12 +80,7 @@ pub(crate) fn known_deployment(
             || settings.deployments.contains_key(name)
             || view.list::<VolumeCopy>().any(|copy| copy.deployment == *name)
     };
-    DeploymentName::new(name).ok().filter(is_known).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::DeploymentNotFound,
-            format!("there is no deployment {name:?}; `jaco ls` shows those there are"),
-        )
-    })
+    DeploymentName::new(name).ok().filter(is_known).ok_or_else(|| SettingsError::NoDeployment(name.to_owned()).into())
 }
 
 /// A volume that no node has made yet counts too, so that it can be left out before its first backup.
@@ -107,16 +92,12 @@ fn check_volume(view: &View, name: &str) -> Result<(), UserError> {
     if is_of_spec || view.list::<VolumeCopy>().any(|copy| copy.name() == name) {
         return Ok(());
     }
-    let text = format!("there is no volume {name:?}; name it as `jaco volume list` does, such as shop/uploads");
-    Err(UserError::new(ErrorCode::VolumeNotFound, text))
+    Err(SettingsError::NoVolume(name.to_owned()).into())
 }
 
 fn choices(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupChoices, UserError> {
     if request.freeze_limit_ms.is_some_and(|limit| limit == 0 || Duration::from_millis(limit) > LONGEST_FREEZE) {
-        return Err(invalid(format!(
-            "the limit of a freeze must be above 0, and at most {}s",
-            LONGEST_FREEZE.as_secs()
-        )));
+        return Err(SettingsError::FreezeLimit.into());
     }
     let chosen = request.schedule.as_ref().map(|given| schedule(given, now_ms)).transpose()?;
     Ok(BackupChoices {
@@ -138,14 +119,11 @@ fn schedule(given: &v1::BackupSchedule, now_ms: u64) -> Result<Option<Schedule>,
     }
     let time_zone = if given.time_zone.is_empty() { "UTC" } else { &given.time_zone };
     let schedule = Schedule { cron: given.cron.clone(), time_zone: time_zone.to_owned() };
-    let refused = |error: jaco_types::ScheduleError| {
-        invalid(error.to_string().replace("a job runs once a minute at most", "backups are 15 minutes apart at least"))
-    };
-    let first = schedule.next_after(now_ms).map_err(refused)?;
+    let first = schedule.next_after(now_ms).map_err(SettingsError::Schedule)?;
     let times =
         Vec::from_iter(std::iter::successors(Some(first), |time| schedule.next_after(*time).ok()).take(SAMPLES));
     if times.windows(2).any(|pair| pair[1] - pair[0] < SHORTEST_INTERVAL_MS) {
-        return Err(invalid(format!("the schedule {:?} has times that are less than 15 minutes apart", given.cron)));
+        return Err(SettingsError::TooOften { cron: given.cron.clone() }.into());
     }
     Ok(Some(schedule))
 }

@@ -171,8 +171,9 @@ pub(crate) fn listed(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBacku
             });
         }
         if deployment.is_empty() {
-            let (taken_at_ms, is_whole, snapshots) =
-                (backup.taken_at_ms, backup.is_whole, vec![backup.snapshot.clone()]);
+            let taken_at_ms = backup.taken_at_ms;
+            let is_whole = backup.is_whole;
+            let snapshots = vec![backup.snapshot.clone()];
             rows.push(v1::ListedBackup { taken_at_ms, is_whole, snapshots, ..Default::default() });
         }
     }

@@ -11,13 +11,14 @@ use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{self, backup_task_request};
 use jaco_state::{Leadership, Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
-    Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, ErrorCode, Node,
-    Stored, UserError, VolumeCopy, size_text,
+    Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, Node, Stored,
+    UserError, VolumeCopy, size_text,
 };
 use jaco_volumes::Output;
 use tokio::time::Instant;
 
 use crate::backup::{Outcome, back_up};
+use crate::error::TaskError;
 use crate::lockstep::PartCall;
 use crate::restic::Command;
 use crate::restic::failure::is_damage;
@@ -47,10 +48,6 @@ impl Task {
     }
 }
 
-pub(crate) fn no_leader() -> UserError {
-    UserError::new(ErrorCode::NoLeader, "the cluster is choosing a leader; try again")
-}
-
 pub(crate) async fn run_for_operator(
     backups: &Backups,
     request: v1::BackupTaskRequest,
@@ -58,18 +55,18 @@ pub(crate) async fn run_for_operator(
 ) -> Result<v1::BackupEvent, UserError> {
     let view = backups.current_view().await?;
     let task = wanted_task(&view, request.task)?;
-    let _turn = backups.0.turn.try_lock().map_err(|_| {
-        let text = "a backup, a drill or a prune is running; try again when `jaco backup status` shows its end";
-        UserError::new(ErrorCode::Conflict, text)
-    })?;
+    let _turn = backups.0.turn.try_lock().map_err(|_| TaskError::AnotherRuns)?;
     let is_backup = matches!(task, Task::Backup(_));
     let cancelled = async {
         drop(output.while_wanted(std::future::pending::<Result<(), _>>()).await);
-        UserError::new(ErrorCode::Conflict, "it was cancelled")
+        UserError::from(TaskError::Cancelled)
     };
     let lines = run(backups, task, request.identity.as_str().into(), cancelled, &reporter(output)).await?;
+    if !is_backup {
+        return Ok(done(lines, Vec::new()));
+    }
     let status = status::status(&backups.parts().store.view(), None, false, backups.now_ms());
-    Ok(done(lines, status.filter(|_| is_backup).map(|status| status.warnings).unwrap_or_default()))
+    Ok(done(lines, status.map(|status| status.warnings).unwrap_or_default()))
 }
 
 fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>) -> Result<Task, UserError> {
@@ -78,10 +75,7 @@ fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>) -> Result
     match wanted {
         Some(Wanted::Drill(drill)) if drill.recovery_key.is_empty() => Ok(Task::Drill(None)),
         Some(Wanted::Drill(drill)) => Ok(Task::Drill(Some(init::check_recovery_key(view, &drill.recovery_key)?))),
-        Some(Wanted::Backup(_) | Wanted::Prune(_)) if settings.is_paused => {
-            let text = "backups are paused; if no other cluster writes to the repository, run `jaco backup resume`";
-            Err(UserError::new(ErrorCode::Conflict, text))
-        }
+        Some(Wanted::Backup(_) | Wanted::Prune(_)) if settings.is_paused => Err(TaskError::Paused.into()),
         Some(Wanted::Backup(backup)) => {
             let named = backup.deployments.iter().map(|name| settings::known_deployment(view, settings, name));
             let named = named.collect::<Result<BTreeSet<_>, _>>()?;
@@ -92,7 +86,7 @@ fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>) -> Result
             Ok(Task::Backup(copies::to_save(view, settings).into_keys().filter(is_wanted).cloned().collect()))
         }
         Some(Wanted::Prune(_)) => Ok(Task::Prune),
-        None => Err(UserError::new(ErrorCode::VersionIncompatible, "the leader does not know this task")),
+        None => Err(TaskError::Unknown.into()),
     }
 }
 
@@ -128,8 +122,7 @@ pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
 /// The caller has the turn, so a task that is recorded as running has ended with another leader or daemon.
 fn end_cut_off(view: &View, transaction: &mut Transaction) {
     for result in view.list::<BackupResult>().filter(|result| result.is_running) {
-        let error =
-            UserError::new(ErrorCode::NoLeader, "it was cut off, as the leader has changed or its daemon has ended");
+        let error = UserError::from(TaskError::CutOff);
         let failure = Some(failure(transaction, &result.subject, &error));
         transaction.put(BackupResult { is_running: false, cut_offs: result.cut_offs + 1, failure, ..result.clone() });
     }
@@ -143,8 +136,12 @@ async fn run(
     cancelled: impl Future<Output = UserError>,
     report: Report<'_>,
 ) -> Result<Vec<String>, UserError> {
-    let Leadership::Leader { term } = backups.parts().store.leadership() else { return Err(no_leader()) };
-    let (subjects, began, started_at_ms) = (task.subjects(), Instant::now(), backups.now_ms());
+    let Leadership::Leader { term } = backups.parts().store.leadership() else {
+        return Err(TaskError::NoLeader.into());
+    };
+    let subjects = task.subjects();
+    let began = Instant::now();
+    let started_at_ms = backups.now_ms();
     let begin = |view: &View, transaction: &mut Transaction| {
         for subject in &subjects {
             transaction.put(BackupResult { started_at_ms, is_running: true, ..result_of(view, subject) });
@@ -183,7 +180,8 @@ async fn run(
 
 /// Completes when this node leads no more, or a task that writes is paused.
 async fn interruption(backups: &Backups, term: u64, writes: bool) -> UserError {
-    let (store, mut checks) = (&backups.parts().store, tokio::time::interval(INTERRUPTION_CHECK));
+    let store = &backups.parts().store;
+    let mut checks = tokio::time::interval(INTERRUPTION_CHECK);
     loop {
         checks.tick().await;
         let view = store.view();
@@ -191,10 +189,10 @@ async fn interruption(backups: &Backups, term: u64, writes: bool) -> UserError {
         let has_successor =
             matches!(store.leadership(), Leadership::Follower { leader: Some(other) } if other != backups.parts().node);
         if view.term() > term || has_successor {
-            return no_leader();
+            return TaskError::NoLeader.into();
         }
         if writes && view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_paused) {
-            return UserError::new(ErrorCode::Conflict, "it was cancelled by `jaco backup pause`");
+            return TaskError::CancelledByPause.into();
         }
     }
 }
@@ -220,7 +218,8 @@ fn summary(subject: &BackupSubject, outcome: &Outcome) -> String {
     let new = size_text(outcome.added_bytes);
     let Some(name) = subject.deployment() else { return format!("Saved the store: {new} new.") };
     let size = size_text(outcome.volumes.iter().map(|volume| volume.bytes).sum());
-    let (count, frozen) = (outcome.volumes.len(), Duration::from_millis(outcome.frozen_ms).as_secs_f32());
+    let count = outcome.volumes.len();
+    let frozen = Duration::from_millis(outcome.frozen_ms).as_secs_f32();
     format!(
         "Saved {name}: {count} {}, {size}, {new} new, frozen for {frozen:.1} s.",
         if count == 1 { "volume" } else { "volumes" }
@@ -253,7 +252,7 @@ async fn record(
 ) -> Result<(), UserError> {
     let plan = |view: &View| {
         if view.term() > term {
-            return Err(no_leader());
+            return Err(UserError::from(TaskError::NoLeader));
         }
         let mut transaction = Transaction::new(actor.clone());
         fill(view, &mut transaction);

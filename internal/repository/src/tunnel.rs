@@ -6,10 +6,11 @@
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use jaco_proto::v1::RepositoryBytes;
-use jaco_types::{ErrorCode, UserError};
-use jaco_volumes::{Output, cut_off};
+use jaco_types::UserError;
+use jaco_volumes::Output;
 
 use crate::address::Address;
+use crate::error::ProgramError;
 use crate::helper::frames::Kind;
 use crate::helper::{Order, TunnelEnd};
 use crate::launch::{Launcher, Needs, find_program, is_missing_path, launch};
@@ -23,7 +24,7 @@ pub(crate) async fn serve(
 ) -> Result<RepositoryBytes, UserError> {
     let first = requests.next().await.unwrap_or_default();
     let address = Address::parse(&first.directory)?;
-    let Address::Directory(directory) = &address else { return Err(cut_off("the call names no directory")) };
+    let Address::Directory(directory) = &address else { return Err(ProgramError::NoDirectory.into()) };
     let program = find_program("sftp-server", "openssh-sftp-server")?;
     let mut needs = Needs::default();
     needs.directory(directory, true, first.creates);
@@ -36,7 +37,7 @@ pub(crate) async fn serve(
         launched.map_err(|error| if is_missing_path(&error) { failure::missing(directory) } else { error })?;
     let requesting = async {
         loop {
-            let request = requests.next().await.ok_or_else(|| cut_off("the caller has gone"))?;
+            let request = requests.next().await.ok_or(ProgramError::CallerGone)?;
             if request.is_end {
                 return input.send(Kind::TunnelEnd, &[]).await;
             }
@@ -49,8 +50,7 @@ pub(crate) async fn serve(
                 (Kind::Tunnel, data) => output.send(RepositoryBytes { data, ..Default::default() }).await,
                 (Kind::Ended, code) if code.iter().all(|byte| *byte == 0) => return Ok(()),
                 (Kind::Ended, _) => {
-                    let text = format!("the SFTP server for {directory} has failed; see whether its disk works");
-                    return Err(UserError::new(ErrorCode::RepositoryUnavailable, text));
+                    return Err(ProgramError::SftpServer { directory: directory.clone() }.into());
                 }
                 (Kind::Order | Kind::TunnelEnd | Kind::Output | Kind::Errors | Kind::Traffic, _) => {}
             }

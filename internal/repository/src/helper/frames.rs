@@ -11,7 +11,7 @@ const MAX_CONTENT_BYTES: usize = 16 << 20;
 pub(crate) enum Kind {
     /// To the helper, first: the order as JSON.
     Order = 1,
-    /// Both ways: bytes of the SFTP session.
+    /// Both ways: bytes of the SFTP connection.
     Tunnel,
     /// To the helper: no more of those follow.
     TunnelEnd,

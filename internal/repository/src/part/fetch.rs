@@ -11,13 +11,14 @@ use futures_util::{StreamExt, stream};
 use jaco_proto::v1::PartAnswer;
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
-use jaco_types::{ErrorCode, UserError, size_text};
+use jaco_types::UserError;
 use jaco_volumes::{OpenVolume, Output, Room, Staged, Staging};
 use tokio::sync::Barrier;
 use tokio_util::sync::CancellationToken;
 
-use super::{Orders, given_up, progress};
+use super::{Orders, progress};
 use crate::Backups;
+use crate::error::PartError;
 use crate::restic::{Access, Command, volume_path};
 
 struct Target {
@@ -54,12 +55,15 @@ async fn fetch_and_replace(
     let report = |doing: &str| progress(output, doing, 0);
     let fetch_and_hold = async {
         fetch(backups, access, order, output, targets).await?;
-        let Order::Hold(_) = orders.confirm(Reached::default()).await? else { return Err(given_up()) };
+        let Order::Hold(_) = orders.confirm(Reached::default()).await? else { return Err(PartError::GivenUp.into()) };
         let names = Vec::from_iter(targets.iter().map(|target| target.name.clone()));
         let hold = backups.parts().volumes.disk().hold(&names, &report).await?;
-        for target in targets.iter_mut().filter(|target| target.scratch.is_some() && !order.discards_content) {
-            report("keeping its content aside, with its services stopped");
-            target.volume.keep_aside().await?;
+        for target in targets.iter_mut() {
+            let replaces_content = target.scratch.is_some();
+            if replaces_content && !order.discards_content {
+                report("keeping its content aside, with its services stopped");
+                target.volume.keep_aside().await?;
+            }
         }
         Ok(hold)
     };
@@ -71,7 +75,9 @@ async fn fetch_and_replace(
 /// Unpacks all volumes beside their content, and lets them count only at the order `replace`. From then on the caller is not needed, as
 /// services must not start on some old and some new volumes.
 async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), UserError> {
-    let (output, unpacked, decided) = (orders.output, Barrier::new(targets.len() + 1), CancellationToken::new());
+    let output = orders.output;
+    let unpacked = Barrier::new(targets.len() + 1);
+    let decided = CancellationToken::new();
     let wait_for_decision = || async {
         unpacked.wait().await;
         decided.cancelled().await;
@@ -93,7 +99,9 @@ async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), U
     }
     let decide = async {
         unpacked.wait().await;
-        let Order::Replace(_) = orders.confirm(Reached::default()).await? else { return Err(given_up()) };
+        let Order::Replace(_) = orders.confirm(Reached::default()).await? else {
+            return Err(PartError::GivenUp.into());
+        };
         decided.cancel();
         Ok(())
     };
@@ -110,11 +118,10 @@ async fn fetch(
 ) -> Result<(), UserError> {
     let volumes = &backups.parts().volumes;
     if order.volumes.len() > Staging::MOST_VOLUMES {
-        let text =
-            format!("one restore takes at most {} volumes of a node; name them one by one", Staging::MOST_VOLUMES);
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+        return Err(PartError::TooManyVolumes { most: Staging::MOST_VOLUMES }.into());
     }
-    let (mut needed, mut free) = (0, u64::MAX);
+    let mut needed = 0;
+    let mut free = u64::MAX;
     for wanted in &order.volumes {
         let (name, mut volume) = volumes.open_for_restore(&wanted.engine_name, None).await?;
         let is_direct = volume.begin_fill().await?;
@@ -174,11 +181,10 @@ async fn download(
 }
 
 /// A full disk would make the other services of the node fail.
-fn check_room(bytes: u64, free: u64) -> Result<(), UserError> {
-    let needed = Room::needed_for(bytes);
-    if needed <= free {
-        return Ok(());
+fn check_room(bytes: u64, free_bytes: u64) -> Result<(), PartError> {
+    let needed_bytes = Room::needed_for(bytes);
+    if needed_bytes > free_bytes {
+        return Err(PartError::NoRoom { needed_bytes, free_bytes });
     }
-    let text = format!("the restore needs {} there, and {} are free; make room", size_text(needed), size_text(free));
-    Err(UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", needed).with("free_bytes", free))
+    Ok(())
 }

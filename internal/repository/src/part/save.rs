@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Order, Save, Upload};
-use jaco_types::{ErrorCode, NodeMark, UserError, size_text};
+use jaco_types::{UserError, size_text};
 use jaco_volumes::{FrozenBackup, Settled, Staging};
 use tokio::time::timeout;
 
-use super::{Orders, SETTLED_LIMIT, given_up, progress};
+use super::{Orders, SETTLED_LIMIT, progress};
+use crate::error::PartError;
 use crate::restic::{Access, Command, Label, volume_path};
 use crate::{Backups, added_bytes, copies};
 
@@ -35,7 +36,8 @@ async fn stage_and_upload(
     mut orders: Orders<'_>,
     staging: &mut Staging,
 ) -> Result<Reached, UserError> {
-    let (output, disk) = (orders.output, backups.parts().volumes.disk());
+    let output = orders.output;
+    let disk = backups.parts().volumes.disk();
     let report = |doing: &str| progress(output, doing, 0);
     let others = order.engine_names.iter().skip(1).cloned().collect();
     let limit = FrozenBackup::new(others, Duration::from_millis(order.freeze_limit_ms))?.limit();
@@ -60,10 +62,9 @@ async fn stage_and_upload(
                 (Order::Freeze(freeze), Some(settled)) => return Ok((freeze, settled)),
                 // The other nodes are freezing now, and must not wait for a job here.
                 (Order::Freeze(_), None) => {
-                    let text = "its nodes were not free of jobs at the same time; choose a quieter time with `jaco backup set`";
-                    return Err(UserError::new(ErrorCode::Conflict, text));
+                    return Err(PartError::NeverFreeOfJobs.into());
                 }
-                _ => return Err(given_up()),
+                _ => return Err(PartError::GivenUp.into()),
             };
         }
     };
@@ -81,7 +82,7 @@ async fn stage_and_upload(
 
     let upload = async {
         let next = if let Some(next) = next { next } else { orders.confirm(Reached::default()).await? };
-        let Order::Upload(Upload { tags, time_ms }) = next else { return Err(given_up()) };
+        let Order::Upload(Upload { tags, time_ms }) = next else { return Err(PartError::GivenUp.into()) };
         let volumes =
             staging.copies().iter().zip(&names).map(|(copy, name)| (copy.name(), volume_path(name))).collect();
         let command = Command::SaveVolumes(volumes, Label { host: backups.own_host(), time_ms, tags });
@@ -109,14 +110,13 @@ async fn wait_settled(
 
 /// Old data must not pass for today's. No volume moves while it is staged, so the answer holds.
 async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), UserError> {
-    let (view, node) = (backups.current_view().await?, backups.parts().node);
+    let view = backups.current_view().await?;
+    let node = backups.parts().node;
     if view.data_waits(node) {
-        return Err(UserError::new(ErrorCode::DataMissing, NodeMark::why_data_waits(&copies::host_of(&view, node))));
+        return Err(PartError::DataWaits { host: copies::host_of(&view, node) }.into());
     }
     match names.iter().filter_map(|name| view.copy_on(name, node)).find(|copy| copy.is_older) {
-        Some(moved) => {
-            Err(UserError::new(ErrorCode::Conflict, format!("{} has just left the node; try again", moved.name())))
-        }
+        Some(moved) => Err(PartError::VolumeLeft { name: moved.name() }.into()),
         None => Ok(()),
     }
 }

@@ -74,7 +74,8 @@ pub(super) fn is_final(line: &str) -> bool {
 
 /// `messages` is restic's standard error, without secrets.
 pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> UserError {
-    let (lower, said) = (messages.to_lowercase(), quote(messages));
+    let lower = messages.to_lowercase();
+    let said = quote(messages);
     if lower.contains("wrong password or no key found") {
         let text = format!(
             "the key does not open the repository {repository}; it belongs to another cluster or program, or its keys were changed"

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::arguments::{Installation, plan};
 use super::{Access, Command, Restic, Traffic, failure};
 use crate::address::Address;
+use crate::error::ProgramError;
 use crate::helper::frames::Kind;
 use crate::launch::{FromHelper, Launcher, ToHelper, find_program, is_missing_path, launch};
 
@@ -71,7 +72,8 @@ impl Restic for Program {
                 return run.follow(None).await;
             };
             let (requests, mut sent) = mpsc::channel(16);
-            let (directory, creates) = (access.address.to_string(), *command == Command::Init);
+            let directory = access.address.to_string();
+            let creates = *command == Command::Init;
             let first = stream::iter([RepositoryBytes { directory, creates, ..Default::default() }]);
             let all = first.chain(stream::poll_fn(move |context| sent.poll_recv(context))).boxed();
             let answering = async { pass_answers(tunnels.open(node, all).await?, &mut input).await };
@@ -129,9 +131,7 @@ async fn version_of(restic: &Path) -> Result<(u32, u32), UserError> {
     let version = numbers.next().flatten().zip(numbers.next().flatten());
     version.filter(|version| *version >= OLDEST_VERSION).ok_or_else(|| {
         let (major, minor) = OLDEST_VERSION;
-        let text =
-            format!("{} is not restic {major}.{minor} or newer; put a newer one into /usr/local/bin", restic.display());
-        UserError::new(ErrorCode::RepositoryUnavailable, text).with("reason", "no_program")
+        ProgramError::ResticTooOld { path: restic.to_owned(), major, minor }.into()
     })
 }
 
@@ -145,10 +145,10 @@ struct Run<'a> {
 impl Run<'_> {
     /// Returns what restic has printed, once it has succeeded.
     async fn follow(mut self, tunnel: Option<mpsc::Sender<RepositoryBytes>>) -> Result<Vec<u8>, UserError> {
-        let cannot_write =
-            |error: std::io::Error| UserError::new(ErrorCode::CopyFailed, format!("the store of the backup: {error}"));
         let mut file = match self.command {
-            Command::DumpStore(_, path) => Some(tokio::fs::File::create(path).await.map_err(cannot_write)?),
+            Command::DumpStore(_, path) => {
+                Some(tokio::fs::File::create(path).await.map_err(ProgramError::StoreNotWritten)?)
+            }
             _ => None,
         };
         let is_short = matches!(
@@ -156,8 +156,10 @@ impl Run<'_> {
             Command::Open | Command::Lock | Command::Init | Command::AddKey(_) | Command::Unlock
         );
         let limit = if is_short { SHORT_LIMIT } else { STALL_LIMIT };
-        let (mut deadline, mut moved) = (Instant::now() + limit, 0);
-        let (mut printed, mut messages) = (Vec::new(), Messages::default());
+        let mut deadline = Instant::now() + limit;
+        let mut moved = 0;
+        let mut printed = Vec::new();
+        let mut messages = Messages::default();
         loop {
             let next = async {
                 let (kind, data) = self.frames.next().await?;
@@ -172,7 +174,9 @@ impl Run<'_> {
             };
             let (kind, mut data) = frame?;
             let has_failed = match (kind, &mut file) {
-                (Kind::Output, Some(file)) => file.write_all(&data).await.map(|()| false).map_err(cannot_write)?,
+                (Kind::Output, Some(file)) => {
+                    file.write_all(&data).await.map(|()| false).map_err(ProgramError::StoreNotWritten)?
+                }
                 (Kind::Output, None) => {
                     printed.extend_from_slice(&data);
                     printed.len() > MAX_PRINTED_BYTES
@@ -196,7 +200,7 @@ impl Run<'_> {
             }
         }
         if let Some(file) = &mut file {
-            file.flush().await.map_err(cannot_write)?;
+            file.flush().await.map_err(ProgramError::StoreNotWritten)?;
         }
         if let Some(tunnel) = tunnel {
             drop(tunnel.send(RepositoryBytes { is_end: true, ..Default::default() }).await);

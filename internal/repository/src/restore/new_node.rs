@@ -38,9 +38,11 @@ impl Facts<'_> {
     /// The number of lost hosts whose copy of this data of a global service has no node yet.
     fn hosts_waiting_like(&self, plan: &Plan, lost: &VolumeCopy) -> usize {
         let view = self.view;
-        let Some(any) = view.list::<Node>().next().filter(|_| lost.awaits_restore && is_of_host(view, lost)) else {
+        let is_awaited_data_of_host = lost.awaits_restore && is_of_host(view, lost);
+        if !is_awaited_data_of_host {
             return 0;
-        };
+        }
+        let Some(any) = view.list::<Node>().next() else { return 0 };
         let heir = heir_on(view, lost, any.id);
         let is_waiting =
             |other: &&VolumeCopy| other.awaits_restore && plan.steps.iter().all(|step| step.copy != **other);
@@ -80,7 +82,8 @@ impl Facts<'_> {
         // The copies that must follow this one to its node, and itself.
         let tied = Vec::from_iter(copies::with_data(view).filter(|other| is_tied(other)).chain([copy]));
         let planned = plan.steps.iter().find(|step| is_tied(&step.copy)).map(|step| step.node);
-        let (chosen, anchor) = (self.chosen_node()?, planned.or_else(|| self.node_of_its_writers(copy)));
+        let chosen = self.chosen_node()?;
+        let anchor = planned.or_else(|| self.node_of_its_writers(copy));
 
         let mut nodes = homes.nodes;
         // A node that has just died still counts as ready for a moment.

@@ -6,10 +6,11 @@ use jaco_proto::v1;
 use jaco_scheduler::intent::find_node;
 use jaco_scheduler::node_name;
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentName, ErrorCode, Hostname, NodeId, SavedVolume, UserError, VolumeCopy};
+use jaco_types::{Deployment, DeploymentName, Hostname, NodeId, SavedVolume, UserError, VolumeCopy};
 
 use super::{Plan, Step};
 use crate::catalog::{Catalog, SavedDeployment};
+use crate::error::RestoreError;
 use crate::{copies, settings, time_text};
 
 /// All that a plan is made from.
@@ -18,10 +19,6 @@ pub(super) struct Facts<'a> {
     pub(super) catalog: &'a Catalog,
     pub(super) listed: &'a v1::ListVolumesResponse,
     pub(super) request: &'a v1::RestoreBackupRequest,
-}
-
-fn data_missing(text: String) -> UserError {
-    UserError::new(ErrorCode::DataMissing, text)
 }
 
 impl<'a> Facts<'a> {
@@ -82,11 +79,7 @@ impl<'a> Facts<'a> {
         for key in spec.volumes.keys().filter(|key| !spec.holds_its_data(key)) {
             let volume = spec.engine_volume(key);
             if steps.iter().filter(|step| step.copy.volume == volume).count() > 1 {
-                let text = format!(
-                    "{name}/{} has driver_opts, so its nodes may share it; stop its services, and restore it alone with --node",
-                    spec.volume_source(key)
-                );
-                return Err(UserError::new(ErrorCode::Conflict, text));
+                return Err(RestoreError::SharedByNodes { name: format!("{name}/{}", spec.volume_source(key)) }.into());
             }
         }
         Ok(())
@@ -109,7 +102,8 @@ impl<'a> Facts<'a> {
     }
 
     fn wanted(&self, plan: &mut Plan) -> Result<Vec<&'a VolumeCopy>, UserError> {
-        let (view, v1::RestoreBackupRequest { name, node, .. }) = (self.view, self.request);
+        let view = self.view;
+        let v1::RestoreBackupRequest { name, node, .. } = self.request;
         let is_on_node =
             |copy: &&VolumeCopy| node.is_empty() || copies::host_of(view, copy.node).eq_ignore_ascii_case(node);
         let all = copies::with_data(view).filter(is_on_node);
@@ -129,25 +123,16 @@ impl<'a> Facts<'a> {
             Vec::from_iter(of_deployment.filter(|copy| is_deleted || copies::is_used(view, copy)))
         };
         if named.is_empty() && !name.is_empty() {
-            let on_node = if node.is_empty() { String::new() } else { format!(" on {node}") };
-            let text = format!(
-                "the cluster knows no data of {name}{on_node}; see `jaco volume list`. A volume that was removed is restored once its \
-                 service has made it anew"
-            );
-            return Err(UserError::new(ErrorCode::VolumeNotFound, text));
+            return Err(RestoreError::NoData { name: name.clone(), node: node.clone() }.into());
         }
         let (wanted, unneeded): (Vec<_>, Vec<_>) =
             named.into_iter().partition(|copy| !copies::is_lost(view, copy.node) || copies::is_needed(view, copy));
         for copy in unneeded {
-            let (volume, host) = (copy.name(), copies::host_of(view, copy.node));
-            let text = format!(
-                "No replica waits for {volume} of {host}, so it is left out. Its backup stays, and is restored once a service of \
-                 its deployment needs it."
-            );
+            let left_out = RestoreError::NotAwaited { name: copy.name(), host: copies::host_of(view, copy.node) };
             if wanted.is_empty() && !name.is_empty() {
-                plan.unmet.push(data_missing(text))
+                plan.unmet.push(left_out.into());
             } else {
-                plan.notes.push(text)
+                plan.notes.push(left_out.to_string());
             }
         }
         if name.is_empty() {
@@ -155,9 +140,7 @@ impl<'a> Facts<'a> {
                 |copy: &&VolumeCopy| copy.is_external && !copy.writers.is_empty() && copies::is_lost(view, copy.node);
             for path in view.list::<VolumeCopy>().filter(is_on_node).filter(is_lost_path) {
                 if path.writers.iter().any(|writer| view.present_writer(writer, path).is_some()) {
-                    let text =
-                        format!("no backup has {}, which is not the cluster's own; {}", path.name(), path.ways_out());
-                    plan.unmet.push(data_missing(text));
+                    plan.unmet.push(RestoreError::External { name: path.name(), ways_out: path.ways_out() }.into());
                 }
             }
         }
@@ -166,7 +149,8 @@ impl<'a> Facts<'a> {
 
     /// `--node` alone says that a server is dead. That must be the cluster's view too, or else the volumes are there.
     fn check_node_is_lost(&self) -> Result<(), UserError> {
-        let (view, node) = (self.view, &self.request.node);
+        let view = self.view;
+        let node = &self.request.node;
         let on_node =
             || copies::with_data(view).filter(|copy| copies::host_of(view, copy.node).eq_ignore_ascii_case(node));
         if node.is_empty() || on_node().any(|copy| self.is_missing(copy)) {
@@ -175,13 +159,7 @@ impl<'a> Facts<'a> {
         let host = Hostname::new(node)?;
         let was_member = view.list::<jaco_types::Tombstone>().any(|gone| gone.hostname == host);
         match find_node(view, &host) {
-            Ok(member) if !copies::is_lost(view, member.id) => {
-                let text = format!(
-                    "{host} is not down, and misses no volume; wait until `jaco node list` shows it as down, or name a deployment or a \
-                     volume to take that back in time"
-                );
-                Err(UserError::new(ErrorCode::Conflict, text))
-            }
+            Ok(member) if !copies::is_lost(view, member.id) => Err(RestoreError::NodeIsUp { host }.into()),
             Err(unknown) if !was_member => Err(unknown),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -207,20 +185,20 @@ impl<'a> Facts<'a> {
                 "The backup of {time} is newer, but lacks a volume. Name single volumes to take those that it has."
             ));
         }
-        backups.into_iter().find(|saved| saved.is_whole).ok_or_else(|| {
-            let text = format!("there is no whole backup of {name}{}; see `jaco backup list {name}`", self.up_to());
-            UserError::new(ErrorCode::BackupNotFound, text)
-        })
+        backups
+            .into_iter()
+            .find(|saved| saved.is_whole)
+            .ok_or_else(|| RestoreError::NoWholeBackup { name: name.clone(), latest: self.latest() }.into())
     }
 
-    fn up_to(&self) -> String {
-        self.request.at_ms.map(|at_ms| format!(" up to {}", time_text(at_ms))).unwrap_or_default()
+    /// The time that the operator has chosen.
+    fn latest(&self) -> Option<String> {
+        self.request.at_ms.map(time_text)
     }
 
     fn no_backup_of(&self, copy: &VolumeCopy) -> UserError {
         let advice = if self.is_missing(copy) { copy.ways_out() } else { "see `jaco backup list`".to_owned() };
-        let text = format!("there is no backup of {}{}; {advice}", copy.name(), self.up_to());
-        UserError::new(ErrorCode::BackupNotFound, text)
+        RestoreError::NoBackup { name: copy.name(), latest: self.latest(), advice }.into()
     }
 
     fn other_revision(&self, name: &DeploymentName, revision: u64) -> Option<String> {
@@ -258,10 +236,7 @@ impl<'a> Facts<'a> {
                 copy.name(),
                 copies::host_of(self.view, copy.node)
             )),
-            Err(reason) => {
-                let text = format!("{} has no node to go to: {reason}; then run the command again", copy.name());
-                plan.unmet.push(data_missing(text));
-            }
+            Err(advice) => plan.unmet.push(RestoreError::NoNewNode { name: copy.name(), advice }.into()),
         }
         Ok(())
     }

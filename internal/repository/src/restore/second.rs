@@ -6,13 +6,14 @@ use jaco_controlplane::ApplyCommand;
 use jaco_scheduler::intent::new_homes;
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
-    DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode, Mount, NetworkMode, NodeId,
-    Placeholder, ReplicaIndex, Requester, SavedVolume, Stored, UserError, VolumeCopy, VolumeSpec, Writer,
-    derived_volume_name, is_random_name, is_socket_path,
+    DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, NodeId, Placeholder,
+    ReplicaIndex, Requester, SavedVolume, Stored, UserError, VolumeCopy, VolumeSpec, Writer, derived_volume_name,
+    is_random_name, is_socket_path,
 };
 
 use super::plan::Facts;
 use super::{Plan, Step};
+use crate::error::SecondError;
 use crate::{Backups, copies, settings};
 
 pub(super) struct Second {
@@ -20,18 +21,13 @@ pub(super) struct Second {
     command: ApplyCommand,
 }
 
-fn conflict(text: String) -> UserError {
-    UserError::new(ErrorCode::Conflict, text)
-}
-
 impl Second {
     pub(super) fn plan(facts: &Facts<'_>, backups: &Backups, by: &Requester) -> Result<Second, UserError> {
-        let (view, request, mut plan) = (facts.view, facts.request, Plan::default());
+        let view = facts.view;
+        let request = facts.request;
+        let mut plan = Plan::default();
         if request.name.is_empty() || request.name.contains('/') || !request.node.is_empty() {
-            return Err(UserError::new(
-                ErrorCode::Usage,
-                "--as makes a whole deployment; name one, and no volume or --node",
-            ));
+            return Err(SecondError::NoDeploymentNamed.into());
         }
         let first = settings::known_deployment(view, settings::settings(view)?, &request.name)?;
         let name = DeploymentName::new(&request.second)?;
@@ -39,18 +35,15 @@ impl Second {
         let saved = facts.whole_backup(&first, &mut plan)?;
         let stored = |number| view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&first, number));
         let active = view.get::<Deployment>(first.as_str()).and_then(|deployment| stored(deployment.active_revision));
-        let revision = stored(saved.revision).or(active).ok_or_else(|| {
-            UserError::new(
-                ErrorCode::DeploymentNotFound,
-                format!("{first} is deleted, so its services are not known; apply it first"),
-            )
-        })?;
+        let revision = stored(saved.revision).or(active).ok_or_else(|| SecondError::FirstDeleted(first.clone()))?;
         let revision = backups.parts().deployments.open(view, revision)?;
         let spec = beside(&revision.spec, &name)?;
 
         for (snapshot, volume) in &saved.volumes {
             let Some(copy) = copy_for(facts, &plan, (&revision.spec, &spec), volume)? else { continue };
-            let (node, snapshot, saved) = (copy.node, snapshot.clone(), volume.clone());
+            let node = copy.node;
+            let snapshot = snapshot.clone();
+            let saved = volume.clone();
             plan.steps.push(Step { copy, node, snapshot, saved, replaces_content: false });
         }
         for key in spec.volumes.keys() {
@@ -63,7 +56,8 @@ impl Second {
              and written paths of hosts. They have the same secrets, and reach the internet.",
             revision.revision
         ));
-        let (jaco_yaml, compose_yaml) = (format!("deployment: {name}\n"), revision.compose_yaml.clone());
+        let jaco_yaml = format!("deployment: {name}\n");
+        let compose_yaml = revision.compose_yaml.clone();
         let command = ApplyCommand {
             spec,
             jaco_yaml,
@@ -81,7 +75,7 @@ impl Second {
         let name = &self.command.spec.name;
         let plan = |view: &View| {
             if view.version::<Deployment>(name.as_str()).is_some() {
-                return Err(conflict(format!("{name} was applied meanwhile; choose another name")));
+                return Err(UserError::from(SecondError::NameTakenMeanwhile(name.clone())));
             }
             let mut transaction = Transaction::new(self.command.by.identity.as_str());
             transaction.check_absent::<Deployment>(name.as_str());
@@ -93,7 +87,10 @@ impl Second {
             for step in &self.plan.steps {
                 transaction.put(step.copy.clone());
             }
-            Ok(Some(transaction).filter(|transaction| !transaction.writes.is_empty()))
+            if transaction.writes.is_empty() {
+                return Ok(None);
+            }
+            Ok(Some(transaction))
         };
         update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
         backups.parts().deployments.apply(self.command.clone()).await.map(drop)
@@ -103,17 +100,14 @@ impl Second {
 fn check_is_free(facts: &Facts<'_>, name: &DeploymentName) -> Result<(), UserError> {
     let view = facts.view;
     if view.version::<Deployment>(name.as_str()).is_some() {
-        return Err(conflict(format!("there is a deployment {name} already; choose another name")));
+        return Err(SecondError::NameTaken(name.clone()).into());
     }
     let may_have_content = |copy: &&VolumeCopy| {
         facts.has_content(&copy.volume, copy.node)
             || facts.listed.unanswered.contains_key(&copies::host_of(view, copy.node))
     };
     match view.list::<VolumeCopy>().filter(|copy| copy.deployment == *name).find(may_have_content) {
-        Some(left) => Err(conflict(format!(
-            "an earlier {name} has left {0}; choose another name, or run `jaco volume remove {0}`",
-            left.name()
-        ))),
+        Some(left) => Err(SecondError::EarlierData { name: name.clone(), volume: left.name() }.into()),
         None => Ok(()),
     }
 }
@@ -132,7 +126,8 @@ fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpe
     spec.services.retain(|_, service| service.job.is_none());
     spec.remove_sandbox_templates();
     for network in spec.networks.values_mut() {
-        (network.external, network.fixed) = (None, None);
+        network.external = None;
+        network.fixed = None;
     }
     for volume in spec.volumes.values_mut() {
         // A name with placeholders gives each replica a volume of its own, also here.
@@ -149,14 +144,16 @@ fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpe
         let container = &service.container;
         let shares_host = container.network_mode == NetworkMode::Host || container.ipc.as_deref() == Some("host");
         if shares_host || container.privileged || !container.devices.is_empty() {
-            return Err(conflict(format!(
-                "service {service_name} is privileged, or has devices, the network or the memory of its host, which a second one would share"
-            )));
+            return Err(SecondError::SharesHost(service_name.clone()).into());
         }
-        (service.ports, service.keep_client_address, service.container.container_name) = (Vec::new(), false, None);
+        service.ports = Vec::new();
+        service.keep_client_address = false;
+        service.container.container_name = None;
         service.depends_on.retain(|other, _| first.services.get(other).is_some_and(|other| other.job.is_none()));
         for attachment in service.container.networks.values_mut() {
-            (attachment.external, attachment.ipv4_address, attachment.ipv6_address) = (None, None, None);
+            attachment.external = None;
+            attachment.ipv4_address = None;
+            attachment.ipv6_address = None;
         }
         service.container.mounts.retain(|mount| match mount {
             // A socket can be written to however it is mounted.
@@ -182,7 +179,8 @@ fn copy_for(
     }));
     if is_random_name(&saved.volume) {
         let (Some(writer), Some((_, path))) = (writers.first(), saved.source.split_once(':')) else { return Ok(None) };
-        let (service, index) = (writer.service.clone(), ReplicaIndex::Index(writer.number));
+        let service = writer.service.clone();
+        let index = ReplicaIndex::Index(writer.number);
         let owner = DataOwner { service, index, path: path.to_owned(), is_file: !path.starts_with('/') };
         let volume = derived_volume_name(&format!("{}/{}", spec.name, saved.source));
         let copy = VolumeCopy::unnamed(volume, node_for(facts, plan, first, saved)?, spec.name.clone(), owner);
@@ -191,19 +189,21 @@ fn copy_for(
     let keys = first.volumes.keys().filter(|key| first.is_volume_of(key, &saved.volume));
     let Some(key) = keys.min_by_key(|key| first.engine_volume(key) != saved.volume) else { return Ok(None) };
     let mut copy = VolumeCopy::of_spec(spec, key, node_for(facts, plan, first, saved)?);
-    if let Some(writer) = writers.first().filter(|_| Placeholder::is_in(&copy.volume)) {
+    if Placeholder::is_in(&copy.volume)
+        && let Some(writer) = writers.first()
+    {
         copy.volume = facts.view.filled_on(copy.node, &copy.volume, spec, (&writer.service, writer.number));
         copy.source.clone_from(&copy.volume);
     }
     let is_planned = plan.steps.iter().any(|step| step.copy.key() == copy.key());
     if is_planned && !writers.is_empty() {
-        return Err(conflict(format!(
-            "several replicas have a copy of {} each, and one node cannot take them all",
-            copy.name()
-        )));
+        return Err(SecondError::CopiesOnOneNode { volume: copy.name() }.into());
     }
-    let copy = VolumeCopy { is_written: true, generation: 1, writers: writers.into_iter().collect(), ..copy };
-    Ok(Some(copy).filter(|copy| !is_planned && !Placeholder::is_in(&copy.volume)))
+    let has_unfilled_name = Placeholder::is_in(&copy.volume);
+    if is_planned || has_unfilled_name {
+        return Ok(None);
+    }
+    Ok(Some(VolumeCopy { is_written: true, generation: 1, writers: writers.into_iter().collect(), ..copy }))
 }
 
 /// The node that saved a volume, if that may still run its services. The volumes of one node stay together.
@@ -217,10 +217,8 @@ fn node_for(facts: &Facts<'_>, plan: &Plan, first: &DeploymentSpec, saved: &Save
     let rank = |node: &NodeId| {
         (is_taken(*node), Some(*node) != beside_others, copies::host_of(facts.view, *node) != saved.host)
     };
-    nodes.into_iter().min_by_key(rank).ok_or_else(|| {
-        conflict(format!(
-            "no node may run the services of {}/{} now; see `jaco node list`, and their placement",
-            first.name, saved.source
-        ))
-    })
+    nodes
+        .into_iter()
+        .min_by_key(rank)
+        .ok_or_else(|| SecondError::NoNode { volume: format!("{}/{}", first.name, saved.source) }.into())
 }

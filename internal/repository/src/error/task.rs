@@ -1,0 +1,82 @@
+//! Says why the leader does not run a backup, a drill or a prune, and what a backup lacks.
+
+use std::io;
+use std::path::PathBuf;
+
+use jaco_types::{DeploymentName, ErrorCode, UserError};
+
+/// Why a task has not begun, or has not come to its end.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TaskError {
+    #[error("the cluster is choosing a leader; try again")]
+    NoLeader,
+    #[error("it was cut off, as the leader has changed or its daemon has ended")]
+    CutOff,
+    #[error("the leader does not know this task")]
+    Unknown,
+    #[error("a backup, a drill or a prune is running; try again when `jaco backup status` shows its end")]
+    AnotherRuns,
+    #[error("backups are paused; if no other cluster writes to the repository, run `jaco backup resume`")]
+    Paused,
+    #[error("it was cancelled")]
+    Cancelled,
+    #[error("it was cancelled by `jaco backup pause`")]
+    CancelledByPause,
+    #[error("{}: {cause}", .folder.display())]
+    WorkFolder { folder: PathBuf, cause: io::Error },
+}
+
+impl From<TaskError> for UserError {
+    fn from(error: TaskError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            TaskError::NoLeader | TaskError::CutOff => coded(ErrorCode::NoLeader),
+            TaskError::Unknown => coded(ErrorCode::VersionIncompatible),
+            TaskError::AnotherRuns | TaskError::Paused | TaskError::Cancelled | TaskError::CancelledByPause => {
+                coded(ErrorCode::Conflict)
+            }
+            TaskError::WorkFolder { .. } => coded(ErrorCode::CopyFailed),
+        }
+    }
+}
+
+/// Why the repository has no whole backup of something.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BackupError {
+    /// With an item that the files of the cluster had to leave out, and the reason.
+    #[error("it lacks {0}")]
+    StoreLacks(String),
+    #[error("on {host}: {name} is gone; `jaco backup restore --missing` brings it back")]
+    VolumeGone { name: String, host: String },
+    #[error("the repository has no backup yet; `jaco backup now` makes one")]
+    NoneYet,
+    #[error("the repository {repository} has no backup of the cluster with this recovery key")]
+    NoneOfCluster { repository: String },
+    #[error("the oldest backup is of {oldest}; choose a later time")]
+    AllLater { oldest: String },
+    #[error("the newest backup of {name}, of {time}, lacks a volume; `jaco backup status` says why")]
+    LacksVolume { name: DeploymentName, time: String },
+    #[error("the newest backup lacks an image; `jaco backup status` says why")]
+    LacksImage,
+    #[error("the repository does not list the backup that it has just taken")]
+    NotListed,
+    #[error("the list of restic's snapshots cannot be read: {0}")]
+    UnreadableList(serde_json::Error),
+}
+
+impl From<BackupError> for UserError {
+    fn from(error: BackupError) -> Self {
+        let coded = |code| UserError::new(code, error.to_string());
+        match &error {
+            BackupError::StoreLacks(_) => coded(ErrorCode::CopyFailed),
+            BackupError::VolumeGone { .. } => coded(ErrorCode::DataMissing),
+            BackupError::NoneYet | BackupError::NoneOfCluster { .. } | BackupError::AllLater { .. } => {
+                coded(ErrorCode::BackupNotFound)
+            }
+            BackupError::LacksVolume { .. }
+            | BackupError::LacksImage
+            | BackupError::NotListed
+            | BackupError::UnreadableList(_) => coded(ErrorCode::BackupIncompatible),
+        }
+    }
+}
