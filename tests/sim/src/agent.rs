@@ -1,7 +1,7 @@
 //! Stands in for a node's runtime without an engine: starts and stops simulated containers, and reports them.
 //!
 //! An exclusive container is started only while the node has a lease, and only after a read during that lease has shown that the node owns
-//! the replica's slot. A migration takes seconds, and goes on without the daemon. A new container has a trial, which a bad release fails.
+//! the replica's slot. A migration takes seconds, and goes on without the daemon. A new container has a trial, which a bad version fails.
 //! The database starts as a node would start it: by the record of its volume, and after a move by a leader's word.
 
 use std::collections::BTreeSet;
@@ -19,8 +19,8 @@ use crate::database::{Phase, VOLUME, Volume};
 use crate::disk::Daemon;
 use crate::host::Guard;
 use crate::random::Random;
-use crate::releases::Program;
 use crate::sabotage::Sabotage;
+use crate::versions::Program;
 use crate::world::{Container, World};
 
 pub(crate) struct Agent {

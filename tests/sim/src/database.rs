@@ -13,7 +13,7 @@ use jaco_volumes::{Command, Verb};
 use crate::invariant::{Failure, Invariant};
 use crate::membership::persist;
 use crate::random::Random;
-use crate::releases::Program;
+use crate::versions::Program;
 use crate::world::World;
 
 /// The name of its volume in the engines.

@@ -12,8 +12,8 @@ use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room, S
 
 use crate::database::{Phase, Volume};
 use crate::random::Random;
-use crate::releases::Program;
 use crate::sabotage::Sabotage;
+use crate::versions::Program;
 use crate::world::World;
 
 /// Rows in one message.

@@ -23,9 +23,9 @@ pub enum Invariant {
     OneOwner,
     /// No exclusive replica runs on two nodes at a time.
     ExclusiveRunsOnce,
-    /// No two migrations run at a time, and no container of a release starts before its migration has ended.
+    /// No two migrations run at a time, and no container of a version starts before its migration has ended.
     MigratedOnceAndFirst,
-    /// No release whose containers crash becomes the baseline.
+    /// No version whose containers crash becomes the baseline.
     BaselineHasRun,
     /// Wherever the database runs, it has every row that it has written.
     NoRowLost,
@@ -35,7 +35,7 @@ pub enum Invariant {
     OldDiskIsNoticed,
     /// No other server takes itself for put back or a copy.
     NoFalseAlarm,
-    /// Without faults, the nodes form a cluster that accepts writes, and a good release replaces all others.
+    /// Without faults, the nodes form a cluster that accepts writes, and a good version replaces all others.
     Available,
     /// The histories of concurrent clients are linearizable.
     Linearizable,

@@ -21,10 +21,10 @@ mod membership;
 mod model;
 mod outcome;
 mod random;
-mod releases;
 mod run;
 mod sabotage;
 mod trace;
+mod versions;
 mod watching;
 mod world;
 

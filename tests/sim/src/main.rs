@@ -222,7 +222,7 @@ fn main() -> ExitCode {
         out,
         "{passed} seeds passed in {:.0} s: {entries} entries, {operations} operations on registers ({undecided} histories undecided), \
          {watched} watched changes, {exclusive_starts} starts of exclusive containers, {migrations} migrations, \
-         {aborts} aborted releases, {spares} spares, {moves} moves of replicas, {volume_moves} of volumes, \
+         {aborts} aborted changeovers, {spares} spares, {moves} moves of replicas, {volume_moves} of volumes, \
          {put_back} servers put back, {copied} copied",
         begun.elapsed().as_secs_f64()
     );

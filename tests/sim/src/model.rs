@@ -197,7 +197,7 @@ impl Model {
         }
         if batch.touches(Kind::Deployment) || batch.touches(Kind::DeploymentRevision) {
             exclusive_claims(&self.machine.view())?;
-            crate::releases::check_baseline(&self.machine.view())?;
+            crate::versions::check_baseline(&self.machine.view())?;
         }
         Ok(())
     }

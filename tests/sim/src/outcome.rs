@@ -21,7 +21,7 @@ pub struct Passed {
     pub exclusive_starts: u64,
     /// Migrations that have ended.
     pub migrations: u64,
-    /// Releases that were aborted.
+    /// Changeovers that were aborted.
     pub aborts: u64,
     /// Spares that were started.
     pub spares: u64,

@@ -28,8 +28,8 @@ use crate::membership;
 use crate::model::Model;
 use crate::outcome::{Failed, Passed};
 use crate::random::Random;
-use crate::releases;
 use crate::sabotage::Sabotage;
+use crate::versions;
 use crate::watching::Watch;
 use crate::world::World;
 
@@ -228,7 +228,7 @@ impl Run {
         for (node, member) in self.world.members() {
             text += &format!("\nnode {node}: {:?}, {:?}", member.store.leadership(), member.store.status());
         }
-        text + "\n" + &releases::describe(&self.model.view())
+        text + "\n" + &versions::describe(&self.model.view())
     }
 
     fn store(&self, node: NodeId) -> Option<jaco_testkit::SeededStore> {
@@ -328,7 +328,7 @@ impl Run {
         for number in 1..=CLIENTS {
             self.tasks.spawn(Client { number, world: self.world.clone(), random: self.random.split() }.run());
         }
-        self.tasks.spawn(releases::team(self.world.clone(), self.random.split()));
+        self.tasks.spawn(versions::team(self.world.clone(), self.random.split()));
         self.tasks.spawn(database::operator(self.world.clone(), self.random.split()));
         let end = Instant::now() + TROUBLE;
         let mut next = Instant::now() + self.random.millis(200, 1_500);
@@ -390,8 +390,8 @@ impl Run {
                 }
             }
         }
-        self.meanwhile(releases::last_release(self.world.clone(), self.random.split())).await?;
-        self.until("the last release arrives", |run| releases::has_arrived(&run.model.view(), &run.world)).await?;
+        self.meanwhile(versions::last_version(self.world.clone(), self.random.split())).await?;
+        self.until("the last version arrives", |run| versions::has_arrived(&run.model.view(), &run.world)).await?;
         self.until("the database runs again", |run| database::is_back(&run.model.view(), &run.world)).await?;
         self.until("all nodes have the same", Run::is_together).await?;
         self.joined = self.model.view().count::<Node>() as u64 + self.model.view().count::<Tombstone>() as u64;

@@ -12,9 +12,9 @@ use crate::database::Database;
 use crate::invariant::{Failure, Invariant};
 use crate::linearizable::Operation;
 use crate::random::Random;
-use crate::releases::Program;
 use crate::sabotage::Sabotage;
 use crate::trace::Trace;
+use crate::versions::Program;
 
 /// A running node.
 #[derive(Clone)]
@@ -235,7 +235,7 @@ impl World {
                 let mut all = inner.containers.values().flat_map(BTreeMap::values);
                 let has_ended = inner.migrated.contains(&version)
                     || all.any(|other| other.program == Program::Migration(version) && other.done_at <= now);
-                (!has_ended).then(|| format!("the migration of release {version} has not ended"))
+                (!has_ended).then(|| format!("the migration of version {version} has not ended"))
             }
             Program::Migration(_) if inner.given_up.contains(&node) => None,
             Program::Migration(_) => {

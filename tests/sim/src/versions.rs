@@ -1,4 +1,4 @@
-//! Simulates a team that releases a shop again and again, rolls back, and drains nodes.
+//! Simulates a team that deploys a shop again and again, rolls back, and drains nodes.
 //!
 //! The shop has a migration, and a service with a route. So it meets rollouts, aborts, jobs, spares and moves.
 
@@ -78,7 +78,7 @@ async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> b
         nodes_without_data: Default::default(),
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
-    persist(world, random, &format!("releases {version} (crashes: {crashes})"), plan).await
+    persist(world, random, &format!("deploys {version} (crashes: {crashes})"), plan).await
 }
 
 async fn uncordon_all(world: &World, random: &Random) {
@@ -119,15 +119,15 @@ pub(crate) async fn team(world: Arc<World>, random: Random) {
     }
 }
 
-/// Ends all drains, and applies a good release.
-pub(crate) async fn last_release(world: Arc<World>, random: Random) {
+/// Ends all drains, and applies a good version.
+pub(crate) async fn last_version(world: Arc<World>, random: Random) {
     uncordon_all(&world, &random).await;
     if !apply(&world, &random, LAST_VERSION, false).await {
-        world.fail(Invariant::Available.violated("a release is refused after all was well again"));
+        world.fail(Invariant::Available.violated("a version is refused after all was well again"));
     }
 }
 
-/// Whether the last release is active, and its containers run on the hosts.
+/// Whether the last version is active, and its containers run on the hosts.
 pub(crate) fn has_arrived(view: &View, world: &World) -> bool {
     let (name, last) = (deployment_name(SHOP), Program::Web { version: LAST_VERSION, crashes: false });
     let is_active = view.get::<Deployment>(SHOP).is_some_and(|shop| shop.status == DeploymentStatus::Active);
@@ -138,13 +138,13 @@ pub(crate) fn has_arrived(view: &View, world: &World) -> bool {
         })
 }
 
-/// Checks that an abort would return to a release that works.
+/// Checks that an abort would return to a version that works.
 pub(crate) fn check_baseline(view: &View) -> Result<(), Failure> {
     let Some(shop) = view.get::<Deployment>(SHOP) else { return Ok(()) };
     let baseline = shop.outcomes.baseline.and_then(|revision| view.spec(&shop.name, revision));
     match baseline.and_then(|spec| spec.services.get("web")).map(Program::of) {
         Some(Program::Web { version, crashes: true }) => Err(Invariant::BaselineHasRun
-            .violated(format!("release {version} crashes, and is the baseline at index {}", view.index()))),
+            .violated(format!("version {version} crashes, and is the baseline at index {}", view.index()))),
         Some(Program::Web { .. } | Program::Migration(_) | Program::Database | Program::Other) | None => Ok(()),
     }
 }
