@@ -1,12 +1,22 @@
-//! Runs other programs of this machine, such as `systemctl` and `curl`.
+//! Finds and runs other programs of this machine, such as `jacod` and `systemctl`.
 
 use std::io;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::process::Command;
 
 use crate::text::one_line;
+
+/// The path of `jacod`: beside this program if it is installed there, or else the one in the search path.
+pub fn daemon() -> PathBuf {
+    let name = "jacod";
+    match std::env::current_exe().map(|own| own.with_file_name(name)) {
+        Ok(beside) if beside.is_file() => beside,
+        Ok(_) | Err(_) => name.into(),
+    }
+}
 
 /// The standard output of a program that succeeds within `limit`. Otherwise the error has the last lines of its standard error.
 pub async fn output(command: &mut Command, limit: Duration) -> io::Result<String> {

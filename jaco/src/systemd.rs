@@ -3,12 +3,10 @@
 use std::io;
 use std::time::Duration;
 
+pub use jaco_upgrade::UNIT;
 use tokio::process::Command;
 
 use crate::programs;
-
-/// The daemon's unit.
-pub const UNIT: &str = "jaco.service";
 
 /// How long `systemctl` may take.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -44,7 +42,12 @@ pub async fn enable() -> Enabled {
 
 /// The output of a call of `systemctl` that succeeds.
 pub async fn systemctl(arguments: &[&str]) -> io::Result<String> {
-    programs::output(Command::new("systemctl").args(arguments), LIMIT).await
+    systemctl_within(arguments, LIMIT).await
+}
+
+/// The same for a call that waits for a unit, and so needs a limit of its own.
+pub async fn systemctl_within(arguments: &[&str], limit: Duration) -> io::Result<String> {
+    programs::output(Command::new("systemctl").args(arguments), limit).await
 }
 
 /// A property of a unit; empty on a machine without systemd.

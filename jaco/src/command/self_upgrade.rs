@@ -1,23 +1,24 @@
 //! `self-upgrade`: installs a release on this node. Also the two hidden commands by which systemd and packages do that.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use jaco_client::Deadline;
 use jaco_proto::v1::GetUpgradeRequest;
-use jaco_types::{ErrorCode, UpgradeState};
+use jaco_types::{UpgradeState, UserError};
+use jaco_upgrade::{Curl, Layout, OnPackage, Request};
 
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::upgrade::{OnPackage, UpgradeRequest, Upgrader};
+use crate::programs;
+use crate::upgrade::{ThisMachine, Upgraded};
 
-/// Longest wait of a package for its turn. A package manager must not hang for ever, so the daemon is then restarted without it.
-const TURN: Duration = Duration::from_secs(600);
-/// Longest wait for a majority, which the restart of another node may cost for a moment.
-const MAJORITY: Duration = Duration::from_secs(90);
-const TURN_PAUSE: Duration = Duration::from_secs(1);
+/// Default deadline of all downloads together.
+const DOWNLOAD_LIMIT: Duration = Duration::from_secs(300);
+/// Default deadline of a package's wait for its turn.
+const TURN_LIMIT: Duration = Duration::from_secs(600);
 
 /// The flags that name a release.
 #[derive(Debug, Args)]
@@ -48,55 +49,53 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let Source { url, allow_downgrade } = &arguments.source;
     jaco_types::check_release_url(url)?;
     invocation.refuse_remote_flags()?;
-    let on_package = if arguments.force { OnPackage::Overwrite } else { OnPackage::Refuse };
-    let mut upgrader = Upgrader::open(arguments.prefix.as_deref(), invocation).await?;
-    let ended = upgrader
-        .install(&UpgradeRequest {
-            url,
-            allow_downgrade: *allow_downgrade,
-            on_package,
-            without_majority: arguments.force,
-        })
-        .await;
-    upgrader.finish(ended).await
+    let request = Request {
+        url,
+        allow_downgrade: *allow_downgrade,
+        on_package: if arguments.force { OnPackage::Overwrite } else { OnPackage::Refuse },
+        without_majority: arguments.force,
+        download_limit: invocation.deadline(DOWNLOAD_LIMIT).length(),
+        requested_as: None,
+    };
+    install(&request, &layout(arguments.prefix.as_deref())?, invocation).await
 }
 
 /// Carries out the upgrade that `jaco cluster upgrade` has requested of this node, if there is one.
 pub async fn as_helper(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect_locally().await?;
     let latest = client.get_upgrade(GetUpgradeRequest {}, Deadline::after(NORMAL)).await?.upgrade;
-    let Some(request) = latest.filter(|latest| latest.is_own && latest.state == UpgradeState::Requested.as_str())
-    else {
+    let Some(upgrade) = latest else { return Ok(()) };
+    let waits_for_this_node = upgrade.is_own && upgrade.state == UpgradeState::Requested.as_str();
+    if !waits_for_this_node {
         return Ok(());
-    };
-    let mut upgrader = Upgrader::open(None, invocation).await?;
-    upgrader.take_turn(request.id).await?;
-    let request = UpgradeRequest {
-        url: &request.url,
-        allow_downgrade: request.allow_downgrade,
+    }
+    let request = Request {
+        url: &upgrade.url,
+        allow_downgrade: upgrade.allow_downgrade,
         on_package: OnPackage::InstallPackage,
         without_majority: false,
+        download_limit: invocation.deadline(DOWNLOAD_LIMIT).length(),
+        requested_as: Some(upgrade.id),
     };
-    let ended = upgrader.install(&request).await;
-    upgrader.finish(ended).await
+    install(&request, &layout(None)?, invocation).await
 }
 
-/// Restarts the daemon after a package has replaced the programs. Servers that upgrade at the same hour of the night take turns.
+/// Restarts the daemon after a package has replaced the programs.
 pub async fn after_package(invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let mut upgrader = Upgrader::open(None, invocation).await?;
-    let (id, deadline, mut has_waited) = (rand::random(), invocation.deadline(TURN), false);
-    let majority = Deadline::after(MAJORITY);
-    while let Err(error) = upgrader.take_turn(id).await {
-        let may_wait = error.code == ErrorCode::Conflict || (error.code.retryable() && !majority.has_passed());
-        if !may_wait || deadline.has_passed() {
-            invocation.warn(&format!("jacod is restarted without its turn: {}", error.message));
-            break;
-        }
-        if !std::mem::replace(&mut has_waited, true) {
-            invocation.note("Waiting for the upgrade of another node");
-        }
-        tokio::time::sleep(TURN_PAUSE).await;
+    let turn_limit = invocation.deadline(TURN_LIMIT).length();
+    let outcome = jaco_upgrade::restart_after_package(turn_limit, &layout(None)?, &ThisMachine(invocation)).await?;
+    invocation.printer().show(&Upgraded::from(outcome))
+}
+
+async fn install(request: &Request<'_>, layout: &Layout, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let outcome = jaco_upgrade::install(request, layout, &ThisMachine(invocation), &Curl).await?;
+    invocation.printer().show(&Upgraded::from(outcome))
+}
+
+/// The programs are in the given directory, or else beside this one.
+fn layout(directory: Option<&Path>) -> Result<Layout, UserError> {
+    match directory {
+        Some(directory) => Layout::of_this_node(directory),
+        None => Layout::of_this_node(&programs::daemon().with_file_name("")),
     }
-    let ended = upgrader.restart().await;
-    upgrader.finish(ended).await
 }

@@ -14,8 +14,7 @@ use super::facts::{Addresses, AppArmor, Cgroup, Clock, Config, Engine, Facts, In
 use super::listeners::holders;
 use super::routes::routes;
 use super::{config, engine};
-use crate::command::restore::program;
-use crate::systemd;
+use crate::{programs, systemd};
 
 /// Number of samples of the sync measurement, and the time after which it ends with fewer.
 const SAMPLES: usize = 32;
@@ -53,7 +52,7 @@ pub struct Paths {
 
 /// Collects all facts.
 pub async fn gather(paths: &Paths) -> Facts {
-    let configured = config::read(&paths.config, &program()).await;
+    let configured = config::read(&paths.config, &programs::daemon()).await;
     let data_dir = paths.data_dir.as_ref().unwrap_or(&configured.data_dir);
     let directory = nearest(data_dir);
     let (engine, mut taken) = engine::ask(paths.docker_socket.as_ref().unwrap_or(&configured.docker_socket));
@@ -85,7 +84,7 @@ async fn installation(data_dir: &Path) -> Installation {
     let is_installed = |unit: &str| UNIT_DIRECTORIES.iter().any(|directory| Path::new(directory).join(unit).exists());
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     Installation {
-        has_daemon: program().is_absolute() || has_program("jacod"),
+        has_daemon: programs::daemon().is_absolute() || has_program("jacod"),
         has_systemd: Path::new("/run/systemd/system").is_dir(),
         missing_units: UNITS.into_iter().filter(|unit| !is_installed(unit)).collect(),
         has_user: users.lines().any(|line| line.starts_with("jaco:")),

@@ -36,6 +36,8 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("jaco-client", &["jaco-identity", "jaco-proto", "jaco-types"]),
     // The dashboard is a client of the API. Without the store it can show and do nothing that its visitor may not.
     ("jaco-web", &["jaco-client", "jaco-proto", "jaco-text", "jaco-types", "jaco-view"]),
+    // The upgrade runs as root outside the daemon, so it is a client of the API too.
+    ("jaco-upgrade", &["jaco-archive", "jaco-client", "jaco-proto", "jaco-types"]),
     ("jaco-consensus", &["jaco-state", "jaco-identity", "jaco-client", "jaco-types"]),
     (
         "jaco-controlplane",
@@ -125,6 +127,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-project",
             "jaco-proto",
             "jaco-text",
+            "jaco-upgrade",
             "jaco-view",
             "jaco-types",
         ],
@@ -189,6 +192,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ),
     ("lettre", &["jaco-alerts"]),
     ("mimalloc", &["jacod", "jaco-bench"]),
+    ("minisign-verify", &["jaco-upgrade"]),
     ("saphyr-parser", &["jaco-manifest"]),
 ];
 

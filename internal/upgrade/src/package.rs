@@ -1,0 +1,79 @@
+//! Finds the package manager that owns the programs, and has it install the package of a release.
+
+use std::io::Write;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::error::InstallationError;
+use crate::layout::Layout;
+use crate::machine::Programs;
+use crate::release::VerifiedFile;
+
+const QUESTION_LIMIT: Duration = Duration::from_secs(20);
+const INSTALL_LIMIT: Duration = Duration::from_secs(240);
+
+/// The owner of the installed programs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PackageManager {
+    Dpkg,
+    Rpm,
+}
+
+impl PackageManager {
+    /// `None` if the programs came from a tarball or from source.
+    pub(crate) async fn owner(layout: &Layout, programs: &impl Programs) -> Option<PackageManager> {
+        for manager in [PackageManager::Dpkg, PackageManager::Rpm] {
+            let (program, flag) = match manager {
+                PackageManager::Dpkg => ("dpkg-query", "-S"),
+                PackageManager::Rpm => ("rpm", "-qf"),
+            };
+            let mut owns_daemon = Command::new(program);
+            owns_daemon.arg(flag).arg(layout.daemon());
+            if programs.output(owns_daemon, QUESTION_LIMIT).await.is_ok() {
+                return Some(manager);
+            }
+        }
+        None
+    }
+
+    /// Its name in the details of an error.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            PackageManager::Dpkg => "dpkg",
+            PackageManager::Rpm => "rpm",
+        }
+    }
+
+    /// The name of the package for this machine.
+    pub(crate) fn package(self, version: &str) -> String {
+        match (self, std::env::consts::ARCH) {
+            (PackageManager::Dpkg, "aarch64") => format!("jaco_{version}_arm64.deb"),
+            (PackageManager::Dpkg, _) => format!("jaco_{version}_amd64.deb"),
+            (PackageManager::Rpm, arch) => format!("jaco-{version}-1.{arch}.rpm"),
+        }
+    }
+
+    /// Installs a package. Its scripts keep the `.prev` files, and leave the restart to the caller.
+    pub(crate) async fn install(
+        self,
+        package: &VerifiedFile,
+        layout: &Layout,
+        programs: &impl Programs,
+    ) -> Result<(), InstallationError> {
+        let file = tempfile::Builder::new().suffix(package.name()).tempfile_in(&layout.temporary);
+        let mut file = file.map_err(InstallationError::Preparation)?;
+        file.write_all(package.content()).map_err(InstallationError::Preparation)?;
+        let (program, flags) = match self {
+            PackageManager::Dpkg => (
+                "apt-get",
+                "install -qq --reinstall --no-remove --allow-downgrades -oDPkg::Lock::Timeout=60 -oDpkg::Use-Pty=0 \
+                 -oDpkg::Options::=--force-confold -oAPT::Sandbox::User=root",
+            ),
+            PackageManager::Rpm => ("rpm", "--upgrade --oldpackage --replacepkgs"),
+        };
+        let mut command = Command::new(program);
+        command.args(flags.split(' ')).arg(file.path()).env("DEBIAN_FRONTEND", "noninteractive");
+        let ended = programs.run_package_manager(command, INSTALL_LIMIT).await;
+        ended.map_err(|cause| InstallationError::PackageManager { program, package: package.name().to_owned(), cause })
+    }
+}

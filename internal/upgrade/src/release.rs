@@ -1,0 +1,146 @@
+//! Downloads the files of a release into memory, and checks their signature and digests.
+//!
+//! A release is a folder with `SHA256SUMS`, `SHA256SUMS.minisig` and the files that the first lists. The signature's trusted comment is
+//! `jaco <version> feature-level <number>`.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use jaco_client::Deadline;
+use jaco_types::{check_release_url, parse_version};
+use minisign_verify::{PublicKey, Signature};
+use sha2::{Digest, Sha256};
+
+use crate::error::{UpgradeError, VerificationError};
+use crate::machine::Download;
+
+/// The key of the release that this program belongs to. A build from source has none.
+const BUILT_IN_KEY: Option<&str> = option_env!("JACO_RELEASE_KEY");
+const LARGEST_LIST: u64 = 64 << 10;
+const LARGEST_FILE: u64 = 256 << 20;
+
+/// A release whose list of digests has a good signature.
+#[derive(Debug)]
+pub(crate) struct Release {
+    pub(crate) label: Label,
+    folder: String,
+    /// The text of `SHA256SUMS`.
+    digests: String,
+}
+
+/// The facts in the signed comment of a release.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Label {
+    pub(crate) version: String,
+    /// The newest feature level that the release supports.
+    pub(crate) feature_level: u32,
+}
+
+/// A file of a release that has its signed digest. Only [`Release::download`] makes one, and only such a file can be installed.
+pub(crate) struct VerifiedFile {
+    name: String,
+    content: Vec<u8>,
+}
+
+impl Release {
+    /// `url` names the folder, or the tarball in it.
+    pub(crate) async fn open(
+        url: &str,
+        key_file: &Path,
+        download: &impl Download,
+        deadline: Deadline,
+    ) -> Result<Release, UpgradeError> {
+        check_release_url(url)?;
+        let key = trusted_key(key_file, BUILT_IN_KEY)?;
+        let (folder, named_tarball) = match url.rsplit_once('/') {
+            Some((folder, name)) if name.ends_with(".tar.gz") => (folder, Some(name)),
+            Some(_) | None => (url.trim_end_matches('/'), None),
+        };
+        let digests = fetch(download, format!("{folder}/SHA256SUMS"), LARGEST_LIST, deadline).await?;
+        let signature = fetch(download, format!("{folder}/SHA256SUMS.minisig"), LARGEST_LIST, deadline).await?;
+        let release = Release::verify(folder, &digests, &signature, &key)?;
+        if let Some(named) = named_tarball
+            && named != release.tarball()
+        {
+            return Err(VerificationError::OtherTarball { needed: release.tarball(), named: named.to_owned() }.into());
+        }
+        Ok(release)
+    }
+
+    fn verify(folder: &str, digests: &[u8], signature: &[u8], key: &PublicKey) -> Result<Release, VerificationError> {
+        let wrong_signature = |cause| VerificationError::WrongSignature { folder: folder.to_owned(), cause };
+        let signature = Signature::decode(&String::from_utf8_lossy(signature)).map_err(wrong_signature)?;
+        let allow_legacy = false;
+        key.verify(digests, &signature, allow_legacy).map_err(wrong_signature)?;
+        let label = Label::parse(signature.trusted_comment()).ok_or(VerificationError::NoRelease)?;
+        Ok(Release { label, folder: folder.to_owned(), digests: String::from_utf8_lossy(digests).into_owned() })
+    }
+
+    /// The name of the tarball for this machine.
+    pub(crate) fn tarball(&self) -> String {
+        format!("jaco-{}-linux-{}.tar.gz", self.label.version, std::env::consts::ARCH)
+    }
+
+    pub(crate) async fn download(
+        &self,
+        name: String,
+        download: &impl Download,
+        deadline: Deadline,
+    ) -> Result<VerifiedFile, UpgradeError> {
+        let Some(signed_digest) = self.digest_of(&name) else {
+            return Err(VerificationError::NotListed { name }.into());
+        };
+        let content = fetch(download, format!("{}/{name}", self.folder), LARGEST_FILE, deadline).await?;
+        if hex::encode(Sha256::digest(&content)) != signed_digest {
+            return Err(VerificationError::WrongDigest { name }.into());
+        }
+        Ok(VerifiedFile { name, content })
+    }
+
+    fn digest_of(&self, name: &str) -> Option<&str> {
+        let mut lines = self.digests.lines().filter_map(|line| line.split_once("  "));
+        lines.find(|(_, listed)| *listed == name).map(|(digest, _)| digest)
+    }
+}
+
+impl Label {
+    fn parse(comment: &str) -> Option<Label> {
+        let (version, feature_level) = comment.strip_prefix("jaco ")?.split_once(" feature-level ")?;
+        parse_version(version)?;
+        Some(Label { version: version.to_owned(), feature_level: feature_level.parse().ok()? })
+    }
+}
+
+impl VerifiedFile {
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn content(&self) -> &[u8] {
+        &self.content
+    }
+}
+
+/// The key in `file`, or the built-in one if there is no such file. A file that cannot be used is an error: the operator may have put
+/// it there because the built-in key must not be trusted.
+fn trusted_key(file: &Path, built_in: Option<&str>) -> Result<PublicKey, VerificationError> {
+    let file = file.to_owned();
+    match std::fs::read_to_string(&file) {
+        Ok(text) => PublicKey::decode(&text).map_err(|cause| VerificationError::InvalidKey { file, cause }),
+        Err(cause) if cause.kind() == ErrorKind::NotFound => {
+            let key = built_in.ok_or(VerificationError::NoKey { file })?;
+            PublicKey::from_base64(key).map_err(VerificationError::InvalidBuiltInKey)
+        }
+        Err(cause) => Err(VerificationError::UnreadableKey { file, cause }),
+    }
+}
+
+async fn fetch(
+    download: &impl Download,
+    url: String,
+    largest: u64,
+    deadline: Deadline,
+) -> Result<Vec<u8>, UpgradeError> {
+    let fetched = download.fetch(&url, largest, deadline).await;
+    fetched.map_err(|reason| UpgradeError::Download { url, reason })
+}
