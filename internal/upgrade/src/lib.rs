@@ -78,6 +78,8 @@ mod release;
 mod rules;
 mod staging;
 mod status;
+#[cfg(test)]
+mod tests;
 mod upgrader;
 
 pub use cluster::{Cluster, ClusterUpgrade, until_all_work};

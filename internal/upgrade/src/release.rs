@@ -144,3 +144,49 @@ async fn fetch(
     let fetched = download.fetch(&url, largest, deadline).await;
     fetched.map_err(|reason| UpgradeError::Download { url, reason })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::tests::server::Key;
+
+    #[test]
+    fn the_key_file_replaces_the_built_in_key_even_when_it_cannot_be_used() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("release.pub");
+        let built_in = Key::STRANGER.public();
+        let key = || trusted_key(&file, Some(&built_in));
+        assert_eq!(key().unwrap(), PublicKey::from_base64(&built_in).unwrap());
+
+        fs::write(&file, Key::RELEASE.file()).unwrap();
+        assert_eq!(key().unwrap(), PublicKey::decode(&Key::RELEASE.file()).unwrap());
+
+        fs::write(&file, "").unwrap();
+        assert!(matches!(key(), Err(VerificationError::InvalidKey { .. })));
+
+        let unreadable = trusted_key(folder.path(), Some(&built_in));
+        assert!(matches!(unreadable, Err(VerificationError::UnreadableKey { .. })));
+    }
+
+    #[test]
+    fn without_any_key_nothing_is_trusted() {
+        let file = Path::new("/nonexistent/release.pub");
+        assert_eq!(
+            trusted_key(file, None).unwrap_err().to_string(),
+            "this build has no release key; put the public key at /nonexistent/release.pub"
+        );
+        assert!(matches!(trusted_key(file, Some("")), Err(VerificationError::InvalidBuiltInKey(_))));
+    }
+
+    #[test]
+    fn only_the_comment_of_a_release_is_a_label() {
+        let label = Label { version: "1.2.3-rc1".into(), feature_level: 7 };
+        assert_eq!(Label::parse("jaco 1.2.3-rc1 feature-level 7"), Some(label));
+        for comment in ["", "jaco 1.2.3", "other 1.2.3 feature-level 7", "jaco 1.2 feature-level 7"] {
+            assert_eq!(Label::parse(comment), None, "{comment}");
+        }
+        assert_eq!(Label::parse("jaco 1.2.3 feature-level seven"), None);
+    }
+}

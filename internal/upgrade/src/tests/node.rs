@@ -1,0 +1,344 @@
+//! Fakes a node: its systemd, its daemon and its package manager.
+//!
+//! The file `jacod` is a text: a version and a behaviour. A restart reads that file, so the daemon that runs is the one that the upgrade
+//! has really put in place.
+//!
+//! | behaviour | the daemon |
+//! |---|---|
+//! | `works` | is ready at once |
+//! | `slow` | is ready after 20 s |
+//! | `unready` | answers, but has no majority |
+//! | `mute` | starts, but does not answer |
+//! | `hangs` | never finishes its start |
+//! | `fails` | does not start, and leaves a reason |
+//! | `crashes` | ends every 3 s, and is started again |
+//! | `exits` | ends after 3 s |
+//! | `misconfigured` | refuses the configuration |
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, io};
+
+use jaco_client::FAILED_STATUS;
+use jaco_proto::v1::{ClusterStatusResponse, NodeState, NodeStatusResponse, UpgradeOutcome};
+use jaco_types::{ErrorCode, UserError};
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use super::server::{Key, Server};
+use super::{LEVEL, OLD};
+use crate::package::PackageManager;
+use crate::{Console, Daemon, Layout, Outcome, Programs, Request, Systemd};
+
+pub(super) struct Node {
+    root: TempDir,
+    pub(super) layout: Layout,
+    /// `None` while the unit is stopped.
+    process: RefCell<Option<Process>>,
+    /// The text of a `jacod` elsewhere, which the unit starts in place of the installed one.
+    pub(super) unit_starts: Option<String>,
+    /// The number of the restarts that fail, counted from 1.
+    pub(super) failing_restarts: Vec<usize>,
+    /// `None`: the node has no cluster.
+    pub(super) feature_level: Option<u32>,
+    /// The answers to the next requests for the turn. Later ones succeed.
+    pub(super) turn_refusals: RefCell<VecDeque<ErrorCode>>,
+    pub(super) loses_report: bool,
+    pub(super) owner: Option<PackageManager>,
+    pub(super) package_fault: Option<PackageFault>,
+    /// A file that disappears while the new daemon checks the configuration.
+    pub(super) vanishes: Option<&'static str>,
+    /// The calls that change something, in their order.
+    pub(super) calls: RefCell<Vec<&'static str>>,
+    pub(super) turn_ids: RefCell<Vec<u64>>,
+    pub(super) reports: RefCell<Vec<UpgradeOutcome>>,
+    pub(super) notes: RefCell<Vec<String>>,
+    pub(super) warnings: RefCell<Vec<String>>,
+    pub(super) package_commands: RefCell<Vec<String>>,
+    ignores_signals: Cell<bool>,
+}
+
+/// The moment at which the package manager fails.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum PackageFault {
+    BeforeUnpacking,
+    AfterUnpacking,
+}
+
+#[derive(Clone)]
+struct Process {
+    version: String,
+    behaviour: String,
+    started: Instant,
+}
+
+impl Process {
+    fn start(program: &str) -> Option<Process> {
+        let (version, behaviour) = program.split_once(' ')?;
+        Some(Process { version: version.into(), behaviour: behaviour.into(), started: Instant::now() })
+    }
+}
+
+impl Node {
+    /// A ready member of a cluster, installed from a tarball.
+    pub(super) fn new() -> Node {
+        Node::with_daemon("works")
+    }
+
+    pub(super) fn with_daemon(behaviour: &str) -> Node {
+        let root = tempfile::tempdir().unwrap();
+        let layout = Layout {
+            programs: root.path().join("usr/bin"),
+            units: root.path().join("usr/units"),
+            lock: root.path().join("lock"),
+            key_file: root.path().join("release.pub"),
+            temporary: root.path().join("usr"),
+        };
+        fs::write(&layout.key_file, Key::RELEASE.file()).unwrap();
+        let daemon = format!("{OLD} {behaviour}");
+        let node = Node {
+            root,
+            layout,
+            process: RefCell::new(Process::start(&daemon)),
+            unit_starts: None,
+            failing_restarts: Vec::new(),
+            feature_level: Some(LEVEL),
+            turn_refusals: RefCell::default(),
+            loses_report: false,
+            owner: None,
+            package_fault: None,
+            vanishes: None,
+            calls: RefCell::default(),
+            turn_ids: RefCell::default(),
+            reports: RefCell::default(),
+            notes: RefCell::default(),
+            warnings: RefCell::default(),
+            package_commands: RefCell::default(),
+            ignores_signals: Cell::new(false),
+        };
+        node.write("bin/jacod", &daemon);
+        for file in ["bin/jaco", "units/jaco.service", "share/man/jaco.1"] {
+            node.write(file, OLD);
+        }
+        node
+    }
+
+    pub(super) fn stopped() -> Node {
+        let node = Node::new();
+        node.process.replace(None);
+        node
+    }
+
+    pub(super) async fn install(&self, request: &Request<'_>, server: &Server) -> Result<Outcome, UserError> {
+        crate::install(request, &self.layout, self, server).await
+    }
+
+    /// Expects an error that leaves the files, the daemon and Ctrl-C alone.
+    pub(super) async fn refuses(&self, request: &Request<'_>, server: &Server) -> UserError {
+        let before = self.files();
+        let error = self.install(request, server).await.unwrap_err();
+        assert_eq!(self.files(), before, "{error}");
+        assert_eq!(self.count("restart"), 0, "{error}");
+        assert!(!self.ignores_signals.get(), "{error}");
+        error
+    }
+
+    /// Does what a package does: it keeps the previous files, and replaces `jacod`.
+    pub(super) fn unpack(&self, daemon: &str) {
+        for file in ["bin/jacod", "bin/jaco", "units/jaco.service"] {
+            self.write(&format!("{file}.prev"), &self.read(file));
+        }
+        self.write("bin/jacod", daemon);
+    }
+
+    pub(super) fn path(&self, file: &str) -> PathBuf {
+        self.root.path().join("usr").join(file)
+    }
+
+    pub(super) fn write(&self, file: &str, text: &str) {
+        fs::create_dir_all(self.path(file).parent().unwrap()).unwrap();
+        fs::write(self.path(file), text).unwrap();
+    }
+
+    pub(super) fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.path(file)).unwrap()
+    }
+
+    /// All installed files with their texts.
+    pub(super) fn files(&self) -> BTreeMap<String, String> {
+        let mut files = BTreeMap::new();
+        let mut folders = vec![self.path("")];
+        while let Some(folder) = folders.pop() {
+            for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+                if path.is_dir() {
+                    folders.push(path);
+                } else {
+                    let name = path.strip_prefix(self.path("")).unwrap().display().to_string();
+                    files.insert(name, fs::read_to_string(path).unwrap());
+                }
+            }
+        }
+        files
+    }
+
+    /// The same without the `.prev` files.
+    pub(super) fn files_in_use(&self) -> BTreeMap<String, String> {
+        self.files().into_iter().filter(|(name, _)| !name.ends_with(".prev")).collect()
+    }
+
+    pub(super) fn running_version(&self) -> Option<String> {
+        self.process.borrow().as_ref().map(|process| process.version.clone())
+    }
+
+    pub(super) fn count(&self, call: &str) -> usize {
+        self.calls.borrow().iter().filter(|made| **made == call).count()
+    }
+
+    fn called(&self, call: &'static str) {
+        self.calls.borrow_mut().push(call);
+    }
+
+    fn ask_daemon(&self, program: &Path, argument: &str) -> io::Result<String> {
+        let process = Process::start(&fs::read_to_string(program)?).ok_or(io::Error::other("bad format"))?;
+        if argument == "--version" {
+            return Ok(process.version);
+        }
+        assert_eq!((program, argument), (self.path("bin/jacod.new").as_path(), "config"));
+        assert!(self.ignores_signals.get(), "Ctrl-C would leave staged files");
+        if let Some(file) = self.vanishes {
+            fs::remove_file(self.path(file)).unwrap();
+        }
+        if process.behaviour == "misconfigured" { Err(io::Error::other("unknown key")) } else { Ok(String::new()) }
+    }
+}
+
+impl Systemd for Node {
+    async fn unit_property(&self, name: &str) -> String {
+        let Some(Process { behaviour, started, .. }) = self.process.borrow().clone() else { return String::new() };
+        let crashes = started.elapsed().as_secs() / 3;
+        match (name, behaviour.as_str()) {
+            ("ActiveState", "fails" | "hangs") => "activating".into(),
+            ("ActiveState", "exits") if crashes > 0 => "failed".into(),
+            ("ActiveState", _) => "active".into(),
+            ("InvocationID", "crashes") => crashes.to_string(),
+            ("InvocationID", _) => "0".into(),
+            ("StatusText", "fails") => format!("{FAILED_STATUS}the store cannot be read"),
+            ("StatusText", _) => "ready".into(),
+            _ => panic!("{name} is no property"),
+        }
+    }
+
+    async fn reload_units(&self) -> io::Result<()> {
+        self.called("reload");
+        Ok(())
+    }
+
+    async fn restart_unit(&self, limit: Duration) -> io::Result<()> {
+        assert!(self.ignores_signals.get(), "Ctrl-C would leave untried programs");
+        self.called("restart");
+        if self.failing_restarts.contains(&self.count("restart")) {
+            return Err(io::Error::other("job canceled"));
+        }
+        let process = Process::start(&self.unit_starts.clone().unwrap_or_else(|| self.read("bin/jacod"))).unwrap();
+        self.process.replace(Some(process.clone()));
+        match process.behaviour.as_str() {
+            "fails" => Err(io::Error::other("job failed")),
+            "hangs" => {
+                // The real call also needs a moment to start `systemctl`.
+                tokio::time::sleep(limit + Duration::from_millis(10)).await;
+                Err(io::ErrorKind::TimedOut.into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn kill_unit(&self) -> io::Result<()> {
+        self.called("kill");
+        Ok(())
+    }
+}
+
+impl Daemon for Node {
+    async fn status(&self, _limit: Duration) -> Result<(NodeStatusResponse, ClusterStatusResponse), UserError> {
+        let process = self.process.borrow().clone().expect("a question would start the stopped daemon");
+        let quorum = match process.behaviour.as_str() {
+            "mute" | "fails" | "hangs" => return Err(UserError::new(ErrorCode::Unreachable, "no answer")),
+            "unready" => false,
+            "slow" => process.started.elapsed() >= Duration::from_secs(20),
+            _ => true,
+        };
+        let mut own = NodeStatusResponse { version: process.version, ..Default::default() };
+        own.set_status(NodeState::Ready);
+        let cluster = ClusterStatusResponse {
+            initialized: self.feature_level.is_some(),
+            feature_level: self.feature_level.unwrap_or_default(),
+            quorum,
+            ..Default::default()
+        };
+        Ok((own, cluster))
+    }
+
+    async fn take_turn(&self, id: u64, _limit: Duration) -> Result<(), UserError> {
+        self.called("take turn");
+        self.turn_ids.borrow_mut().push(id);
+        self.turn_refusals.borrow_mut().pop_front().map_or(Ok(()), |code| Err(UserError::new(code, "not yet")))
+    }
+
+    async fn end_turn(&self, id: u64, outcome: UpgradeOutcome, _limit: Duration) -> Result<(), UserError> {
+        self.called("end turn");
+        assert_eq!(self.turn_ids.borrow().last(), Some(&id));
+        if self.loses_report {
+            return Err(UserError::new(ErrorCode::NoLeader, "no leader"));
+        }
+        self.reports.borrow_mut().push(outcome);
+        Ok(())
+    }
+}
+
+fn words(command: &Command) -> Vec<&str> {
+    [command.get_program()].into_iter().chain(command.get_args()).map(|word| word.to_str().unwrap()).collect()
+}
+
+impl Programs for Node {
+    async fn output(&self, command: Command, _limit: Duration) -> io::Result<String> {
+        let (asked, file) = match words(&command)[..] {
+            ["dpkg-query", "-S", file] => (PackageManager::Dpkg, file),
+            ["rpm", "-qf", file] => (PackageManager::Rpm, file),
+            [program, argument] => return self.ask_daemon(Path::new(program), argument),
+            _ => panic!("{command:?} is not expected"),
+        };
+        let is_owner = self.owner == Some(asked) && Path::new(file) == self.path("bin/jacod");
+        if is_owner { Ok("jaco".into()) } else { Err(io::Error::other("no package has it")) }
+    }
+
+    async fn run_package_manager(&self, command: Command, _limit: Duration) -> io::Result<()> {
+        assert!(self.ignores_signals.get(), "Ctrl-C would leave untried programs");
+        self.called("install package");
+        let mut words = words(&command);
+        let package = words.pop().unwrap();
+        // apt-get takes only a name with this ending for a file.
+        assert!(words[0] != "apt-get" || package.ends_with(".deb"), "{package}");
+        self.package_commands.borrow_mut().push(words.join(" "));
+        if self.package_fault != Some(PackageFault::BeforeUnpacking) {
+            self.unpack(&fs::read_to_string(package).unwrap());
+        }
+        if self.package_fault.is_some() { Err(io::Error::other("disk full")) } else { Ok(()) }
+    }
+}
+
+impl Console for Node {
+    fn note(&self, text: &str) {
+        self.notes.borrow_mut().push(text.to_owned());
+    }
+
+    fn warn(&self, text: &str) {
+        self.warnings.borrow_mut().push(text.to_owned());
+    }
+
+    fn ignore_signals(&self) {
+        self.ignores_signals.set(true);
+    }
+}

@@ -1,0 +1,122 @@
+//! Tests that a node restarts only in its turn, when it may do without, and what it reports at the end.
+
+use std::time::Duration;
+
+use jaco_proto::v1::UpgradeOutcome;
+use jaco_types::{ClusterMeta, ErrorCode};
+use tokio::time::Instant;
+
+use super::node::Node;
+use super::server::Server;
+use super::{FORCED, NEW, OLD, PLAIN, REQUESTED, assert_error, restarted};
+
+/// A node whose cluster refuses the turn this many times.
+fn refused(code: ErrorCode, times: usize) -> Node {
+    let node = Node::new();
+    node.turn_refusals.replace(vec![code; times].into());
+    node
+}
+
+#[tokio::test(start_paused = true)]
+async fn not_even_force_takes_the_turn_from_another_node() {
+    for request in [PLAIN, FORCED, REQUESTED] {
+        let node = refused(ErrorCode::Conflict, 1);
+        assert_error(&node.refuses(&request, &Server::good()).await, ErrorCode::Conflict, "not yet");
+        assert_eq!(*node.calls.borrow(), ["take turn"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_force_goes_on_without_a_majority() {
+    let node = refused(ErrorCode::QuorumLost, 2);
+    assert_error(&node.refuses(&PLAIN, &Server::good()).await, ErrorCode::QuorumLost, "not yet");
+    assert_eq!(node.install(&FORCED, &Server::good()).await, restarted(OLD, NEW));
+    assert_eq!(*node.warnings.borrow(), ["going on without the cluster's turn: not yet"]);
+    assert_eq!(node.count("end turn"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_cluster_that_has_turns_is_asked_for_one() {
+    let first_level = ClusterMeta::UPGRADES_LEVEL;
+    for (feature_level, turns) in [(None, 0), (Some(first_level - 1), 0), (Some(first_level), 1)] {
+        let mut node = Node::new();
+        node.feature_level = feature_level;
+        assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
+        assert_eq!([node.count("take turn"), node.count("end turn")], [turns, turns], "{feature_level:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_daemon_is_asked_for_five_seconds_and_then_upgraded_without_a_turn() {
+    let node = Node::with_daemon("mute");
+    let begun = Instant::now();
+    assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
+    assert_eq!(begun.elapsed(), Duration::from_secs(5 + 5));
+    assert_eq!(*node.warnings.borrow(), ["going on without the cluster's turn: no answer"]);
+    assert_eq!(*node.calls.borrow(), ["reload", "restart"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requested_upgrade_renews_its_turn_and_reports_its_success() {
+    let node = Node::new();
+    assert_eq!(node.install(&REQUESTED, &Server::good()).await, restarted(OLD, NEW));
+    assert_eq!(*node.turn_ids.borrow(), [42, 42]);
+    assert_eq!(*node.reports.borrow(), [UpgradeOutcome { from: OLD.into(), to: NEW.into(), ..Default::default() }]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requested_upgrade_reports_a_failure_before_its_download() {
+    let node = Node::new();
+    let mut server = Server::good();
+    server.files.clear();
+    let message = node.refuses(&REQUESTED, &server).await.message;
+    let report = UpgradeOutcome { from: OLD.into(), to: String::new(), code: "unreachable".into(), message };
+    assert_eq!(*node.reports.borrow(), [report]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_that_is_lost_does_not_fail_the_upgrade() {
+    let mut node = Node::new();
+    node.loses_report = true;
+    assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
+    assert_eq!(*node.warnings.borrow(), ["other nodes get their turn only in 10 minutes: no leader"]);
+}
+
+/// Restarts the node after a package, and returns the seconds before the probation.
+async fn seconds_of_wait(node: &Node) -> u64 {
+    node.unpack("0.2.1 works");
+    let begun = Instant::now();
+    let ended = crate::restart_after_package(Duration::from_secs(600), &node.layout, node).await;
+    assert_eq!(ended, restarted(OLD, NEW));
+    begun.elapsed().as_secs() - 5
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_package_waits_for_its_turn() {
+    let node = refused(ErrorCode::Conflict, 120);
+    assert_eq!(seconds_of_wait(&node).await, 120);
+    let notes = ["Waiting for the upgrade of another node", "Restarting jacod as 0.2.1; containers keep running"];
+    assert_eq!(*node.notes.borrow(), notes);
+    assert!(node.warnings.borrow().is_empty());
+    assert_eq!(node.count("end turn"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_package_does_not_wait_for_ever() {
+    for (code, seconds) in [(ErrorCode::Conflict, 600), (ErrorCode::NoLeader, 90), (ErrorCode::PermissionDenied, 0)] {
+        let node = refused(code, 1000);
+        assert_eq!(seconds_of_wait(&node).await, seconds, "{code}");
+        assert_eq!(*node.warnings.borrow(), ["jacod is restarted without its turn: not yet"]);
+        assert_eq!(node.count("end turn"), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_became_ready_while_it_waited_must_be_ready_afterwards() {
+    let node = Node::with_daemon("slow");
+    node.turn_refusals.replace(vec![ErrorCode::NoLeader; 30].into());
+    node.unpack("0.2.1 unready");
+    let error = crate::restart_after_package(Duration::from_secs(600), &node.layout, &node).await.unwrap_err();
+    assert!(error.message.contains("its node is not ready"), "{error}");
+    assert_eq!(node.reports.borrow()[0].code, "upgrade_failed");
+}

@@ -1,0 +1,70 @@
+//! Tests which version and which feature level the rules are given.
+
+use jaco_types::ErrorCode;
+
+use super::node::Node;
+use super::server::Server;
+use super::{FORCED, LEVEL, OLD, PLAIN, assert_error, not_restarted, restarted};
+use crate::Request;
+
+const OLDER: &str = "0.1.9";
+const DOWNGRADE: Request = Request { allow_downgrade: true, ..PLAIN };
+const FORCED_DOWNGRADE: Request = Request { allow_downgrade: true, ..FORCED };
+
+#[tokio::test(start_paused = true)]
+async fn the_installed_release_is_not_installed_again() {
+    for node in [Node::new(), Node::stopped()] {
+        let server = Server::of(OLD, LEVEL, "works");
+        let before = node.files();
+        assert_eq!(node.install(&PLAIN, &server).await, not_restarted(OLD, OLD));
+        assert_eq!(node.files(), before);
+        assert!(node.calls.borrow().is_empty());
+        assert_eq!(*server.fetched.borrow(), ["SHA256SUMS", "SHA256SUMS.minisig"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_installed_release_is_installed_again_if_its_daemon_is_silent() {
+    let node = Node::with_daemon("fails");
+    assert_eq!(node.install(&PLAIN, &Server::of(OLD, LEVEL, "works")).await, restarted(OLD, OLD));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_downgrade_must_be_asked_for() {
+    let node = Node::new();
+    let server = Server::of(OLDER, LEVEL, "works");
+    let error = node.refuses(&FORCED, &server).await;
+    let message = "0.1.9 is older than 0.2.0; pass --allow-downgrade if that is meant; nothing was changed";
+    assert_error(&error, ErrorCode::VersionIncompatible, message);
+    assert_eq!(node.install(&DOWNGRADE, &server).await, restarted(OLD, OLDER));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_flag_allows_a_downgrade_below_the_feature_level() {
+    let error = Node::new().refuses(&FORCED_DOWNGRADE, &Server::of(OLDER, LEVEL - 1, "works")).await;
+    let message =
+        "0.1.9 supports feature level 6, and cannot read this cluster's state of level 7; nothing was changed";
+    assert_error(&error, ErrorCode::VersionIncompatible, message);
+    let details = Vec::from_iter(error.details.iter().map(|(key, value)| format!("{key}={value}")));
+    assert_eq!(details, ["from=0.2.0", "restarted=false", "rolled_back=false", "to=0.1.9"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_an_unknown_feature_level_a_downgrade_needs_force_and_a_probation() {
+    let server = Server::of(OLDER, 1, "works");
+    let message = "only a running node of a cluster can tell whether 0.1.9 reads its state; start jacod first; \
+                   nothing was changed";
+    let silent = Node::with_daemon("mute");
+    assert_error(&silent.refuses(&DOWNGRADE, &server).await, ErrorCode::VersionIncompatible, message);
+    assert_error(&Node::stopped().refuses(&FORCED_DOWNGRADE, &server).await, ErrorCode::VersionIncompatible, message);
+    assert_eq!(silent.install(&FORCED_DOWNGRADE, &server).await, restarted(OLD, OLDER));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_version_that_runs_counts_and_not_the_installed_one() {
+    let node = Node::new();
+    node.unpack("0.3.0 works");
+    let error = node.refuses(&PLAIN, &Server::of("0.4.0", LEVEL, "works")).await;
+    let message = "0.2.0 and 0.4.0 do not work together; bring all nodes to 0.3 first; nothing was changed";
+    assert_error(&error, ErrorCode::VersionIncompatible, message);
+}
