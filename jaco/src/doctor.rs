@@ -14,8 +14,8 @@ mod pool;
 mod report;
 mod routes;
 
-pub use config::DEFAULT_PATH;
 pub use evaluate::evaluate;
 pub use gather::{Paths, gather};
+pub use jaco_defaults::CONFIG_FILE as DEFAULT_PATH;
 pub use mesh::mesh_checks;
 pub use report::Report;

@@ -14,9 +14,6 @@ use tokio::process::Command;
 
 use super::facts::Listener;
 
-/// The path of the file, unless `--config` or `JACO_CONFIG` names another one.
-pub const DEFAULT_PATH: &str = "/etc/jaco/jacod.yaml";
-
 /// How long `jacod config` may take. It only reads one file.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -37,14 +34,14 @@ struct File {
 impl Default for File {
     fn default() -> Self {
         File {
-            data_dir: "/var/lib/jaco".into(),
-            docker_socket: "/var/run/docker.sock".into(),
-            listen_addr: "0.0.0.0:7000".into(),
-            cluster_addr: "0.0.0.0:7001".into(),
-            http_addr: "0.0.0.0:80".into(),
-            https_addr: "0.0.0.0:443".into(),
-            metrics_addr: "127.0.0.1:7002".into(),
-            ipam_pool: "10.244.0.0/16".into(),
+            data_dir: jaco_defaults::DATA_DIR.into(),
+            docker_socket: jaco_defaults::DOCKER_SOCKET.into(),
+            listen_addr: jaco_defaults::LISTEN_ADDR.into(),
+            cluster_addr: jaco_defaults::CLUSTER_ADDR.into(),
+            http_addr: jaco_defaults::HTTP_ADDR.into(),
+            https_addr: jaco_defaults::HTTPS_ADDR.into(),
+            metrics_addr: jaco_defaults::METRICS_ADDR.into(),
+            ipam_pool: jaco_defaults::IPAM_POOL.into(),
         }
     }
 }
@@ -116,7 +113,7 @@ fn defaults() -> Configured {
 }
 
 fn parse(text: &str) -> Result<File, String> {
-    if text.lines().all(|line| line.trim_start().is_empty() || line.trim_start().starts_with('#')) {
+    if jaco_defaults::sets_no_key(text) {
         return Ok(File::default());
     }
     serde_saphyr::from_str(text).map_err(|error| error.to_string())

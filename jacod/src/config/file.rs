@@ -17,6 +17,10 @@ use super::values::{
 };
 use super::{Config, Earlier, Interface, LogLevel, Surroundings, binds, choose_address};
 
+/// The defaults of two keys, which a value of zero also means.
+pub(super) const NODE_STATUS_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const FORWARDER_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The keys of `jacod.yaml`.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
@@ -73,16 +77,16 @@ struct Dns {
 impl Default for File {
     fn default() -> Self {
         File {
-            data_dir: "/var/lib/jaco".into(),
-            listen_addr: "0.0.0.0:7000".into(),
-            cluster_addr: "0.0.0.0:7001".into(),
+            data_dir: jaco_defaults::DATA_DIR.into(),
+            listen_addr: jaco_defaults::LISTEN_ADDR.into(),
+            cluster_addr: jaco_defaults::CLUSTER_ADDR.into(),
             advertise_ip: None,
-            unix_socket: "/var/run/jaco/jaco.sock".into(),
+            unix_socket: jaco_client::DEFAULT_SOCKET.into(),
             wg_port: 51820,
             mesh_offload: true,
             log_level: "info".into(),
-            ipam_pool: "10.244.0.0/16".into(),
-            node_status_interval: "30s".into(),
+            ipam_pool: jaco_defaults::IPAM_POOL.into(),
+            node_status_interval: humantime::format_duration(NODE_STATUS_INTERVAL).to_string(),
             acme_email: String::new(),
             acme_ca: LETS_ENCRYPT.into(),
             acme_enabled: true,
@@ -96,16 +100,16 @@ impl Default for File {
             log_export: None,
             mesh_cidr: "10.243.0.0/16".into(),
             hostname: None,
-            http_addr: "0.0.0.0:80".into(),
-            https_addr: "0.0.0.0:443".into(),
+            http_addr: jaco_defaults::HTTP_ADDR.into(),
+            https_addr: jaco_defaults::HTTPS_ADDR.into(),
             ipv6: None,
-            docker_socket: "/var/run/docker.sock".into(),
+            docker_socket: jaco_defaults::DOCKER_SOCKET.into(),
             acme_ca_root: None,
             acme_dns_hook: None,
             trusted_proxies: Vec::new(),
             access_log: "off".into(),
             access_log_query: false,
-            metrics_addr: "127.0.0.1:7002".into(),
+            metrics_addr: jaco_defaults::METRICS_ADDR.into(),
             public_names: Vec::new(),
             allowed_binds: Vec::new(),
             resources: Default::default(),
@@ -116,13 +120,17 @@ impl Default for File {
 
 impl Default for Dns {
     fn default() -> Self {
-        Dns { port: 653, forwarders: Vec::new(), forwarder_timeout: "2s".into() }
+        Dns {
+            port: 653,
+            forwarders: Vec::new(),
+            forwarder_timeout: humantime::format_duration(FORWARDER_TIMEOUT).to_string(),
+        }
     }
 }
 
 /// Reads the text; an empty one is all defaults.
 pub(super) fn read(text: &str) -> Result<File, Vec<String>> {
-    if text.lines().all(|line| line.trim_start().is_empty() || line.trim_start().starts_with('#')) {
+    if jaco_defaults::sets_no_key(text) {
         return Ok(File::default());
     }
     serde_saphyr::from_str(text).map_err(|error| vec![error.to_string()])
@@ -235,7 +243,7 @@ impl File {
             "node_status_interval",
             duration_or_default(
                 &self.node_status_interval,
-                Duration::from_secs(30),
+                NODE_STATUS_INTERVAL,
                 Duration::from_secs(5),
                 Duration::from_secs(300),
             ),
@@ -254,7 +262,7 @@ impl File {
             "dns.forwarder_timeout",
             duration_or_default(
                 &self.dns.forwarder_timeout,
-                Duration::from_secs(2),
+                FORWARDER_TIMEOUT,
                 Duration::ZERO,
                 Duration::from_secs(60),
             ),
@@ -454,5 +462,5 @@ fn no_private_address(surroundings: &Surroundings, listen: u16, cluster: u16) ->
 
 /// The path of the file, unless another one is given.
 pub(crate) fn default_path() -> &'static Path {
-    Path::new("/etc/jaco/jacod.yaml")
+    Path::new(jaco_defaults::CONFIG_FILE)
 }
