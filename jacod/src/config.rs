@@ -2,15 +2,19 @@
 //!
 //! The result is either a [`Config`] in which every value has passed its rule, or a list of all problems. The file is
 //! not read again while the daemon runs.
+//!
+//! `file` has the keys and their defaults, `check` the rules, and `write` the way back to text.
 
 mod address;
 mod binds;
+mod check;
 mod cluster;
 mod file;
 mod log_export;
 #[cfg(test)]
 mod tests;
 mod values;
+mod write;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -192,7 +196,7 @@ impl Config {
 
     /// Checks a file's text.
     pub(crate) fn parse(text: &str, surroundings: &Surroundings) -> Result<Config, Vec<String>> {
-        file::read(text)?.check(surroundings)
+        check::check(file::read(text)?, surroundings)
     }
 
     /// Takes the data directory that `JACO_DATA_DIR` names, for the commands that work on one without a daemon.
@@ -224,6 +228,6 @@ impl Config {
 
     /// The configuration in force, as the text of a file that means the same.
     pub(crate) fn to_yaml(&self) -> String {
-        file::write(self)
+        write::to_yaml(self)
     }
 }

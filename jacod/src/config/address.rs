@@ -1,6 +1,6 @@
 //! Chooses the address that a node binds and advertises, when its file does not name one.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// An IPv4 address of an interface.
@@ -107,6 +107,51 @@ pub(crate) fn choose_address(interfaces: &[Interface], earlier: Earlier) -> Opti
     kept.or_else(|| candidates(interfaces).first().copied()).map(|interface| interface.address)
 }
 
+/// `listen_addr` and `cluster_addr`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Addresses {
+    pub(super) listen: SocketAddr,
+    pub(super) cluster: SocketAddr,
+}
+
+impl Addresses {
+    /// Whether the file leaves the choice of the host to the node.
+    pub(super) fn name_no_host(self) -> bool {
+        self.listen.ip().is_unspecified() && self.cluster.ip().is_unspecified()
+    }
+}
+
+/// Replaces an unspecified host by the address that was found. The node also reports these two addresses to the other nodes.
+pub(super) fn resolve(
+    Addresses { listen, cluster }: Addresses,
+    interfaces: &[Interface],
+    earlier: Earlier,
+) -> Result<Addresses, String> {
+    let explicit = [listen, cluster].into_iter().map(|address| address.ip()).find(|ip| !ip.is_unspecified());
+    let chosen = match explicit {
+        Some(address) => address,
+        None => choose_address(interfaces, earlier)
+            .map(IpAddr::V4)
+            .ok_or_else(|| no_private_address(interfaces, listen.port(), cluster.port()))?,
+    };
+    let fill =
+        |address: SocketAddr| if address.ip().is_unspecified() { (chosen, address.port()).into() } else { address };
+    Ok(Addresses { listen: fill(listen), cluster: fill(cluster) })
+}
+
+/// The advice for a machine without a private address. If there is a public one, it has the lines that use it.
+fn no_private_address(interfaces: &[Interface], listen: u16, cluster: u16) -> String {
+    let Some(Interface { name, address }) = public_address(interfaces) else {
+        return "no private address found on this machine to bind and advertise; \
+                set listen_addr and cluster_addr to one"
+            .to_owned();
+    };
+    format!(
+        "this machine has no private address for the other nodes, only the public one {address} ({name}). To use it, \
+         write these two lines into the file:\nlisten_addr: {address}:{listen}\ncluster_addr: {address}:{cluster}"
+    )
+}
+
 fn is_public(address: Ipv4Addr) -> bool {
     !(address.is_loopback()
         || address.is_link_local()
@@ -117,7 +162,7 @@ fn is_public(address: Ipv4Addr) -> bool {
 
 /// A public address of the machine. It is never chosen without the operator, as that could open the cluster's ports to
 /// the internet by accident.
-pub(super) fn public_address(interfaces: &[Interface]) -> Option<&Interface> {
+fn public_address(interfaces: &[Interface]) -> Option<&Interface> {
     interfaces
         .iter()
         .filter(|interface| !is_virtual(&interface.name) && is_public(interface.address))

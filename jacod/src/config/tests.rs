@@ -95,7 +95,24 @@ fn an_unknown_key_is_named() {
 
 #[test]
 fn all_problems_are_reported_at_once() {
-    assert_eq!(problems("wg_port: 0\nlog_level: loud\nacme_ca: x").len(), 3);
+    let found = problems("advertise_ip: x\nacme_ca: x\nlog_quota: x\nlog_level: loud\nwg_port: 0\ndata_dir: x");
+    let keys = Vec::from_iter(found.iter().map(|problem| problem.split(':').next().unwrap()));
+    assert_eq!(keys, ["data_dir", "wg_port", "log_level", "log_quota", "acme_ca", "advertise_ip"]);
+}
+
+#[test]
+fn a_duration_of_zero_means_the_default() {
+    let config = |text| Config::parse(text, &surroundings()).unwrap();
+    let zero = config("node_status_interval: '0'\ndns: {forwarder_timeout: 0s}");
+    assert_eq!([zero.node_status_interval, zero.dns_forwarder_timeout].map(|value| value.as_secs()), [30, 2]);
+    assert_eq!(zero, config("# no key"));
+}
+
+#[test]
+fn the_host_of_one_address_is_also_that_of_the_other() {
+    let config = Config::parse("cluster_addr: 10.0.0.9:7001", &surroundings()).unwrap();
+    assert_eq!(config.listen_addr, "10.0.0.9:7000".parse().unwrap());
+    assert!(!config.is_address_chosen);
 }
 
 #[test]

@@ -7,11 +7,17 @@ use ipnet::{IpNet, Ipv4Net};
 use jaco_ingress::AccessLogOptions;
 use jaco_types::{Node, PublicName};
 
+use super::LogLevel;
+
 pub(super) fn public_names(texts: &[String]) -> Result<Vec<PublicName>, String> {
     if texts.len() > Node::MAX_PUBLIC_NAMES {
         return Err(format!("{} names are given, and a node has at most {}", texts.len(), Node::MAX_PUBLIC_NAMES));
     }
     texts.iter().map(|text| PublicName::new(text.as_str()).map_err(|error| error.to_string())).collect()
+}
+
+pub(super) fn log_level(text: &str) -> Result<LogLevel, String> {
+    LogLevel::parse(&text.to_ascii_lowercase()).ok_or_else(|| format!("{text:?} is none of debug, info, warn, error"))
 }
 
 pub(super) fn socket_address(text: &str) -> Result<SocketAddr, String> {

@@ -1,0 +1,256 @@
+//! Applies the rules that make a [`Config`] of the keys of `jacod.yaml`.
+//!
+//! Every rule runs, also after another has failed, so that the operator learns of all problems at once. A value is `None`, or an empty
+//! stand-in, if its rule has noted a problem.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use jaco_certificates::check_setting;
+use jaco_types::{AcmeSettings, ClusterMeta, Hostname};
+
+use super::address::{Addresses, Earlier, resolve};
+use super::file::{FORWARDER_TIMEOUT, File, NODE_STATUS_INTERVAL};
+use super::values::{
+    access_log, address_range, check_resources, duration, duration_or_default, host_address, local_address, log_level,
+    network, not_53, pool, port, public_names, quota, socket_address,
+};
+use super::{Config, Surroundings, binds};
+
+/// The configuration, or every problem of the file.
+pub(super) fn check(file: File, surroundings: &Surroundings) -> Result<Config, Vec<String>> {
+    let mut problems = Problems::default();
+    match file.into_config(surroundings, &mut problems) {
+        Some(config) if problems.0.is_empty() => Ok(config),
+        Some(_) | None => Err(problems.0),
+    }
+}
+
+/// Collects problems, each with its key, so that all are reported at once.
+#[derive(Default)]
+struct Problems(Vec<String>);
+
+impl Problems {
+    fn add(&mut self, key: &str, problem: impl std::fmt::Display) {
+        self.0.push(format!("{key}: {problem}"));
+    }
+
+    fn keep<T>(&mut self, key: &str, result: Result<T, String>) -> Option<T> {
+        result.map_err(|problem| self.add(key, problem)).ok()
+    }
+}
+
+/// The sockets of the daemon.
+struct Listeners {
+    /// As in the file, where the host may be unspecified.
+    node: Option<Addresses>,
+    http: Option<SocketAddr>,
+    https: Option<SocketAddr>,
+    metrics: Option<SocketAddr>,
+    wg_port: Option<u16>,
+    dns_port: Option<u16>,
+}
+
+/// The address ranges of the cluster.
+struct Networks {
+    pool: Option<Ipv4Net>,
+    mesh: Option<Ipv4Net>,
+}
+
+/// The limits of time and space.
+struct Limits {
+    node_status_interval: Option<Duration>,
+    node_down_after: Option<Duration>,
+    store_quota: Option<u64>,
+    blob_quota: Option<u64>,
+    log_quota: Option<u64>,
+    log_retention: Option<Duration>,
+}
+
+impl File {
+    fn into_config(self, surroundings: &Surroundings, problems: &mut Problems) -> Option<Config> {
+        let listeners = self.check_listeners(problems);
+        let level_text = surroundings.log_override.as_deref().unwrap_or(&self.log_level);
+        let log_level = problems.keep("log_level", log_level(level_text));
+        let networks = self.check_networks(problems);
+        let limits = self.check_limits(problems);
+        let log_export = self.log_export.as_ref().and_then(|export| problems.keep("log_export", export.check()));
+        let dns_forwarder_timeout = self.check_forwarder_timeout(problems);
+        let dns_forwarders = self.check_forwarders(networks.pool, problems);
+        let daemons_paths = [&self.data_dir, &self.docker_socket, &self.unix_socket];
+        let allowed_binds = problems.keep("allowed_binds", binds::check(&self.allowed_binds, &daemons_paths));
+        problems.keep("resources", check_resources(&self.resources));
+        let default_monitor = self.check_default_monitor(problems);
+        let acme = self.check_acme(problems);
+        let proxies = self.trusted_proxies.iter();
+        let trusted_proxies =
+            proxies.filter_map(|text| problems.keep("trusted_proxies", address_range(text))).collect();
+        let access_log = problems.keep("access_log", access_log(&self.access_log, self.access_log_query));
+        let hostname_text = self.hostname.as_deref().unwrap_or(&surroundings.system_hostname);
+        let hostname = problems.keep("hostname", Hostname::new(hostname_text).map_err(|error| error.to_string()));
+        let public_names = problems.keep("public_names", public_names(&self.public_names));
+        let bound = listeners.node.and_then(|given| {
+            problems.keep("listen_addr", resolve(given, &surroundings.interfaces, Earlier::read(&self.data_dir)))
+        });
+        let advertise_ip =
+            self.advertise_ip.as_deref().and_then(|text| problems.keep("advertise_ip", host_address(text)));
+        Some(Config {
+            data_dir: self.data_dir,
+            listen_addr: bound?.listen,
+            cluster_addr: bound?.cluster,
+            is_address_chosen: listeners.node?.name_no_host(),
+            advertise_ip,
+            public_names: public_names?,
+            unix_socket: self.unix_socket,
+            wg_port: listeners.wg_port?,
+            log_level: log_level?,
+            ipam_pool: networks.pool?,
+            mesh_cidr: networks.mesh?,
+            node_status_interval: limits.node_status_interval?,
+            acme,
+            acme_ca_root: self.acme_ca_root,
+            acme_dns_hook: self.acme_dns_hook,
+            trusted_proxies,
+            access_log: access_log?,
+            mesh_offload: self.mesh_offload,
+            dns_port: listeners.dns_port?,
+            dns_forwarders,
+            dns_forwarder_timeout: dns_forwarder_timeout?,
+            node_down_after: limits.node_down_after?,
+            store_quota: limits.store_quota?,
+            blob_quota: limits.blob_quota?,
+            log_quota: limits.log_quota?,
+            log_retention: limits.log_retention?,
+            log_export,
+            hostname: hostname?,
+            http_addr: listeners.http?,
+            https_addr: listeners.https?,
+            ipv6: self.ipv6,
+            docker_socket: self.docker_socket,
+            allowed_binds: allowed_binds?,
+            resources: self.resources,
+            default_monitor: default_monitor?,
+            metrics_addr: listeners.metrics?,
+            feature_level: jaco_consensus::FEATURE_LEVEL,
+            version: crate::VERSION.to_owned(),
+            certificate_validity: jaco_controlplane::NODE_CERTIFICATE_VALIDITY,
+        })
+    }
+
+    fn check_listeners(&self, problems: &mut Problems) -> Listeners {
+        let listen = problems.keep("listen_addr", socket_address(&self.listen_addr));
+        let cluster = problems.keep("cluster_addr", socket_address(&self.cluster_addr));
+        let http = problems.keep("http_addr", socket_address(&self.http_addr));
+        let https = problems.keep("https_addr", socket_address(&self.https_addr));
+        let metrics = problems.keep("metrics_addr", local_address(&self.metrics_addr));
+        self.check_paths(problems);
+        let node = listen.zip(cluster).map(|(listen, cluster)| Addresses { listen, cluster });
+        if node.is_some_and(|node| node.listen == node.cluster) {
+            problems.add("cluster_addr", "it is the same as listen_addr; give it another port");
+        }
+        let wg_port = problems.keep("wg_port", port(self.wg_port));
+        let dns_port = problems.keep("dns.port", port(self.dns.port).and_then(not_53));
+        Listeners { node, http, https, metrics, wg_port, dns_port }
+    }
+
+    fn check_paths(&self, problems: &mut Problems) {
+        for (key, path) in
+            [("data_dir", &self.data_dir), ("unix_socket", &self.unix_socket), ("docker_socket", &self.docker_socket)]
+        {
+            if !path.is_absolute() {
+                problems.add(key, format!("{:?} is not an absolute path", path.display().to_string()));
+            }
+        }
+    }
+
+    fn check_networks(&self, problems: &mut Problems) -> Networks {
+        let pool = problems.keep("ipam_pool", pool(&self.ipam_pool));
+        let mesh = problems.keep("mesh_cidr", network(&self.mesh_cidr));
+        if let (Some(pool), Some(mesh)) = (pool, mesh)
+            && (pool.contains(&mesh.network()) || mesh.contains(&pool.network()))
+        {
+            problems.add("mesh_cidr", format!("{mesh} overlaps ipam_pool {pool}"));
+        }
+        Networks { pool, mesh }
+    }
+
+    fn check_limits(&self, problems: &mut Problems) -> Limits {
+        let seconds = Duration::from_secs;
+        let interval = duration_or_default(&self.node_status_interval, NODE_STATUS_INTERVAL, seconds(5), seconds(300));
+        let down_after =
+            duration(&self.node_down_after, *ClusterMeta::NODE_DOWN_AFTER.start(), *ClusterMeta::NODE_DOWN_AFTER.end());
+        let retention = duration(&self.log_retention, Duration::from_hours(24), Duration::from_hours(24 * 1000));
+        Limits {
+            node_status_interval: problems.keep("node_status_interval", interval),
+            node_down_after: problems.keep("node_down_after", down_after),
+            store_quota: problems.keep("store_quota", quota(&self.store_quota, 16)),
+            blob_quota: problems.keep("blob_quota", quota(&self.blob_quota, 4096)),
+            log_quota: problems.keep("log_quota", quota(&self.log_quota, 64)),
+            log_retention: problems.keep("log_retention", retention),
+        }
+    }
+
+    fn check_forwarder_timeout(&self, problems: &mut Problems) -> Option<Duration> {
+        let most = Duration::from_secs(60);
+        let timeout = duration_or_default(&self.dns.forwarder_timeout, FORWARDER_TIMEOUT, Duration::ZERO, most);
+        problems.keep("dns.forwarder_timeout", timeout)
+    }
+
+    fn check_default_monitor(&self, problems: &mut Problems) -> Option<Duration> {
+        let monitor = humantime::parse_duration(&self.default_monitor);
+        problems.keep("default_monitor", monitor.map_err(|_| "it is a duration such as 10s".to_owned()))
+    }
+
+    fn check_acme(&self, problems: &mut Problems) -> AcmeSettings {
+        if self.acme_dns_hook.as_ref().is_some_and(|hook| !hook.is_absolute()) {
+            problems.add("acme_dns_hook", "it is not an absolute path");
+        }
+        let read =
+            |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
+        let root =
+            self.acme_ca_root.as_ref().and_then(|path| problems.keep("acme_ca_root", read(path))).unwrap_or_default();
+        let mut checked = |key, value: &str| problems.keep(key, check_setting(key, value)).unwrap_or_default();
+        AcmeSettings {
+            enabled: self.acme_enabled,
+            ca: checked("acme_ca", &self.acme_ca),
+            ca_root: checked("acme_ca_root", &root),
+            email: checked("acme_email", &self.acme_email),
+            skip_staging: self.acme_skip_staging,
+            ..AcmeSettings::default()
+        }
+    }
+
+    fn check_forwarders(&self, pool: Option<Ipv4Net>, problems: &mut Problems) -> Vec<SocketAddr> {
+        let mut forwarders = Vec::new();
+        for text in &self.dns.forwarders {
+            let address =
+                text.parse::<SocketAddr>().ok().or_else(|| text.parse::<IpAddr>().ok().map(|ip| (ip, 53).into()));
+            match address {
+                None => problems.add("dns.forwarders", format!("{text:?} is not `address` or `address:port`")),
+                Some(address) if address.ip() == IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)) => {
+                    problems.add(
+                        "dns.forwarders",
+                        "127.0.0.11 is the engine's resolver inside containers, not one of this host",
+                    );
+                }
+                Some(address) if in_pool(address.ip(), pool) => {
+                    problems.add(
+                        "dns.forwarders",
+                        format!("{} is inside ipam_pool: the cluster would ask itself", address.ip()),
+                    );
+                }
+                Some(address) => forwarders.push(address),
+            }
+        }
+        forwarders
+    }
+}
+
+fn in_pool(address: IpAddr, pool: Option<Ipv4Net>) -> bool {
+    match (address, pool) {
+        (IpAddr::V4(address), Some(pool)) => pool.contains(&address),
+        (IpAddr::V4(_) | IpAddr::V6(_), _) => false,
+    }
+}
