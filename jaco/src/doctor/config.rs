@@ -12,7 +12,7 @@ use ipnet::Ipv4Net;
 use serde::Deserialize;
 use tokio::process::Command;
 
-use super::facts::Listener;
+use super::facts::{FileState, Listener};
 
 /// How long `jacod config` may take. It only reads one file.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -57,22 +57,18 @@ pub struct Configured {
     pub ports: Vec<(Listener, u16)>,
     /// The pool of containers' subnets; `None` when the value is no network.
     pub pool: Option<Ipv4Net>,
-    /// `true` when there is a file, `false` when the defaults are in force, or why the daemon does not start with it.
-    pub file: Result<bool, String>,
+    /// Whether these settings come from a file that the daemon accepts.
+    pub file: FileState,
 }
 
 /// Asks `jacod` for the settings in force. If it refuses the file, the settings are read from the file nevertheless.
 pub async fn read(path: &Path, daemon: &Path) -> Configured {
     let from_file = read_file(path);
-    match ask(path, daemon).await {
-        Some(Ok(text)) => {
-            let present = matches!(from_file.file, Ok(true));
-            parse(&text)
-                .and_then(|file| configured(file, present))
-                .unwrap_or_else(|reason| Configured { file: Err(reason), ..from_file })
-        }
-        Some(Err(reason)) => Configured { file: Err(reason), ..from_file },
-        None => from_file,
+    let Some(answer) = ask(path, daemon).await else { return from_file };
+    let state = if from_file.file == FileState::Present { FileState::Present } else { FileState::Absent };
+    match answer.and_then(|text| configured(parse(&text)?, state)) {
+        Ok(in_force) => in_force,
+        Err(reason) => Configured { file: FileState::Refused(reason), ..from_file },
     }
 }
 
@@ -91,25 +87,18 @@ async fn ask(path: &Path, daemon: &Path) -> Option<Result<String, String>> {
 
 /// Reads the settings from the file. If it is missing or invalid, the defaults are returned.
 fn read_file(path: &Path) -> Configured {
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+    let read = match std::fs::read_to_string(path) {
+        Ok(text) => parse(&text).and_then(|file| configured(file, FileState::Present)),
+        Err(error) if error.kind() == ErrorKind::NotFound => return defaults(),
         Err(error) => Err(error.to_string()),
     };
-    let parsed = text.and_then(|text| match text {
-        None => Ok((File::default(), false)),
-        Some(text) => parse(&text).map(|file| (file, true)),
-    });
-    match parsed.and_then(|(file, present)| configured(file, present)) {
-        Ok(configured) => configured,
-        Err(reason) => Configured { file: Err(reason), ..defaults() },
-    }
+    read.unwrap_or_else(|reason| Configured { file: FileState::Refused(reason), ..defaults() })
 }
 
 fn defaults() -> Configured {
     let File { data_dir, docker_socket, .. } = File::default();
-    let without_ports = Configured { data_dir, docker_socket, ports: Vec::new(), pool: None, file: Ok(false) };
-    configured(File::default(), false).unwrap_or(without_ports)
+    let without_ports = Configured { data_dir, docker_socket, ports: Vec::new(), pool: None, file: FileState::Absent };
+    configured(File::default(), FileState::Absent).unwrap_or(without_ports)
 }
 
 fn parse(text: &str) -> Result<File, String> {
@@ -119,7 +108,7 @@ fn parse(text: &str) -> Result<File, String> {
     serde_saphyr::from_str(text).map_err(|error| error.to_string())
 }
 
-fn configured(file: File, present: bool) -> Result<Configured, String> {
+fn configured(file: File, state: FileState) -> Result<Configured, String> {
     let addresses = [
         (Listener::Http, &file.http_addr),
         (Listener::Https, &file.https_addr),
@@ -135,7 +124,7 @@ fn configured(file: File, present: bool) -> Result<Configured, String> {
         })
         .collect::<Result<Vec<_>, _>>()?;
     let pool = file.ipam_pool.parse().ok();
-    Ok(Configured { data_dir: file.data_dir, docker_socket: file.docker_socket, ports, pool, file: Ok(present) })
+    Ok(Configured { data_dir: file.data_dir, docker_socket: file.docker_socket, ports, pool, file: state })
 }
 
 #[cfg(test)]
@@ -164,21 +153,25 @@ mod tests {
         std::fs::write(&path, "ipam_pool: 10.9.0.0/16\nhttp_addr: 127.0.0.1:8080\n").unwrap();
         let says = program(folder.path(), "echo '# ipam_pool: of the cluster'; echo 'ipam_pool: 10.8.0.0/16'");
         let found = read(&path, &says).await;
-        assert_eq!((found.pool, found.file), ("10.8.0.0/16".parse().ok(), Ok(true)));
+        assert_eq!((found.pool, found.file), ("10.8.0.0/16".parse().ok(), FileState::Present));
 
         let refuses = program(folder.path(), "echo 'jacod: listen_addr: no private address' >&2; exit 1");
         let found = read(&path, &refuses).await;
         assert_eq!((found.pool, found.ports[0].1), ("10.9.0.0/16".parse().ok(), 8080), "as in the file");
-        assert_eq!(found.file, Err("listen_addr: no private address".to_owned()));
+        assert_eq!(found.file, FileState::Refused("listen_addr: no private address".to_owned()));
 
         let found = read(&path, Path::new("/nonexistent/jacod")).await;
-        assert_eq!((found.pool, found.file), ("10.9.0.0/16".parse().ok(), Ok(true)), "there is no program yet");
+        assert_eq!(
+            (found.pool, found.file),
+            ("10.9.0.0/16".parse().ok(), FileState::Present),
+            "there is no program yet"
+        );
     }
 
     #[test]
     fn paths_and_ports_come_from_the_daemons_file() {
         let found = of("data_dir: /srv/jaco\nhttp_addr: 127.0.0.1:8080\nlisten_addr: '[::]:9000'\nwg_port: 1\n");
-        assert_eq!((found.data_dir, found.file), ("/srv/jaco".into(), Ok(true)));
+        assert_eq!((found.data_dir, found.file), ("/srv/jaco".into(), FileState::Present));
         assert_eq!(found.docker_socket, PathBuf::from("/var/run/docker.sock"), "not in the file");
         let numbers: Vec<u16> = found.ports.iter().map(|(_, number)| *number).collect();
         assert_eq!(numbers, [8080, 443, 9000, 7001, 7002]);
@@ -187,16 +180,19 @@ mod tests {
     #[test]
     fn without_a_file_or_with_an_empty_one_the_defaults_are_used() {
         let none = read_file(Path::new("/nonexistent/jacod.yaml"));
-        assert_eq!((none.file.clone(), none.ports.len()), (Ok(false), 5));
+        assert_eq!((none.file.clone(), none.ports.len()), (FileState::Absent, 5));
         let empty = of("# nothing\n\n");
-        assert_eq!((empty.data_dir, empty.ports, empty.file), (none.data_dir, none.ports, Ok(true)));
+        assert_eq!((empty.data_dir, empty.ports, empty.file), (none.data_dir, none.ports, FileState::Present));
     }
 
     #[test]
     fn an_invalid_file_is_reported_and_the_defaults_are_used() {
         for (text, expected) in [("http_addr: eighty\n", "http_addr"), ("data_dir: [\n", ""), ("[]\n", "")] {
             let found = of(text);
-            assert!(found.file.as_ref().is_err_and(|reason| reason.contains(expected)), "{text}: {found:?}");
+            assert!(
+                matches!(&found.file, FileState::Refused(reason) if reason.contains(expected)),
+                "{text}: {found:?}"
+            );
             assert_eq!(found.ports, defaults().ports);
         }
     }

@@ -89,7 +89,10 @@ fn unsuitable(version: &Value, info: &Value) -> Option<Engine> {
     if components.any(|component| component["Name"].as_str().is_some_and(|name| name.starts_with("Podman"))) {
         return Some(Engine::Podman);
     }
-    info["DockerRootDir"].as_str().is_some_and(|root| root.starts_with("/var/snap/")).then_some(Engine::Snap)
+    if info["DockerRootDir"].as_str().is_some_and(|root| root.starts_with("/var/snap/")) {
+        return Some(Engine::Snap);
+    }
+    None
 }
 
 /// Whether `docker` on this machine is the script with which Podman imitates it.

@@ -3,7 +3,9 @@
 use jaco_types::size_text;
 use std::time::Duration;
 
-use super::facts::{AppArmor, Cgroup, Clock, Config, Engine, Facts, Holder, Listener, LiveRestore, Port, Space, Sync};
+use super::facts::{
+    AppArmor, Cgroup, Clock, Config, Engine, Facts, FileState, Holder, Listener, LiveRestore, Port, Space, Sync,
+};
 use super::report::{Check, Severity};
 use super::{installation, pool};
 
@@ -42,11 +44,14 @@ fn bad(name: &str, result: Severity, details: impl Into<String>, fix: impl Into<
 }
 
 fn config(config: &Config) -> Check {
-    let (name, path) = ("config", config.path.display());
+    let name = "config";
+    let path = config.path.display();
     match &config.file {
-        Ok(true) => ok(name, path.to_string()),
-        Ok(false) => ok(name, format!("there is no {path}: the defaults are in force")),
-        Err(reason) => bad(name, Severity::Missing, format!("jacod does not start with {path}"), reason.as_str()),
+        FileState::Present => ok(name, path.to_string()),
+        FileState::Absent => ok(name, format!("there is no {path}: the defaults are in force")),
+        FileState::Refused(reason) => {
+            bad(name, Severity::Missing, format!("jacod does not start with {path}"), reason.as_str())
+        }
     }
 }
 
@@ -152,7 +157,8 @@ fn port(port: &Port, config: &Config) -> Check {
         Listener::Http | Listener::Https => Severity::Missing,
         Listener::Api | Listener::Cluster | Listener::Metrics => Severity::Warning,
     };
-    let (key, purpose) = (port.listener.key(), port.listener.purpose());
+    let key = port.listener.key();
+    let purpose = port.listener.purpose();
     let fix = format!("stop what holds it, or set {key} in {} ({purpose})", config.path.display());
     match &port.holder {
         Holder::Nobody => ok(&name, "free"),

@@ -121,8 +121,17 @@ pub enum Cgroup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     pub path: PathBuf,
-    /// Whether the file exists, or the daemon's own message why it does not start with the file.
-    pub file: Result<bool, String>,
+    pub file: FileState,
+}
+
+/// The state of the daemon's configuration file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FileState {
+    Present,
+    /// The defaults are in force.
+    Absent,
+    /// The daemon does not start with it, for this reason.
+    Refused(String),
 }
 
 /// The purposes of the daemon's TCP ports.

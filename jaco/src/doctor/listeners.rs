@@ -34,8 +34,8 @@ fn listening(table: &str) -> Vec<(u16, u64)> {
 
 fn listening_line(line: &str) -> Option<(u16, u64)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
-    let (local, state, inode) = (fields.get(1)?, fields.get(3)?, fields.get(9)?);
-    if *state != LISTEN {
+    let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+    if state != LISTEN {
         return None;
     }
     let (_, port) = local.rsplit_once(':')?;

@@ -45,7 +45,8 @@ pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: boo
 }
 
 fn path(path: &MeshPath) -> Check {
-    let (name, host) = (format!("mesh {}", path.hostname), &path.hostname);
+    let host = &path.hostname;
+    let name = format!("mesh {host}");
     match path.mtu {
         Some(mtu) => {
             let speed =

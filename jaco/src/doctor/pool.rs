@@ -67,11 +67,12 @@ fn free_pool(taken: &[Taken]) -> Option<Ipv4Net> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::doctor::facts::FileState;
 
     fn checked(taken: &[(&str, User)]) -> Check {
         let taken = taken.iter().map(|(network, by)| Taken { network: network.parse().unwrap(), by: by.clone() });
         let addresses = Addresses { pool: "10.244.0.0/16".parse().ok(), taken: taken.collect() };
-        check(&addresses, &Config { path: "/etc/jaco/jacod.yaml".into(), file: Ok(true) })
+        check(&addresses, &Config { path: "/etc/jaco/jacod.yaml".into(), file: FileState::Present })
     }
 
     #[test]

@@ -22,14 +22,14 @@ fn parse(table: &str) -> Vec<Taken> {
 
 fn parse_line(line: &str) -> Option<Taken> {
     let fields: Vec<&str> = line.split_whitespace().collect();
-    let (interface, destination, flags, mask) = (fields.first()?, fields.get(1)?, fields.get(3)?, fields.get(7)?);
+    let [interface, destination, _, flags, _, _, _, mask, ..] = fields[..] else { return None };
     if u32::from_str_radix(flags, 16).ok()? & (UP | REJECT) != UP {
         return None;
     }
     // In the byte order of the machine.
     let address = |text: &str| u32::from_str_radix(text, 16).ok().map(|number| Ipv4Addr::from(number.to_ne_bytes()));
     let network = Ipv4Net::with_netmask(address(destination)?, address(mask)?).ok()?;
-    Some(Taken { network, by: User::Route((*interface).to_owned()) })
+    Some(Taken { network, by: User::Route(interface.to_owned()) })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ fn engine(api: &str, live_restore: LiveRestore) -> Engine {
 
 fn healthy() -> Facts {
     Facts {
-        config: Config { path: "/etc/jaco/jacod.yaml".into(), file: Ok(true) },
+        config: Config { path: "/etc/jaco/jacod.yaml".into(), file: FileState::Present },
         engine: engine("1.41", LiveRestore::On),
         apparmor: AppArmor { in_kernel: false, has_parser: false },
         cgroup: Cgroup::V2,
@@ -45,7 +45,7 @@ fn healthy() -> Facts {
 }
 
 /// Changes the facts and returns the result of the check `name`. Every other check must stay OK.
-fn verdict(name: &str, change: impl FnOnce(&mut Facts)) -> Severity {
+fn severity_of(name: &str, change: impl FnOnce(&mut Facts)) -> Severity {
     let mut facts = healthy();
     change(&mut facts);
     let checks = evaluate(&facts);
@@ -69,10 +69,10 @@ fn a_healthy_machine_is_all_ok() {
 
 #[test]
 fn an_install_of_the_programs_alone_is_told_what_it_lacks() {
-    assert_eq!(verdict("jacod", |facts| facts.installation.has_daemon = false), Severity::Warning);
-    assert_eq!(verdict("service", |facts| facts.installation.has_systemd = false), Severity::Warning);
-    assert_eq!(verdict("service", |facts| facts.installation.has_user = false), Severity::Warning);
-    assert_eq!(verdict("service", |facts| facts.installation.is_member = true), Severity::Warning);
+    assert_eq!(severity_of("jacod", |facts| facts.installation.has_daemon = false), Severity::Warning);
+    assert_eq!(severity_of("service", |facts| facts.installation.has_systemd = false), Severity::Warning);
+    assert_eq!(severity_of("service", |facts| facts.installation.has_user = false), Severity::Warning);
+    assert_eq!(severity_of("service", |facts| facts.installation.is_member = true), Severity::Warning);
 
     let mut facts = healthy();
     facts.installation.missing_units = vec!["jaco.service", "jaco.socket"];
@@ -91,16 +91,20 @@ fn without_a_fitting_engine_nothing_works() {
         engine("x", LiveRestore::On),
     ];
     for engine in engines {
-        assert_eq!(verdict("engine", |facts| facts.engine = engine), Severity::Missing);
+        assert_eq!(severity_of("engine", |facts| facts.engine = engine), Severity::Missing);
     }
-    assert_eq!(verdict("engine", |facts| facts.engine = engine("1.52", LiveRestore::On)), Severity::Ok);
+    assert_eq!(severity_of("engine", |facts| facts.engine = engine("1.52", LiveRestore::On)), Severity::Ok);
 }
 
 #[test]
 fn an_engine_whose_restart_stops_containers_is_a_warning() {
     let set = |found| move |facts: &mut Facts| facts.engine = engine("1.41", found);
-    assert_eq!(verdict("live-restore", set(LiveRestore::Off)), Severity::Warning);
-    assert_eq!(verdict("live-restore", set(LiveRestore::Swarm)), Severity::Ok, "the engine would not start with it");
+    assert_eq!(severity_of("live-restore", set(LiveRestore::Off)), Severity::Warning);
+    assert_eq!(
+        severity_of("live-restore", set(LiveRestore::Swarm)),
+        Severity::Ok,
+        "the engine would not start with it"
+    );
     let mut facts = healthy();
     set(LiveRestore::Unknown)(&mut facts);
     assert!(evaluate(&facts).iter().all(|check| check.name != "live-restore"));
@@ -110,7 +114,7 @@ fn an_engine_whose_restart_stops_containers_is_a_warning() {
 fn the_daemons_message_about_an_invalid_file_is_printed_whole() {
     let mut facts = healthy();
     let reason = "listen_addr: no private address. Write these two lines:\nlisten_addr: 203.0.113.5:7000\ncluster_addr: 203.0.113.5:7001";
-    facts.config.file = Err(reason.into());
+    facts.config.file = FileState::Refused(reason.into());
     let text = Report::new(evaluate(&facts)).table();
     assert!(text.contains("\nlisten_addr: 203.0.113.5:7000\ncluster_addr: 203.0.113.5:7001\n"), "{text}");
 }
@@ -118,16 +122,16 @@ fn the_daemons_message_about_an_invalid_file_is_printed_whole() {
 #[test]
 fn apparmor_needs_its_parser_only_where_the_kernel_has_it() {
     let set = |in_kernel, has_parser| move |facts: &mut Facts| facts.apparmor = AppArmor { in_kernel, has_parser };
-    assert_eq!(verdict("apparmor", set(true, false)), Severity::Missing);
-    assert_eq!(verdict("apparmor", set(true, true)), Severity::Ok);
+    assert_eq!(severity_of("apparmor", set(true, false)), Severity::Missing);
+    assert_eq!(severity_of("apparmor", set(true, true)), Severity::Ok);
 }
 
 #[test]
 fn every_kind_of_cgroup_will_do() {
     for cgroup in [Cgroup::V1, Cgroup::V2, Cgroup::Hybrid] {
-        assert_eq!(verdict("cgroup", |facts| facts.cgroup = cgroup), Severity::Ok);
+        assert_eq!(severity_of("cgroup", |facts| facts.cgroup = cgroup), Severity::Ok);
     }
-    assert_eq!(verdict("cgroup", |facts| facts.cgroup = Cgroup::Absent), Severity::Missing);
+    assert_eq!(severity_of("cgroup", |facts| facts.cgroup = Cgroup::Absent), Severity::Missing);
 }
 
 #[test]
@@ -136,12 +140,12 @@ fn ports_are_free_or_our_own() {
         let holder = Holder::Processes(name.split(' ').map(str::to_owned).collect());
         move |facts: &mut Facts| facts.ports[index].holder = holder
     };
-    assert_eq!(verdict("port 80", held(0, "jacod")), Severity::Ok);
-    assert_eq!(verdict("port 80", held(0, "jacod systemd")), Severity::Ok, "systemd keeps it for the next start");
-    assert_eq!(verdict("port 80", held(0, "systemd")), Severity::Missing);
-    assert_eq!(verdict("port 80", held(0, "nginx")), Severity::Missing);
-    assert_eq!(verdict("port 443", held(1, "nginx")), Severity::Missing);
-    assert_eq!(verdict("port 7001", |facts| facts.ports[3].holder = Holder::Somebody), Severity::Warning);
+    assert_eq!(severity_of("port 80", held(0, "jacod")), Severity::Ok);
+    assert_eq!(severity_of("port 80", held(0, "jacod systemd")), Severity::Ok, "systemd keeps it for the next start");
+    assert_eq!(severity_of("port 80", held(0, "systemd")), Severity::Missing);
+    assert_eq!(severity_of("port 80", held(0, "nginx")), Severity::Missing);
+    assert_eq!(severity_of("port 443", held(1, "nginx")), Severity::Missing);
+    assert_eq!(severity_of("port 7001", |facts| facts.ports[3].holder = Holder::Somebody), Severity::Warning);
 }
 
 #[test]
@@ -150,33 +154,33 @@ fn a_port_is_judged_by_what_it_is_for_and_not_by_its_number() {
         facts.ports[0].number = 8080;
         facts.ports[0].holder = Holder::Processes(vec!["nginx".to_owned()]);
     };
-    assert_eq!(verdict("port 8080", moved), Severity::Missing);
-    assert_eq!(verdict("config", |facts| facts.config.file = Err("no".into())), Severity::Missing);
-    assert_eq!(verdict("config", |facts| facts.config.file = Ok(false)), Severity::Ok);
+    assert_eq!(severity_of("port 8080", moved), Severity::Missing);
+    assert_eq!(severity_of("config", |facts| facts.config.file = FileState::Refused("no".into())), Severity::Missing);
+    assert_eq!(severity_of("config", |facts| facts.config.file = FileState::Absent), Severity::Ok);
 }
 
 #[test]
 fn slow_or_small_disks_are_reported() {
     let slow = Sync { directory: "/d".into(), median: Duration::from_millis(30), worst: Duration::from_millis(90) };
-    assert_eq!(verdict("fsync", |facts| facts.sync = Ok(slow)), Severity::Warning);
-    assert_eq!(verdict("fsync", |facts| facts.sync = Err("denied".into())), Severity::Warning);
+    assert_eq!(severity_of("fsync", |facts| facts.sync = Ok(slow)), Severity::Warning);
+    assert_eq!(severity_of("fsync", |facts| facts.sync = Err("denied".into())), Severity::Warning);
     let space = |available| {
         move |facts: &mut Facts| facts.space = Ok(Space { directory: "/d".into(), available, total: 1 << 40 })
     };
-    assert_eq!(verdict("disk space", space(1 << 20)), Severity::Missing);
-    assert_eq!(verdict("disk space", space(1 << 30)), Severity::Warning);
+    assert_eq!(severity_of("disk space", space(1 << 20)), Severity::Missing);
+    assert_eq!(severity_of("disk space", space(1 << 30)), Severity::Warning);
 }
 
 #[test]
 fn clock_tun_nft_and_buildx_are_warnings() {
     let clock =
         |synchronized, before_build| move |facts: &mut Facts| facts.clock = Clock { synchronized, before_build };
-    assert_eq!(verdict("clock", clock(Some(false), false)), Severity::Warning);
-    assert_eq!(verdict("clock", clock(None, false)), Severity::Warning);
-    assert_eq!(verdict("clock", clock(Some(true), true)), Severity::Warning);
-    assert_eq!(verdict("tun", |facts| facts.tun = false), Severity::Warning);
-    assert_eq!(verdict("nft", |facts| facts.nft = false), Severity::Warning);
-    assert_eq!(verdict("builds", |facts| facts.can_build = false), Severity::Warning);
+    assert_eq!(severity_of("clock", clock(Some(false), false)), Severity::Warning);
+    assert_eq!(severity_of("clock", clock(None, false)), Severity::Warning);
+    assert_eq!(severity_of("clock", clock(Some(true), true)), Severity::Warning);
+    assert_eq!(severity_of("tun", |facts| facts.tun = false), Severity::Warning);
+    assert_eq!(severity_of("nft", |facts| facts.nft = false), Severity::Warning);
+    assert_eq!(severity_of("builds", |facts| facts.can_build = false), Severity::Warning);
 }
 
 #[test]
