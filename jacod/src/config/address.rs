@@ -45,11 +45,13 @@ impl Earlier {
     /// Notes the address for the next start, with the others that the machine has beside it. A [stopgap](is_stopgap) is not noted.
     pub(crate) fn keep(data_dir: &Path, address: Ipv4Addr, interfaces: &[Interface]) -> std::io::Result<()> {
         let others = usable(interfaces).map(|other| other.address).filter(|other| *other != address);
-        let (before, all) = (noted(data_dir), Vec::from_iter([address].into_iter().chain(others)));
-        if all == before || interfaces.iter().any(|own| own.address == address && is_stopgap(data_dir, own)) {
+        let all = Vec::from_iter([address].into_iter().chain(others));
+        let is_noted = all == noted(data_dir);
+        if is_noted || interfaces.iter().any(|own| own.address == address && is_stopgap(data_dir, own)) {
             return Ok(());
         }
-        let (path, new) = (address_file(data_dir), address_file(data_dir).with_extension("new"));
+        let path = address_file(data_dir);
+        let new = path.with_extension("new");
         std::fs::write(&new, String::from_iter(all.iter().map(|address| format!("{address}\n"))))?;
         std::fs::File::open(&new)?.sync_all()?;
         std::fs::rename(new, path)
@@ -67,9 +69,11 @@ fn noted(data_dir: &Path) -> Vec<Ipv4Addr> {
 
 /// Whether an address is no successor of the node's own, but only what is left while that is away, as during a late lease.
 pub(crate) fn is_stopgap(data_dir: &Path, interface: &Interface) -> bool {
-    noted(data_dir).split_first().is_some_and(|(own, beside)| {
-        *own != interface.address && (beside.contains(&interface.address) || is_host_bridge(&interface.name))
-    })
+    let noted = noted(data_dir);
+    let Some((own, beside)) = noted.split_first() else { return false };
+    let is_another = *own != interface.address;
+    let was_there_before = beside.contains(&interface.address);
+    is_another && (was_there_before || is_host_bridge(&interface.name))
 }
 
 fn is_host_bridge(name: &str) -> bool {

@@ -31,6 +31,5 @@ pub(super) fn check(paths: &[String], kept: &[&PathBuf]) -> Result<BTreeSet<Stri
 }
 
 fn overlaps(left: &str, right: &str) -> bool {
-    let (left, right) = (Path::new(left), Path::new(right));
-    left.starts_with(right) || right.starts_with(left)
+    Path::new(left).starts_with(right) || Path::new(right).starts_with(left)
 }

@@ -68,11 +68,16 @@ pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta, acme: Option<&AcmeSet
 impl Config {
     /// Keeps the copy current until the store stops, and logs where the file disagrees with the cluster.
     pub(crate) async fn follow_cluster(&self, store: &dyn Store) {
-        let (mut watcher, mut seen) = (store.watch(WatchFrom::Now), None);
+        let mut watcher = store.watch(WatchFrom::Now);
+        let mut seen = None;
         while watcher.next().await.is_some() {
             let view = store.view();
             let versions = (view.version::<ClusterMeta>(CLUSTER_KEY), view.version::<AcmeSettings>(CLUSTER_KEY));
-            let Some(cluster) = view.cluster().filter(|_| seen.replace(versions) != Some(versions)) else { continue };
+            let Some(cluster) = view.cluster() else { continue };
+            if seen == Some(versions) {
+                continue;
+            }
+            seen = Some(versions);
             let acme = view.get(CLUSTER_KEY);
             for disagreement in [self.disagreements(cluster), self.acme_disagreements(cluster, acme)].concat() {
                 tracing::warn!(%disagreement, "jacod.yaml is not followed: the cluster has its own value");

@@ -54,12 +54,13 @@ pub(super) fn pool(text: &str) -> Result<Ipv4Net, String> {
 
 /// Checks the generic resources of this node.
 pub(super) fn check_resources(resources: &jaco_types::Amounts) -> Result<(), String> {
-    use jaco_types::Node;
     let is_valid =
         resources.len() <= Node::MAX_GENERIC_RESOURCES && resources.keys().all(|name| Node::is_resource_name(name));
-    is_valid.then_some(()).ok_or_else(|| {
-        format!("it has up to {} names such as `gpu`; `cpus` and `memory` are measured", Node::MAX_GENERIC_RESOURCES)
-    })
+    if !is_valid {
+        let most = Node::MAX_GENERIC_RESOURCES;
+        return Err(format!("it has up to {most} names such as `gpu`; `cpus` and `memory` are measured"));
+    }
+    Ok(())
 }
 
 /// A size in whole MiB, as nothing finer is of use: `256MiB`, `2GiB`.
