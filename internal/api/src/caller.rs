@@ -12,7 +12,7 @@ pub(crate) const LOCAL: &str = "local";
 
 /// The other end of a connection to the control socket.
 #[derive(Debug, Clone)]
-pub(crate) struct Peer {
+pub(crate) struct SocketClient {
     /// Whether the kernel has identified its process.
     pub(crate) has_credentials: bool,
     /// The limit of connections, if this one is over it. Its calls are then refused with this number.

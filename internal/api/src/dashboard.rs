@@ -15,8 +15,8 @@ use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt};
 
 use crate::access::authorizer::Authorizer;
-use crate::caller::{LoginCookie, Peer};
-use crate::connections::tls_listener::TlsPeer;
+use crate::caller::{LoginCookie, SocketClient};
+use crate::connections::tls_listener::TlsClient;
 
 /// Stands behind the authorizer, and passes calls on to the gRPC services.
 #[derive(Clone)]
@@ -71,8 +71,8 @@ where
 
 /// Gives a call the connection, the cookie and the token of a request.
 fn with_credentials_of(request: &Request<Body>) -> impl Fn(Request<Body>) -> Request<Body> + Clone + use<> {
-    let socket = request.extensions().get::<Peer>().cloned();
-    let tls = request.extensions().get::<TlsPeer>().cloned();
+    let socket = request.extensions().get::<SocketClient>().cloned();
+    let tls = request.extensions().get::<TlsClient>().cloned();
     let cookie = request.extensions().get::<LoginCookie>().copied();
     let token = request.headers().get(header::AUTHORIZATION).cloned();
     move |mut call| {

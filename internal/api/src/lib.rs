@@ -2,7 +2,7 @@
 //!
 //! - Handlers hold no policy. [`Api`] has what they need; the rest of the daemon comes in through the traits of [`daemon`].
 //! - [`serve`] answers on a listener until it is stopped, then gives running calls some time to finish.
-//! - [`access::authorizer`] identifies and authorises every caller before a handler runs, by the table in [`access`].
+//! - [`access::authorizer`] identifies and authorises every caller before a handler runs, by the table in [`access::calls`].
 //! - Every error leaves as the same typed status ([`jaco_proto::to_status`]).
 
 mod access;
@@ -76,7 +76,7 @@ use tonic::Status;
 use access::call_limits::CallLimits;
 use replica_reports::KeptReports;
 
-pub use access::authorizer::CUT_OFF_AFTER;
+pub use access::majority::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{

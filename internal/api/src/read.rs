@@ -8,7 +8,7 @@ use jaco_types::{Deployment, DeploymentRevision, Domain, ErrorCode, UserError};
 use tonic::Status;
 
 use crate::Api;
-use crate::access::authorizer::stale_ms;
+use crate::access::majority::stale_ms;
 use crate::caller::Identity;
 use crate::redact::{self, Reader};
 use crate::render::{self, ReplicaFilter};

@@ -42,7 +42,7 @@ use tonic::transport::server::Connected;
 
 use crate::Api;
 use crate::access::authorizer::Authorizer;
-use crate::caller::Peer;
+use crate::caller::SocketClient;
 use crate::connections::closing::ClosingConnection;
 use crate::connections::tls_listener::{self, PortLimits};
 use crate::dashboard::Dashboard;
@@ -251,10 +251,10 @@ struct ControlConnection {
 }
 
 impl Connected for ControlConnection {
-    type ConnectInfo = Peer;
+    type ConnectInfo = SocketClient;
 
-    fn connect_info(&self) -> Peer {
-        Peer { has_credentials: self.stream.peer_cred().is_ok(), over_limit: self.over_limit }
+    fn connect_info(&self) -> SocketClient {
+        SocketClient { has_credentials: self.stream.peer_cred().is_ok(), over_limit: self.over_limit }
     }
 }
 

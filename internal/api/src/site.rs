@@ -23,7 +23,7 @@ use tower::{Layer, ServiceExt};
 
 use crate::access::authorizer::Authorizer;
 use crate::caller::LoginCookie;
-use crate::connections::tls_listener::TlsPeer;
+use crate::connections::tls_listener::TlsClient;
 use crate::dashboard::Dashboard;
 use crate::{Api, logins, serve};
 use gate::{COOKIE, Wish};
@@ -50,7 +50,7 @@ impl Site {
     /// The gRPC API as a client has it that has come through the ingress with this `Authorization`.
     pub fn services_for(&self, authorization: HeaderValue, client: IpAddr) -> jaco_client::OwnServices {
         let with_credentials = move |mut call: Request<Body>| {
-            call.extensions_mut().insert(peer_at(client));
+            call.extensions_mut().insert(client_at(client));
             call.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
             call
         };
@@ -78,7 +78,7 @@ impl Site {
     }
 
     async fn pass_on(&self, mut request: Request<Bytes>, client: IpAddr) -> Response<Body> {
-        request.extensions_mut().insert(peer_at(client));
+        request.extensions_mut().insert(client_at(client));
         let dashboard = Dashboard::new(self.authorizer.clone()).layer(self.services.clone());
         let request = request.map(|body| Body::new(Full::new(body)));
         let answer: Result<_, Infallible> = self.authorizer.layer(dashboard).oneshot(request).await;
@@ -130,8 +130,8 @@ impl Site {
     }
 }
 
-fn peer_at(address: IpAddr) -> TlsPeer {
-    TlsPeer { identity: Arc::new(PeerIdentity::None), address, usage: None }
+fn client_at(address: IpAddr) -> TlsClient {
+    TlsClient { identity: Arc::new(PeerIdentity::None), address, usage: None }
 }
 
 fn with_cookie(mut answer: Response<Body>, value: &str, seconds: u64) -> Response<Body> {

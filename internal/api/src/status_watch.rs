@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
 use crate::Api;
-use crate::access::authorizer::stale_ms;
+use crate::access::majority::stale_ms;
 use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
 use crate::limits::shares::Share;

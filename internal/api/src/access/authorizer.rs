@@ -6,59 +6,46 @@
 //! - The caller of an open stream is judged again when the record of an operator or a node changes, every minute (certificates expire),
 //!   and when this node has had no leader for five seconds (it may have missed a revocation).
 //! - Streams on the control socket are exempt: access to it depends on file permissions, which the cluster does not revoke.
-//! - A node that has been without a majority for five seconds refuses calls that need one at once, with `quorum_lost`, and marks every read
-//!   as possibly old. Before that there may just be an election: such calls fail with `no_leader`, and clients try again.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::{HeaderMap, header};
-use jaco_identity::{OperatorToken, PeerIdentity};
-use jaco_proto::{STALE_HEADER, from_status, to_status};
-use jaco_state::{Clock, Leadership, ProposeError, Store, SystemClock, WatchFrom};
-use jaco_types::{ErrorCode, Part, TRACE_TARGET, UserError};
+use jaco_proto::to_status;
+use jaco_state::{Clock, Store, SystemClock, WatchFrom};
+use jaco_types::{ErrorCode, Part, UserError};
 use tonic::Status;
 use tonic::body::Body;
-use tower::{Layer, Service};
-use tracing::Instrument;
 
 use crate::access::call_limits::{CallLimits, CallPermit};
+use crate::access::calls::{self, Need, Rule};
+use crate::access::credentials::Credentials;
+use crate::access::identify::identify;
+use crate::access::majority::Majority;
 use crate::access::open_answer::{OpenAnswer, OpenStreams};
+use crate::access::permit::{is_answered_without_leader, is_served_by_copy, permit, permit_limited};
 use crate::access::token_index::TokenIndex;
-use crate::access::{self, Credentials, Need, Rule};
-use crate::caller::{Caller, LoginCookie, Peer};
-use crate::connections::tls_listener::TlsPeer;
+use crate::caller::Caller;
+use crate::connections::tls_listener::TlsClient;
 use crate::daemon::Consensus;
 use crate::limits::Limits;
-use crate::scrape::{self, Page};
+use crate::scrape::Page;
 
-/// How long a node may have no contact with a majority before it counts as cut off: no election takes longer. Until then operators'
-/// streams go on, and no read is marked as old.
-pub const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// How often the authorizer checks whether there is a leader.
 const LEADER_CHECK: Duration = Duration::from_secs(1);
 /// How often open streams are judged again even when nothing has changed.
 const RECHECK: Duration = Duration::from_secs(60);
 
-/// How long this node has been cut off, milliseconds; `None` when it is not. What it reads may then be old.
-pub(crate) fn stale_ms(consensus: &dyn Consensus) -> Option<u64> {
-    let silence = consensus.since_majority();
-    (silence > CUT_OFF_AFTER).then(|| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX))
-}
-
 /// The authorizer of one listener. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Authorizer {
     inner: Arc<Inner>,
-    call_limits: Arc<CallLimits>,
+    pub(super) call_limits: Arc<CallLimits>,
 }
 
 struct Inner {
     store: Arc<dyn Store>,
     consensus: Arc<dyn Consensus>,
+    majority: Majority,
     clock: Arc<dyn Clock>,
     tokens: TokenIndex,
     streams: OpenStreams,
@@ -69,8 +56,9 @@ struct Inner {
 pub(crate) struct Authorized {
     pub(crate) caller: Caller,
     credentials: Credentials,
-    rule: Rule,
+    pub(super) rule: Rule,
     need: Need,
+    streams_answer: bool,
 }
 
 impl Authorizer {
@@ -83,7 +71,9 @@ impl Authorizer {
         consensus: Arc<dyn Consensus>,
         clock: Arc<dyn Clock>,
     ) -> Authorizer {
-        let inner = Inner { store, consensus, clock, tokens: TokenIndex::default(), streams: OpenStreams::default() };
+        let majority = Majority { store: Arc::clone(&store), consensus: Arc::clone(&consensus) };
+        let inner =
+            Inner { store, consensus, majority, clock, tokens: TokenIndex::default(), streams: OpenStreams::default() };
         Authorizer { inner: Arc::new(inner), call_limits: Arc::new(CallLimits::new(&Limits::default())) }
     }
 
@@ -104,7 +94,7 @@ impl Authorizer {
                     Some(event) => event.wakes(Part::Access),
                 },
                 _ = minute.tick() => true,
-                _ = second.tick() => self.is_cut_off(),
+                _ = second.tick() => self.inner.majority.is_cut_off(),
             };
             if again {
                 self.inner.streams.all().iter().for_each(|stream| self.recheck(stream));
@@ -112,134 +102,109 @@ impl Authorizer {
         }
     }
 
-    fn knows_leader(&self) -> bool {
-        match self.inner.store.leadership() {
-            Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
-            Leadership::Follower { leader: None } => false,
-        }
-    }
-
-    /// Whether there is a leader, and this node had contact with a majority a moment ago. Both are needed: a node that is cut off goes on
-    /// naming the leader that it followed last.
-    fn has_leader(&self) -> bool {
-        self.knows_leader() && !self.is_cut_off()
-    }
-
-    fn is_cut_off(&self) -> bool {
-        stale_ms(&*self.inner.consensus).is_some()
-    }
-
     /// Judges a call before its handler sees it.
     pub(crate) fn authorize<B>(&self, request: &http::Request<B>) -> Result<Authorized, Status> {
         let path = request.uri().path();
         let is_page = Page::of(request).is_some() || jaco_web::serves(path);
-        let rule = access::rule(path).or(is_page.then_some(Rule::Read));
-        let rule = rule.ok_or_else(|| Status::unimplemented(format!("there is no call {path}")))?;
-        let need = access::need(path, rule);
-        let judged = credentials(request).and_then(|credentials| {
-            let caller = self.judge(&credentials, rule)?;
-            access::permit_limited(path, &caller)?;
-            if let Some(original) =
-                self.inner.consensus.original().filter(|_| !access::is_served_by_copy(path, &caller))
-            {
-                return Err(crate::marks::is_copy(&original));
-            }
-            self.check_majority(need)?;
-            Ok(Authorized { caller, credentials, rule, need })
-        });
-        judged.map_err(|error| {
-            let from = request.extensions().get::<TlsPeer>().map(|peer| peer.address);
+        let rule = match calls::rule(path) {
+            Some(rule) => rule,
+            None if is_page => Rule::Read,
+            None => return Err(Status::unimplemented(format!("there is no call {path}"))),
+        };
+        self.judge_call(request, rule).map_err(|error| {
+            let from = request.extensions().get::<TlsClient>().map(|client| client.address);
             tracing::debug!(path, ?from, code = %error.code, "a call was refused");
             to_status(&error)
         })
     }
 
-    /// Judges a call and counts it against its caller's limits, even when it is refused.
-    fn enter<B>(&self, request: &http::Request<B>) -> Result<(Authorized, CallPermit), Status> {
-        let authorized = self.authorize(request);
-        let Some(peer) = request.extensions().get::<TlsPeer>() else { return Ok((authorized?, CallPermit::default())) };
-        let caller = match &authorized {
-            Ok(authorized) => authorized.caller.clone(),
-            Err(_) => self.identify(request),
-        };
-        let permit = self.call_limits.enter(peer, &caller).map_err(|error| to_status(&error))?;
-        Ok((authorized?, permit))
+    fn judge_call<B>(&self, request: &http::Request<B>, rule: Rule) -> Result<Authorized, UserError> {
+        let path = request.uri().path();
+        let credentials = Credentials::of(request)?;
+        let caller = self.judge_caller(&credentials, rule)?;
+        permit_limited(path, &caller)?;
+        if let Some(original) = self.inner.consensus.original()
+            && !is_served_by_copy(path, &caller)
+        {
+            return Err(crate::marks::is_copy(&original));
+        }
+        let need = calls::need(path, rule);
+        self.inner.majority.check(need)?;
+        Ok(Authorized { caller, credentials, rule, need, streams_answer: calls::STREAMS.contains(&path) })
     }
 
-    /// The caller of a refused call. With a wrong or revoked token it counts as anonymous.
-    fn identify<B>(&self, request: &http::Request<B>) -> Caller {
-        credentials(request).and_then(|credentials| self.caller_with(&credentials)).unwrap_or(Caller::Anonymous)
-    }
-
-    /// The caller with these credentials, by this node's newest view.
-    fn caller_with(&self, credentials: &Credentials) -> Result<Caller, UserError> {
-        let Inner { store, tokens, clock, .. } = &*self.inner;
-        access::judge(&store.view(), tokens, credentials, clock.now_ms())
-    }
-
-    fn judge(&self, credentials: &Credentials, rule: Rule) -> Result<Caller, UserError> {
+    /// Identifies the caller, and checks it against the rule.
+    fn judge_caller(&self, credentials: &Credentials, rule: Rule) -> Result<Caller, UserError> {
         // A certificate is not needed here, so a bad one is ignored: a removed node may join again with its old one.
         if rule == Rule::Anyone && matches!(credentials, Credentials::Certificate(_) | Credentials::Nothing) {
             return Ok(self.caller_with(credentials).unwrap_or(Caller::Anonymous));
         }
         let caller = self.caller_with(credentials)?;
-        if let (Credentials::Certificate(identity), false) = (credentials, rule == Rule::Node)
-            && matches!(**identity, PeerIdentity::Node { expired: true, .. })
-        {
+        if credentials.are_of_expired_node() && rule != Rule::Node {
             let text = "this node's certificate has expired: it may renew it, and nothing else";
             return Err(UserError::new(ErrorCode::PermissionDenied, text));
         }
-        access::permit(rule, &caller)?;
-        if !access::is_answered_without_leader(rule, &caller) && !self.has_leader() {
-            return Err(self.without_leader());
+        permit(rule, &caller)?;
+        if !is_answered_without_leader(rule, &caller) && !self.inner.majority.has_leader() {
+            return Err(self.inner.majority.without_leader());
         }
         Ok(caller)
     }
 
-    /// Refuses a call that needs a majority on a node that is cut off, before any work is done for it.
-    fn check_majority(&self, need: Need) -> Result<(), UserError> {
-        let may_begin = match need {
-            Need::Nothing | Need::View => true,
-            Need::Majority => self.inner.store.view().cluster().is_none() || !self.is_cut_off(),
+    /// The caller with these credentials, by this node's newest view.
+    fn caller_with(&self, credentials: &Credentials) -> Result<Caller, UserError> {
+        let Inner { store, tokens, clock, .. } = &*self.inner;
+        identify(&store.view(), tokens, credentials, clock.now_ms())
+    }
+
+    /// Judges a call and counts it against its caller's limits, even when it is refused.
+    pub(super) fn enter<B>(&self, request: &http::Request<B>) -> Result<(Authorized, CallPermit), Status> {
+        let authorized = self.authorize(request);
+        let Some(client) = request.extensions().get::<TlsClient>() else {
+            return Ok((authorized?, CallPermit::default()));
         };
-        if may_begin { Ok(()) } else { Err(ProposeError::QuorumLost.user_error()) }
+        let caller = match &authorized {
+            Ok(authorized) => authorized.caller.clone(),
+            Err(_) => self.refused_caller(request),
+        };
+        let permit = self.call_limits.enter(client, &caller).map_err(|error| to_status(&error))?;
+        Ok((authorized?, permit))
     }
 
-    /// Marks a read as possibly old, and corrects the error of a call that found no majority.
-    fn finish(&self, need: Need, mut answer: http::Response<Body>) -> http::Response<Body> {
-        match need {
-            Need::Nothing => answer,
-            Need::View => {
-                if let Some(millis) = stale_ms(&*self.inner.consensus)
-                    && self.inner.store.view().cluster().is_some()
-                {
-                    answer.headers_mut().insert(STALE_HEADER, millis.into());
-                }
-                answer
-            }
-            Need::Majority => {
-                let refusal = Status::from_header_map(answer.headers()).map(|status| from_status(&status));
-                match refusal.and_then(|error| corrected(&error, self.is_cut_off())) {
-                    Some(error) => to_status(&error).into_http(),
-                    None => answer,
-                }
-            }
+    /// The caller of a refused call. With a wrong or revoked token it counts as anonymous.
+    fn refused_caller<B>(&self, request: &http::Request<B>) -> Caller {
+        Credentials::of(request).and_then(|credentials| self.caller_with(&credentials)).unwrap_or(Caller::Anonymous)
+    }
+
+    /// Passes on a handler's answer. Over the network it counts against its caller's limits until the client has taken it, and a stream
+    /// ends when its caller loses the right to it.
+    pub(super) fn guard_answer(
+        &self,
+        call: Authorized,
+        permit: CallPermit,
+        answer: http::Response<Body>,
+    ) -> http::Response<Body> {
+        let answer = self.inner.majority.finish(call.need, answer);
+        if matches!(call.credentials, Credentials::Socket) {
+            return answer;
         }
-    }
-
-    fn without_leader(&self) -> UserError {
-        let code = if self.is_cut_off() { ErrorCode::QuorumLost } else { ErrorCode::NoLeader };
-        UserError::new(
-            code,
-            "this node knows no leader, so it cannot tell whether this identity is still good: it shows its last state, and gives logs and all else only on its control socket",
-        )
+        let (head, body) = answer.into_parts();
+        // A refusal is complete with its head, and must not get a second status.
+        let is_stream = call.streams_answer && !http_body::Body::is_end_stream(&body);
+        let open = OpenAnswer::new(call.credentials, call.rule, body, permit);
+        if is_stream {
+            self.inner.streams.add(&open);
+            // The caller may have lost its rights while the handler opened the stream.
+            self.recheck(&open);
+        }
+        http::Response::from_parts(head, open.into_body())
     }
 
     /// Judges the caller of an open stream again.
     fn judge_again(&self, credentials: &Credentials, rule: Rule) -> Result<(), UserError> {
-        let caller = self.judge(credentials, rule)?;
-        let operator = matches!(caller, Caller::Operator(_));
-        if operator && self.is_cut_off() {
+        let caller = self.judge_caller(credentials, rule)?;
+        let is_operator = matches!(caller, Caller::Operator(_));
+        if is_operator && self.inner.majority.is_cut_off() {
             // Not `no_leader`: the client would open the stream again and again, and each time it would end at once.
             return Err(UserError::new(
                 ErrorCode::QuorumLost,
@@ -254,161 +219,5 @@ impl Authorizer {
         if let Err(reason) = self.judge_again(&answer.credentials, answer.rule) {
             answer.end(reason);
         }
-    }
-}
-
-/// The right error for a call that found no majority: `quorum_lost` on a node that is cut off, `no_leader` before, when
-/// there may just be an election. `None` when the error is right already. Pure.
-fn corrected(error: &UserError, is_cut_off: bool) -> Option<UserError> {
-    match (error.code, is_cut_off) {
-        (ErrorCode::NoLeader, true) => Some(ProposeError::QuorumLost.user_error()),
-        (ErrorCode::QuorumLost, false) => Some(ProposeError::NoLeader.user_error()),
-        _ => None,
-    }
-}
-
-/// The credentials of a request. A bearer token has precedence over a certificate, as it was given for this very call.
-fn credentials<B>(request: &http::Request<B>) -> Result<Credentials, UserError> {
-    if let Some(peer) = request.extensions().get::<Peer>() {
-        return socket(peer);
-    }
-    if let Some(LoginCookie(hash)) = request.extensions().get() {
-        return Ok(Credentials::Login(*hash));
-    }
-    let Some(peer) = request.extensions().get::<TlsPeer>() else { return Ok(Credentials::Nothing) };
-    match bearer(request.headers())? {
-        Some(token) => Ok(Credentials::Bearer(token.hash())),
-        None if *peer.identity == PeerIdentity::None => Ok(Credentials::Nothing),
-        None => Ok(Credentials::Certificate(peer.identity.clone())),
-    }
-}
-
-fn socket(peer: &Peer) -> Result<Credentials, UserError> {
-    match peer {
-        Peer { over_limit: Some(limit), .. } => Err(UserError::new(
-            ErrorCode::RequestTooLarge,
-            format!("this node already serves {limit} sessions; end some of them first"),
-        )
-        .with("limit", limit)
-        .with("unit", "sessions")),
-        Peer { has_credentials: true, over_limit: None } => Ok(Credentials::Socket),
-        Peer { has_credentials: false, over_limit: None } => {
-            Err(UserError::new(ErrorCode::PermissionDenied, "the kernel does not say who is at the other end"))
-        }
-    }
-}
-
-/// The token in `authorization: Bearer <64 hex>`.
-fn bearer(headers: &HeaderMap) -> Result<Option<OperatorToken>, UserError> {
-    let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
-    let invalid = || {
-        UserError::new(ErrorCode::TokenInvalid, "the authorization is not of the form: Bearer <64 hexadecimal digits>")
-    };
-    let text = value.to_str().map_err(|_| invalid())?;
-    let (scheme, token) = text.split_once(' ').ok_or_else(invalid)?;
-    if !scheme.eq_ignore_ascii_case("bearer") {
-        return Err(invalid());
-    }
-    OperatorToken::parse(token).map(Some).map_err(|error| error.user_error())
-}
-
-impl<S> Layer<S> for Authorizer {
-    type Service = AuthorizedService<S>;
-
-    fn layer(&self, inner: S) -> AuthorizedService<S> {
-        AuthorizedService { authorizer: self.clone(), inner }
-    }
-}
-
-/// The services behind the authorizer.
-#[derive(Clone)]
-pub(crate) struct AuthorizedService<S> {
-    authorizer: Authorizer,
-    inner: S,
-}
-
-impl<S> Service<http::Request<Body>> for AuthorizedService<S>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>>,
-    S::Future: Send + 'static,
-    S::Error: Send + 'static,
-{
-    type Response = http::Response<Body>;
-    type Error = S::Error;
-    type Future = Answer<S::Error>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(cx)
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        if request.method() != http::Method::HEAD {
-            return self.answer(request);
-        }
-        // The server would send a body, which breaks the stream of HTTP/2.
-        let answer = self.answer(request);
-        Box::pin(async move { Ok(answer.await?.map(|_| Body::empty())) })
-    }
-}
-
-type Answer<E> = Pin<Box<dyn Future<Output = Result<http::Response<Body>, E>> + Send>>;
-
-impl<S> AuthorizedService<S>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>>,
-    S::Future: Send + 'static,
-    S::Error: Send + 'static,
-{
-    fn answer(&mut self, mut request: http::Request<Body>) -> Answer<S::Error> {
-        let (authorized, permit) = match self.authorizer.enter(&request) {
-            Ok(entered) => entered,
-            Err(status) if jaco_web::serves(request.uri().path()) => {
-                return Box::pin(std::future::ready(Ok(jaco_web::refusal(
-                    request.uri().path(),
-                    &from_status(&status),
-                ))));
-            }
-            Err(status) if Page::of(&request).is_some() => {
-                return Box::pin(std::future::ready(Ok(scrape::refusal(&from_status(&status)))));
-            }
-            Err(_) if request.method() != http::Method::POST => {
-                return Box::pin(std::future::ready(Ok(scrape::no_such_page())));
-            }
-            Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
-        };
-        request.extensions_mut().insert(authorized.caller.clone());
-        let span =
-            tracing::info_span!(target: TRACE_TARGET, "call", otel.name = request.uri().path(), otel.kind = "server");
-        let streams_answer = access::STREAMS.contains(&request.uri().path());
-        let streams_request = access::UPLOADS.contains(&request.uri().path());
-        let is_grpc = !jaco_web::serves(request.uri().path());
-        let request = request.map(|body| {
-            if !is_grpc {
-                // These limits are for the frames of gRPC. The dashboard and the HTTP API have their own.
-                body
-            } else if streams_request {
-                self.authorizer.call_limits.limit_stream(body)
-            } else {
-                self.authorizer.call_limits.limit(body, authorized.rule, &permit)
-            }
-        });
-        let answer = self.inner.call(request).instrument(span);
-        let authorizer = self.authorizer.clone();
-        Box::pin(async move {
-            let answer = authorizer.finish(authorized.need, answer.await?);
-            if matches!(authorized.credentials, Credentials::Socket) {
-                return Ok(answer);
-            }
-            let (head, body) = answer.into_parts();
-            // A refusal is complete with its head, and must not get a second status.
-            let is_stream = streams_answer && !http_body::Body::is_end_stream(&body);
-            let open = OpenAnswer::new(authorized.credentials, authorized.rule, body, permit);
-            if is_stream {
-                authorizer.inner.streams.add(&open);
-                // The caller may have lost its rights while the handler opened the stream.
-                authorizer.recheck(&open);
-            }
-            Ok(http::Response::from_parts(head, open.into_body()))
-        })
     }
 }

@@ -8,10 +8,10 @@ use jaco_types::UserError;
 use tokio::time::Instant;
 use tonic::body::Body;
 
-use crate::access::Rule;
+use crate::access::calls::Rule;
 use crate::caller::Caller;
 use crate::connections::permits::Holder;
-use crate::connections::tls_listener::TlsPeer;
+use crate::connections::tls_listener::TlsClient;
 use crate::connections::usage::Call;
 use crate::limits::Limits;
 use crate::limits::anonymous::{Account, AnonymousCallers};
@@ -45,7 +45,7 @@ impl CallLimits {
     /// Counts a call over the network against its connection, and against its identity or, for an anonymous caller, its address.
     ///
     /// Errors: `request_too_large`.
-    pub(crate) fn enter(&self, peer: &TlsPeer, caller: &Caller) -> Result<CallPermit, UserError> {
+    pub(crate) fn enter(&self, client: &TlsClient, caller: &Caller) -> Result<CallPermit, UserError> {
         let holder = match caller {
             Caller::Operator(identity) => Some(Holder::Operator(identity.name.clone())),
             Caller::Node(node) => Some(Holder::Node(*node)),
@@ -53,9 +53,9 @@ impl CallLimits {
         };
         let is_anonymous = holder.is_none();
         let most = self.limits.anonymous.calls;
-        let call = peer.usage.as_ref().map(|usage| usage.begin_call(holder, most)).transpose()?;
+        let call = client.usage.as_ref().map(|usage| usage.begin_call(holder, most)).transpose()?;
         if is_anonymous {
-            self.anonymous.count_call(peer.address, Instant::now())?;
+            self.anonymous.count_call(client.address, Instant::now())?;
         }
         let share = match caller {
             Caller::Operator(identity) => Some(self.calls.take(identity)?),
@@ -82,9 +82,7 @@ impl CallLimits {
         let account = permit.account.clone();
         Body::new(RequestBody::new(body, RequestLimits { bytes, time: self.limits.request_time, account }))
     }
-}
 
-impl CallLimits {
     /// The body of a streaming request, which fails when one of its messages is over the limit of a whole request.
     pub(crate) fn limit_stream(&self, body: Body) -> Body {
         Body::new(RequestStream::new(body, self.limits.request_bytes, self.limits.request_time))

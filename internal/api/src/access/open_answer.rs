@@ -17,7 +17,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::access::call_limits::CallPermit;
-use crate::access::{Credentials, Rule};
+use crate::access::calls::Rule;
+use crate::access::credentials::Credentials;
 
 /// An answer that its client has not taken completely.
 pub(super) struct OpenAnswer {

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// The party that a connection counts for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Holder {
-    /// A peer without a certificate: its network address, for IPv6 its /64.
+    /// A client without a certificate: its network address, for IPv6 its /64.
     Address(IpAddr),
     /// An operator, by name.
     Operator(Arc<str>),

@@ -1,6 +1,6 @@
 //! Accepts TLS connections from the network, with limits on their number and on the time of a handshake.
 //!
-//! Garbage, slow peers and floods must cost a closed connection and nothing else.
+//! Garbage, slow clients and floods must cost a closed connection and nothing else.
 
 use std::io;
 use std::net::IpAddr;
@@ -29,13 +29,13 @@ const ENFILE: i32 = 23;
 /// The limits of one port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortLimits {
-    /// Connections at once, without those of nodes. A quarter is reserved for peers with a certificate.
+    /// Connections at once, without those of nodes. A quarter is reserved for clients with a certificate.
     pub connections: usize,
     /// Connections of one address (for IPv6: of one /64) without a certificate.
     pub per_address: usize,
     /// Connections of one node, or of one operator with a client certificate.
     pub per_identity: usize,
-    /// Handshakes at once, at most half of them from one address. One more replaces the oldest: an honest peer completes its handshake
+    /// Handshakes at once, at most half of them from one address. One more replaces the oldest: an honest client completes its handshake
     /// within moments.
     pub handshakes: usize,
     /// Time after which a connection is closed if it has had no call with a valid token or certificate.
@@ -76,7 +76,7 @@ impl PortLimits {
 
 /// The other end of a connection, for the handlers.
 #[derive(Clone)]
-pub(crate) struct TlsPeer {
+pub(crate) struct TlsClient {
     /// The identity in its certificate, if it has shown one.
     pub(crate) identity: Arc<PeerIdentity>,
     /// The address that the connection comes from.
@@ -128,7 +128,7 @@ pub(crate) async fn accept(
                 tracing::warn!(%error, "no descriptors left for a connection");
                 tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
             }
-            // The peer closed the connection before it was accepted.
+            // The client closed the connection before it was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => return Err(error),
         }
@@ -164,24 +164,24 @@ impl Reception {
         };
         let timeouts = Timeouts { unidentified: self.limits.unidentified, idle: self.limits.idle };
         let usage = Arc::new(ConnectionUse::new(permit, timeouts));
-        let peer = TlsPeer { identity, address, usage: Some(usage.clone()) };
+        let client = TlsClient { identity, address, usage: Some(usage.clone()) };
         // Fails when the server has stopped, and the connection is then closed.
-        let _ = self.connections.send(Ok(TlsConnection { stream, peer, usage })).await;
+        let _ = self.connections.send(Ok(TlsConnection { stream, client, usage })).await;
     }
 }
 
 /// A connection after its handshake. It keeps its permit until it is closed.
 pub(crate) struct TlsConnection {
     stream: TlsStream<TcpStream>,
-    peer: TlsPeer,
+    client: TlsClient,
     pub(crate) usage: Arc<ConnectionUse>,
 }
 
 impl Connected for TlsConnection {
-    type ConnectInfo = TlsPeer;
+    type ConnectInfo = TlsClient;
 
-    fn connect_info(&self) -> TlsPeer {
-        self.peer.clone()
+    fn connect_info(&self) -> TlsClient {
+        self.client.clone()
     }
 }
 

@@ -4,7 +4,7 @@ use jaco_testkit::{TestStore, cluster_store};
 use jaco_types::DashboardSite;
 
 use super::*;
-use crate::access::identity_of_socket;
+use crate::access::identify::identity_of_socket;
 
 const ADDRESS: [u8; 4] = [192, 0, 2, 1];
 

@@ -8,9 +8,9 @@ use jaco_state::Leadership;
 use jaco_types::{Node, OperatorName, Role, Token, Tombstone};
 
 use crate::access::authorizer::Authorizer;
-use crate::access::{self, Rule};
-use crate::caller::{Caller, Peer};
-use crate::connections::tls_listener::TlsPeer;
+use crate::access::calls::{CALLS, Rule, STREAMS, rule};
+use crate::caller::{Caller, SocketClient};
+use crate::connections::tls_listener::TlsClient;
 
 use super::*;
 
@@ -227,14 +227,14 @@ fn request(path: &str) -> http::Request<()> {
 
 fn over_socket(path: &str) -> http::Request<()> {
     let mut request = request(path);
-    request.extensions_mut().insert(Peer { has_credentials: true, over_limit: None });
+    request.extensions_mut().insert(SocketClient { has_credentials: true, over_limit: None });
     request
 }
 
 pub(super) fn over_tls(path: &str, identity: PeerIdentity, bearer: Option<&OperatorToken>) -> http::Request<()> {
     let mut request = request(path);
     let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    request.extensions_mut().insert(TlsPeer { identity: Arc::new(identity), address, usage: None });
+    request.extensions_mut().insert(TlsClient { identity: Arc::new(identity), address, usage: None });
     if let Some(token) = bearer {
         let value = format!("Bearer {}", token.reveal().as_str());
         request.headers_mut().insert("authorization", value.parse().unwrap());
@@ -273,15 +273,15 @@ fn every_call_has_a_rule_and_a_row_in_this_table() {
     let rows = table();
     let mut calls: Vec<&str> = jaco_proto::CALLS.iter().map(|(path, _)| *path).collect();
     calls.sort_unstable();
-    assert_eq!(access::CALLS.iter().map(|(path, ..)| *path).collect::<Vec<_>>(), calls, "the table of rules, in order");
+    assert_eq!(CALLS.iter().map(|(path, ..)| *path).collect::<Vec<_>>(), calls, "the table of rules, in order");
     assert_eq!(rows.keys().map(String::as_str).collect::<Vec<_>>(), calls, "the table of this test");
     let mut streams: Vec<&str> = jaco_proto::CALLS
         .iter()
-        .filter(|(path, streams)| *streams && access::rule(path) != Some(Rule::Nobody))
+        .filter(|(path, streams)| *streams && rule(path) != Some(Rule::Nobody))
         .map(|(path, _)| *path)
         .collect();
     streams.sort_unstable();
-    assert_eq!(access::STREAMS, streams, "what is judged again while it goes on");
+    assert_eq!(STREAMS, streams, "what is judged again while it goes on");
 }
 
 #[test]
@@ -353,8 +353,8 @@ fn a_node_that_has_not_heard_of_a_majority_for_long_counts_as_one_without_a_lead
 
 #[test]
 fn every_call_that_writes_needs_a_majority() {
-    use crate::access::{Need, need};
-    let needy: Vec<&str> = access::CALLS
+    use crate::access::calls::{Need, need};
+    let needy: Vec<&str> = CALLS
         .iter()
         .filter(|(path, rule, _)| need(path, *rule) == Need::Majority)
         .map(|(path, ..)| path.trim_start_matches("/jaco.v1."))

@@ -8,7 +8,7 @@ use prost::bytes::{Buf, BufMut};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use super::*;
-use crate::access::{CALLS, Limited};
+use crate::access::calls::{CALLS, Limited};
 use crate::tests::sandboxes;
 
 /// Sends and receives messages as their bytes, so that one function can make any call.

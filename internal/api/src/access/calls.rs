@@ -1,0 +1,277 @@
+//! Lists every call of the API: who may make it, what it needs of the cluster, and whether it streams.
+
+/// Which callers may make a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// Everybody. The handler checks a secret in the request, or tells an anonymous caller next to nothing.
+    Anyone,
+    /// Callers on the control socket.
+    Socket,
+    /// Nodes, even with an expired certificate.
+    Node,
+    /// No caller: only the port for nodes answers this call.
+    Nobody,
+    /// Viewers. Answered from the state that this node has applied, so it needs no leader.
+    Read,
+    /// Viewers, but only on a node that has a leader: without one it may have missed a revocation. Logs and logins need that.
+    WithLeader,
+    /// Every role, also that for sandboxes. As [`Rule::Read`] otherwise.
+    ReadOwn,
+    /// The same, but as [`Rule::WithLeader`].
+    OwnWithLeader,
+    /// The role for sandboxes, and deployers.
+    UseSandboxes,
+    /// Deployers.
+    Deploy,
+    /// Admins.
+    Administer,
+}
+
+/// What a call does for an identity that is limited to some deployments, and whose role allows the call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limited {
+    /// It is refused before its handler runs.
+    Refused,
+    /// The request names a deployment, which the handler gives to `Identity::check_deployment` before anything else.
+    Named,
+    /// The handler answers as if no other deployment existed.
+    Filtered,
+    /// The call concerns no deployment.
+    Open,
+}
+
+/// Every call of the API, sorted by path. A call that is missing here is not answered, and a test fails.
+pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
+    ("/jaco.v1.Alerts/Add", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Alerts/List", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Alerts/Remove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Alerts/Silence", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Alerts/Test", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Audit/Query", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Backups/Change", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Init", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/List", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Restore", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Run", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Status", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Blobs/Lacking", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Blobs/Replicate", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Blobs/Write", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Builds/Build", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Certificates/Add", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Certificates/CreateAuthority", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Certificates/GetAuthority", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Certificates/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Certificates/Remove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Certificates/Retry", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/Backup", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/GetUsage", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Cluster/Init", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Cluster/IssueJoinToken", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/Join", Rule::Anyone, Limited::Open),
+    ("/jaco.v1.Cluster/NodeAcceptData", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeDrain", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeJoin", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeList", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Cluster/NodeProgress", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeRemove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeReset", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeUncordon", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/Readdress", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Cluster/RotateCa", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/RotateKey", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/Status", Rule::Anyone, Limited::Filtered),
+    ("/jaco.v1.Cluster/WatchNodeProgress", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Deploy/Apply", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/ChangeServices", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/Delete", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/Exec", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetDeployment", Rule::Read, Limited::Named),
+    ("/jaco.v1.Deploy/GetDeployments", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetReplicas", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetRoute", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetRoutes", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/History", Rule::Read, Limited::Named),
+    ("/jaco.v1.Deploy/Logs", Rule::WithLeader, Limited::Named),
+    ("/jaco.v1.Deploy/PurgeLogs", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Deploy/Rollback", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/Status", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/WatchStatus", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Images/Export", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Images/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Images/Prune", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Images/Push", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Images/Remove", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Internal/Admit", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/BackupPart", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Build", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/BuilderStatus", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/BuiltImage", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/CommandVolume", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ComposeVolumes", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ConfirmNode", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/CopyLogs", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Diagnose", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Exec", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/FetchBlobs", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/KeepImage", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ListImages", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ListVolumes", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Logs", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/MeasureUsage", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/NodeStatus", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/OfferSandbox", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Peer", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/PeerStream", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/PruneImages", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/PurgeLogs", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReadBlob", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReadHistory", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReadImageBlob", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReadVitals", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReceiveVolume", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Relocate", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Replicas", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/RoutesApplied", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/RunBackupTask", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/SearchLogs", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ServeRepository", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Session", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/SetLogLevel", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/SignNodeCert", Rule::Node, Limited::Refused),
+    ("/jaco.v1.Internal/TryConnection", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Withdraw", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Monitoring/GetUsageHistory", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Networks/CheckMesh", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Networks/Create", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Networks/ExplainConnection", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Networks/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Networks/Remove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Node/Diagnose", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Node/SetLogLevel", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Node/Status", Rule::Read, Limited::Refused),
+    ("/jaco.v1.NodeLabels/Change", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.NodeLabels/Get", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Registry/List", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Registry/Login", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Registry/Logout", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Sandboxes/Create", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Exec", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Extend", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Get", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/List", Rule::ReadOwn, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Logs", Rule::OwnWithLeader, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Remove", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Stop", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Scheduler/CommandRollout", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Scheduler/Cordon", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Scheduler/Explain", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Scheduler/RunJob", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Secrets/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Secrets/Remove", Rule::Deploy, Limited::Refused),
+    ("/jaco.v1.Secrets/Set", Rule::Deploy, Limited::Refused),
+    ("/jaco.v1.Settings/Get", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Settings/Set", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Tokens/EndLogins", Rule::WithLeader, Limited::Open),
+    ("/jaco.v1.Tokens/GetOwn", Rule::ReadOwn, Limited::Open),
+    ("/jaco.v1.Tokens/Issue", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Tokens/IssueLink", Rule::WithLeader, Limited::Open),
+    ("/jaco.v1.Tokens/List", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Tokens/Revoke", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Upgrades/Begin", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Upgrades/Finish", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Upgrades/Get", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Upgrades/Request", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Backup", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/BackupFrozen", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Choose", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/CopyFromCompose", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Volumes/Move", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Remove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Restore", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Watch/Subscribe", Rule::Read, Limited::Refused),
+];
+
+/// The rule of a call; `None` for a call that does not exist.
+pub(crate) fn rule(path: &str) -> Option<Rule> {
+    row(path).map(|(_, rule, _)| *rule)
+}
+
+/// Whether an identity that is limited to some deployments is refused this call. That holds for every path without a row.
+pub(crate) fn refuses_limited(path: &str) -> bool {
+    row(path).is_none_or(|(.., limited)| *limited == Limited::Refused)
+}
+
+fn row(path: &str) -> Option<&'static (&'static str, Rule, Limited)> {
+    CALLS.get(CALLS.binary_search_by_key(&path, |(name, ..)| name).ok()?)
+}
+
+/// What a call needs of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// Nothing: the call neither reads nor changes the cluster's state.
+    Nothing,
+    /// The state that this node has applied. Without a majority it may be old, and the answer says so.
+    View,
+    /// A majority: the call changes something, or must see every acknowledged change.
+    Majority,
+}
+
+/// What the call with this path and rule needs of the cluster. The rule decides, but for the calls that are named here.
+pub(crate) fn need(path: &str, rule: Rule) -> Need {
+    match path {
+        "/jaco.v1.Cluster/Join"
+        | "/jaco.v1.Tokens/EndLogins"
+        | "/jaco.v1.Tokens/IssueLink"
+        | "/jaco.v1.Upgrades/Begin"
+        | "/jaco.v1.Upgrades/Finish" => Need::Majority,
+        "/jaco.v1.Cluster/Status"
+        | "/jaco.v1.Tokens/List"
+        | "/jaco.v1.Networks/CheckMesh"
+        | "/jaco.v1.Networks/ExplainConnection" => Need::View,
+        "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel" | "/jaco.v1.Node/Status" => Need::Nothing,
+        _ => match rule {
+            Rule::UseSandboxes | Rule::Deploy | Rule::Administer => Need::Majority,
+            Rule::Read | Rule::ReadOwn => Need::View,
+            Rule::Anyone | Rule::Socket | Rule::Node | Rule::Nobody | Rule::WithLeader | Rule::OwnWithLeader => {
+                Need::Nothing
+            }
+        },
+    }
+}
+
+/// The calls that stream their answer. Their callers are judged again while the stream is open.
+pub(crate) const STREAMS: &[&str] = &[
+    "/jaco.v1.Audit/Query",
+    "/jaco.v1.Backups/Init",
+    "/jaco.v1.Backups/List",
+    "/jaco.v1.Backups/Restore",
+    "/jaco.v1.Backups/Run",
+    "/jaco.v1.Builds/Build",
+    "/jaco.v1.Cluster/Backup",
+    "/jaco.v1.Cluster/WatchNodeProgress",
+    "/jaco.v1.Deploy/Exec",
+    "/jaco.v1.Deploy/Logs",
+    "/jaco.v1.Deploy/WatchStatus",
+    "/jaco.v1.Images/Export",
+    "/jaco.v1.Images/Push",
+    "/jaco.v1.Sandboxes/Exec",
+    "/jaco.v1.Sandboxes/Logs",
+    "/jaco.v1.Volumes/Backup",
+    "/jaco.v1.Volumes/BackupFrozen",
+    "/jaco.v1.Volumes/CopyFromCompose",
+    "/jaco.v1.Volumes/Move",
+    "/jaco.v1.Volumes/Remove",
+    "/jaco.v1.Volumes/Restore",
+    "/jaco.v1.Watch/Subscribe",
+];
+
+/// The calls that stream their request, too.
+pub(crate) const UPLOADS: &[&str] = &[
+    "/jaco.v1.Builds/Build",
+    "/jaco.v1.Deploy/Exec",
+    "/jaco.v1.Images/Push",
+    "/jaco.v1.Sandboxes/Exec",
+    "/jaco.v1.Volumes/Restore",
+];

@@ -1,0 +1,76 @@
+//! Reads the credentials of a request from its connection and its headers. Pure.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, header};
+use jaco_identity::{OperatorToken, PeerIdentity, TokenHash};
+use jaco_types::{ErrorCode, UserError};
+
+use crate::caller::{LoginCookie, SocketClient};
+use crate::connections::tls_listener::TlsClient;
+
+/// The credentials of a caller, without any secret: they are kept while a stream is open.
+#[derive(Debug, Clone)]
+pub(crate) enum Credentials {
+    /// A connection to the control socket whose other end the kernel has identified.
+    Socket,
+    /// A bearer token.
+    Bearer(TokenHash),
+    /// The cookie of a browser at the dashboard's domain.
+    Login(TokenHash),
+    /// A certificate that the cluster's authority signed.
+    Certificate(Arc<PeerIdentity>),
+    /// Neither a token nor a certificate.
+    Nothing,
+}
+
+impl Credentials {
+    /// The credentials of a request. A bearer token has precedence over a certificate, as it was given for this very call.
+    ///
+    /// Errors: `token_invalid` for a malformed header; on the control socket, `request_too_large` and `permission_denied`.
+    pub(crate) fn of<B>(request: &http::Request<B>) -> Result<Credentials, UserError> {
+        if let Some(client) = request.extensions().get::<SocketClient>() {
+            return socket(client);
+        }
+        if let Some(LoginCookie(hash)) = request.extensions().get() {
+            return Ok(Credentials::Login(*hash));
+        }
+        let Some(client) = request.extensions().get::<TlsClient>() else { return Ok(Credentials::Nothing) };
+        match bearer(request.headers())? {
+            Some(token) => Ok(Credentials::Bearer(token.hash())),
+            None if *client.identity == PeerIdentity::None => Ok(Credentials::Nothing),
+            None => Ok(Credentials::Certificate(client.identity.clone())),
+        }
+    }
+
+    /// Whether they are a node's certificate that has expired.
+    pub(crate) fn are_of_expired_node(&self) -> bool {
+        let Credentials::Certificate(identity) = self else { return false };
+        matches!(**identity, PeerIdentity::Node { expired: true, .. })
+    }
+}
+
+fn socket(client: &SocketClient) -> Result<Credentials, UserError> {
+    if let Some(limit) = client.over_limit {
+        let text = format!("this node already serves {limit} sessions; end some of them first");
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", "sessions"));
+    }
+    if !client.has_credentials {
+        return Err(UserError::new(ErrorCode::PermissionDenied, "the kernel does not say who is at the other end"));
+    }
+    Ok(Credentials::Socket)
+}
+
+/// The token in `authorization: Bearer <64 hex>`.
+fn bearer(headers: &HeaderMap) -> Result<Option<OperatorToken>, UserError> {
+    let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
+    let invalid = || {
+        UserError::new(ErrorCode::TokenInvalid, "the authorization is not of the form: Bearer <64 hexadecimal digits>")
+    };
+    let text = value.to_str().map_err(|_| invalid())?;
+    let (scheme, token) = text.split_once(' ').ok_or_else(invalid)?;
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(invalid());
+    }
+    OperatorToken::parse(token).map(Some).map_err(|error| error.user_error())
+}

@@ -1,0 +1,135 @@
+//! Finds the operator or the node that has some credentials, in a view of the store. Pure.
+
+use jaco_controlplane::{Standing, standing};
+use jaco_identity::{PeerIdentity, TokenHash};
+use jaco_state::View;
+use jaco_types::{DeploymentLimit, ErrorCode, NodeId, OperatorName, Role, Token, UserError};
+
+use crate::access::credentials::Credentials;
+use crate::access::token_index::TokenIndex;
+use crate::caller::{Caller, Identity, LOCAL};
+use crate::{logins, uninitialized};
+
+/// Identifies the caller with these credentials, as of this view.
+///
+/// Errors: `token_invalid`, `token_revoked`, `cluster_uninitialized`, and those of [`check_node`].
+pub(super) fn identify(
+    view: &View,
+    tokens: &TokenIndex,
+    credentials: &Credentials,
+    now_ms: u64,
+) -> Result<Caller, UserError> {
+    match credentials {
+        Credentials::Socket => Ok(Caller::Operator(identity_of_socket())),
+        Credentials::Login(cookie) => by_login(view, cookie, now_ms),
+        Credentials::Bearer(hash) => by_token(view, tokens, hash),
+        Credentials::Certificate(certificate) => by_certificate(view, certificate, now_ms),
+        Credentials::Nothing => Ok(Caller::Anonymous),
+    }
+}
+
+/// The identity of every caller on the control socket, which has all rights.
+pub(crate) fn identity_of_socket() -> Identity {
+    Identity {
+        name: LOCAL.into(),
+        role: Role::Admin,
+        allows_privileged: true,
+        deployments: DeploymentLimit::NONE,
+        token_hash: None,
+        local: true,
+    }
+}
+
+fn by_login(view: &View, cookie: &TokenHash, now_ms: u64) -> Result<Caller, UserError> {
+    let login = logins::find(view, cookie, now_ms)?;
+    match logins::token_of(view, login)? {
+        Some(token) => operator_of(token),
+        // The link was issued on the control socket. But the browser is not on the node, so the limits and checks of the network apply.
+        None => Ok(Caller::Operator(Identity { local: false, ..identity_of_socket() })),
+    }
+}
+
+fn by_token(view: &View, tokens: &TokenIndex, hash: &TokenHash) -> Result<Caller, UserError> {
+    if view.cluster().is_none() {
+        return Err(uninitialized());
+    }
+    let token = tokens
+        .find(view, hash)
+        .ok_or_else(|| UserError::new(ErrorCode::TokenInvalid, "the operator token is not one of this cluster's"))?;
+    operator_of(token)
+}
+
+fn by_certificate(view: &View, certificate: &PeerIdentity, now_ms: u64) -> Result<Caller, UserError> {
+    match certificate {
+        PeerIdentity::None => Ok(Caller::Anonymous),
+        PeerIdentity::Node { node_id, public_key, incarnation, .. } => {
+            check_node(view, *node_id, &public_key.to_string(), *incarnation)?;
+            Ok(Caller::Node(*node_id))
+        }
+        PeerIdentity::Operator { identity, public_key, not_after_ms, .. } => {
+            if view.cluster().is_none() {
+                return Err(uninitialized());
+            }
+            if now_ms > *not_after_ms {
+                return Err(expired(identity));
+            }
+            operator_with_key(view, identity, &public_key.to_string())
+        }
+    }
+}
+
+fn operator_with_key(view: &View, identity: &OperatorName, public_key: &str) -> Result<Caller, UserError> {
+    let token = view.get::<Token>(identity.as_str()).ok_or_else(|| {
+        UserError::new(ErrorCode::TokenInvalid, format!("there is no identity {identity} in this cluster"))
+            .with("identity", identity)
+    })?;
+    // A revoked token takes all its certificates with it, and the error then names the token.
+    let is_only_key_revoked = token.revoked_at_ms.is_none() && !token.certificate_keys.contains(public_key);
+    if is_only_key_revoked {
+        return Err(revoked("client certificate", identity));
+    }
+    operator_of(token)
+}
+
+fn operator_of(token: &Token) -> Result<Caller, UserError> {
+    if token.revoked_at_ms.is_some() {
+        return Err(revoked("token", &token.identity));
+    }
+    Ok(Caller::Operator(Identity {
+        name: token.identity.as_str().into(),
+        role: token.role,
+        allows_privileged: token.allows_privileged,
+        deployments: token.deployments.clone(),
+        token_hash: Some(token.hash.clone()),
+        local: false,
+    }))
+}
+
+fn expired(identity: &OperatorName) -> UserError {
+    let text = format!(
+        "the client certificate of {identity} has expired; have a new one issued with \
+         `jaco token issue --certificate`"
+    );
+    UserError::new(ErrorCode::TokenInvalid, text).with("identity", identity)
+}
+
+fn revoked(what: &str, identity: &OperatorName) -> UserError {
+    UserError::new(ErrorCode::TokenRevoked, format!("this {what} of {identity} was revoked")).with("identity", identity)
+}
+
+/// Checks that the holder of a node's certificate is a node of the cluster, as far as this node's own copy of the store knows.
+///
+/// Errors: `node_removed`, `node_unknown`, `cluster_incarnation_mismatch`.
+pub(crate) fn check_node(view: &View, node: NodeId, public_key: &str, incarnation: u64) -> Result<(), UserError> {
+    let (code, text) = match standing(view, node, public_key, incarnation) {
+        Standing::Known => return Ok(()),
+        Standing::Removed => (ErrorCode::NodeRemoved, "this node was removed from the cluster"),
+        Standing::Unknown(reason) => (ErrorCode::NodeUnknown, reason),
+        Standing::OtherIncarnation => (
+            ErrorCode::ClusterIncarnationMismatch,
+            "the calling and the answering node belong to different incarnations of the cluster: the one from \
+             before the restore or recovery has to join anew",
+        ),
+    };
+    Err(UserError::new(code, text).with("node_id", node))
+}

@@ -1,0 +1,103 @@
+//! Puts the authorizer in front of the services of a listener, and words a refusal for the kind of client that has asked.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use jaco_proto::from_status;
+use jaco_types::TRACE_TARGET;
+use tonic::Status;
+use tonic::body::Body;
+use tower::{Layer, Service};
+use tracing::Instrument;
+
+use crate::access::authorizer::Authorizer;
+use crate::access::calls::UPLOADS;
+use crate::scrape::{self, Page};
+
+impl<S> Layer<S> for Authorizer {
+    type Service = AuthorizedService<S>;
+
+    fn layer(&self, inner: S) -> AuthorizedService<S> {
+        AuthorizedService { authorizer: self.clone(), inner }
+    }
+}
+
+/// The services behind the authorizer.
+#[derive(Clone)]
+pub(crate) struct AuthorizedService<S> {
+    authorizer: Authorizer,
+    inner: S,
+}
+
+impl<S> Service<http::Request<Body>> for AuthorizedService<S>
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>>,
+    S::Future: Send + 'static,
+    S::Error: Send + 'static,
+{
+    type Response = http::Response<Body>;
+    type Error = S::Error;
+    type Future = Answer<S::Error>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        if request.method() != http::Method::HEAD {
+            return self.answer(request);
+        }
+        // The server would send a body, which breaks the stream of HTTP/2.
+        let answer = self.answer(request);
+        Box::pin(async move { Ok(answer.await?.map(|_| Body::empty())) })
+    }
+}
+
+type Answer<E> = Pin<Box<dyn Future<Output = Result<http::Response<Body>, E>> + Send>>;
+
+impl<S> AuthorizedService<S>
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>>,
+    S::Future: Send + 'static,
+    S::Error: Send + 'static,
+{
+    fn answer(&mut self, mut request: http::Request<Body>) -> Answer<S::Error> {
+        let (authorized, permit) = match self.authorizer.enter(&request) {
+            Ok(entered) => entered,
+            Err(status) => return Box::pin(std::future::ready(Ok(refusal(&request, status)))),
+        };
+        request.extensions_mut().insert(authorized.caller.clone());
+        let path = request.uri().path();
+        let span = tracing::info_span!(target: TRACE_TARGET, "call", otel.name = path, otel.kind = "server");
+        let streams_request = UPLOADS.contains(&path);
+        let is_grpc = !jaco_web::serves(path);
+        let request = request.map(|body| {
+            if !is_grpc {
+                // These limits are for the frames of gRPC. The dashboard and the HTTP API have their own.
+                body
+            } else if streams_request {
+                self.authorizer.call_limits.limit_stream(body)
+            } else {
+                self.authorizer.call_limits.limit(body, authorized.rule, &permit)
+            }
+        });
+        let answer = self.inner.call(request).instrument(span);
+        let authorizer = self.authorizer.clone();
+        Box::pin(async move { Ok(authorizer.guard_answer(authorized, permit, answer.await?)) })
+    }
+}
+
+/// The answer to a refused request: for a browser or a client of the HTTP API, for a scraper, or for a client of gRPC.
+fn refusal(request: &http::Request<Body>, status: Status) -> http::Response<Body> {
+    let path = request.uri().path();
+    if jaco_web::serves(path) {
+        jaco_web::refusal(path, &from_status(&status))
+    } else if Page::of(request).is_some() {
+        scrape::refusal(&from_status(&status))
+    } else if request.method() != http::Method::POST {
+        scrape::no_such_page()
+    } else {
+        status.into_http()
+    }
+}

@@ -1,0 +1,105 @@
+//! Decides what a node answers while it has no contact with a majority.
+//!
+//! For the first five seconds there may just be an election: calls that need a majority fail with `no_leader`, and clients try again. After
+//! that the node is cut off. It refuses such calls at once, with `quorum_lost`, and marks every read as possibly old.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_proto::{STALE_HEADER, from_status, to_status};
+use jaco_state::{Leadership, ProposeError, Store};
+use jaco_types::{ErrorCode, UserError};
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::access::calls::Need;
+use crate::daemon::Consensus;
+
+/// How long a node may have no contact with a majority before it counts as cut off: no election takes longer. Until then operators'
+/// streams go on, and no read is marked as old.
+pub const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
+
+/// How long this node has been cut off, milliseconds; `None` when it is not. What it reads may then be old.
+pub(crate) fn stale_ms(consensus: &dyn Consensus) -> Option<u64> {
+    let silence = consensus.since_majority();
+    (silence > CUT_OFF_AFTER).then(|| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// This node's contact with a majority of the cluster.
+pub(super) struct Majority {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) consensus: Arc<dyn Consensus>,
+}
+
+impl Majority {
+    fn knows_leader(&self) -> bool {
+        match self.store.leadership() {
+            Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
+            Leadership::Follower { leader: None } => false,
+        }
+    }
+
+    /// Whether there is a leader, and this node had contact with a majority a moment ago. Both are needed: a node that is cut off goes on
+    /// naming the leader that it followed last.
+    pub(super) fn has_leader(&self) -> bool {
+        self.knows_leader() && !self.is_cut_off()
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        stale_ms(&*self.consensus).is_some()
+    }
+
+    /// Refuses a call that needs a majority on a node that is cut off, before any work is done for it.
+    pub(super) fn check(&self, need: Need) -> Result<(), UserError> {
+        if need == Need::Majority && self.has_cluster() && self.is_cut_off() {
+            return Err(ProposeError::QuorumLost.user_error());
+        }
+        Ok(())
+    }
+
+    fn has_cluster(&self) -> bool {
+        self.store.view().cluster().is_some()
+    }
+
+    /// Marks a read as possibly old, and corrects the error of a call that found no majority.
+    pub(super) fn finish(&self, need: Need, mut answer: http::Response<Body>) -> http::Response<Body> {
+        match need {
+            Need::Nothing => answer,
+            Need::View => {
+                if let Some(millis) = stale_ms(&*self.consensus)
+                    && self.has_cluster()
+                {
+                    answer.headers_mut().insert(STALE_HEADER, millis.into());
+                }
+                answer
+            }
+            Need::Majority => {
+                let refusal = Status::from_header_map(answer.headers()).map(|status| from_status(&status));
+                match refusal.and_then(|error| corrected(&error, self.is_cut_off())) {
+                    Some(error) => to_status(&error).into_http(),
+                    None => answer,
+                }
+            }
+        }
+    }
+
+    /// The refusal of a call that is not answered without a leader.
+    pub(super) fn without_leader(&self) -> UserError {
+        let code = if self.is_cut_off() { ErrorCode::QuorumLost } else { ErrorCode::NoLeader };
+        UserError::new(
+            code,
+            "this node knows no leader, so it cannot tell whether this identity is still good: it shows its last \
+             state, and gives logs and all else only on its control socket",
+        )
+    }
+}
+
+/// The right error for a call that found no majority: `quorum_lost` on a node that is cut off, `no_leader` before, when
+/// there may just be an election. `None` when the error is right already. Pure.
+fn corrected(error: &UserError, is_cut_off: bool) -> Option<UserError> {
+    match (error.code, is_cut_off) {
+        (ErrorCode::NoLeader, true) => Some(ProposeError::QuorumLost.user_error()),
+        (ErrorCode::QuorumLost, false) => Some(ProposeError::NoLeader.user_error()),
+        _ => None,
+    }
+}

@@ -1,0 +1,88 @@
+//! Decides whether an identified caller may make a call. Pure.
+
+use jaco_types::{ErrorCode, Role, UserError};
+
+use crate::access::calls::{Rule, refuses_limited};
+use crate::caller::{Caller, Identity};
+
+/// Checks that this caller may make a call with this rule.
+///
+/// Errors: `permission_denied`; `token_invalid` for an anonymous caller.
+pub(super) fn permit(rule: Rule, caller: &Caller) -> Result<(), UserError> {
+    match rule {
+        Rule::Anyone => Ok(()),
+        Rule::Nobody => Err(denied("only the port for other nodes answers this call")),
+        Rule::Socket => match caller {
+            Caller::Operator(Identity { local: true, .. }) => Ok(()),
+            Caller::Operator(_) | Caller::Node(_) | Caller::Anonymous => {
+                Err(denied("this can be asked for on the node itself only, by its control socket"))
+            }
+        },
+        Rule::Node => match caller {
+            Caller::Node(_) => Ok(()),
+            Caller::Operator(_) | Caller::Anonymous => Err(denied("this is for members of the cluster only")),
+        },
+        Rule::Read | Rule::WithLeader => permit_role(Role::Viewer, caller),
+        Rule::ReadOwn | Rule::OwnWithLeader => permit_role(Role::Sandbox, caller),
+        Rule::UseSandboxes => match caller {
+            Caller::Operator(identity) if identity.role.may_use_sandboxes() => Ok(()),
+            Caller::Operator(_) | Caller::Node(_) | Caller::Anonymous => permit_role(Role::Deployer, caller),
+        },
+        Rule::Deploy => permit_role(Role::Deployer, caller),
+        Rule::Administer => permit_role(Role::Admin, caller),
+    }
+}
+
+fn permit_role(needed: Role, caller: &Caller) -> Result<(), UserError> {
+    match caller {
+        Caller::Operator(identity) if identity.role.allows(needed) => Ok(()),
+        Caller::Operator(identity) => {
+            Err(denied(&format!("{} has the role {}, and this needs the role {needed}", identity.name, identity.role))
+                .with("identity", &identity.name)
+                .with("role", identity.role)
+                .with("needed", needed))
+        }
+        Caller::Node(_) => Err(denied("a node's certificate is no operator's: this needs a token")),
+        Caller::Anonymous => Err(UserError::new(
+            ErrorCode::TokenInvalid,
+            "an operator token is missing: give it with --token or JACO_TOKEN, or in the header `Authorization: Bearer`",
+        )),
+    }
+}
+
+fn denied(text: &str) -> UserError {
+    UserError::new(ErrorCode::PermissionDenied, text)
+}
+
+/// Checks that the caller's limit to deployments allows this call. Pages for scrapers have no row, and show all deployments.
+///
+/// Errors: `permission_denied`.
+pub(super) fn permit_limited(path: &str, caller: &Caller) -> Result<(), UserError> {
+    if jaco_web::serves(path) {
+        // A page of the dashboard shows only what its own calls get, and each of those is checked.
+        return Ok(());
+    }
+    let Caller::Operator(identity) = caller else { return Ok(()) };
+    if identity.deployments.is_limited() && refuses_limited(path) {
+        return Err(identity.deployments.refusal(&identity.name, "this concerns the whole cluster"));
+    }
+    Ok(())
+}
+
+/// Whether a copy of a node serves this call. Its view of the cluster would mislead, and any other call might start a container.
+pub(super) fn is_served_by_copy(path: &str, caller: &Caller) -> bool {
+    // An anonymous caller must not learn the addresses in the refusal.
+    matches!(caller, Caller::Anonymous)
+        || matches!(path, "/jaco.v1.Cluster/NodeReset" | "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel")
+}
+
+/// Whether a node without a leader answers this call. It may have missed a revocation, so it gives operators on the network reads only.
+pub(super) fn is_answered_without_leader(rule: Rule, caller: &Caller) -> bool {
+    match caller {
+        Caller::Operator(Identity { local: false, .. }) => match rule {
+            Rule::Anyone | Rule::Socket | Rule::Node | Rule::Nobody | Rule::Read | Rule::ReadOwn => true,
+            Rule::WithLeader | Rule::OwnWithLeader | Rule::UseSandboxes | Rule::Deploy | Rule::Administer => false,
+        },
+        Caller::Operator(Identity { local: true, .. }) | Caller::Node(_) | Caller::Anonymous => true,
+    }
+}

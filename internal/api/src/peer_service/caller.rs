@@ -1,0 +1,107 @@
+//! Identifies the node that calls on the port for nodes, and checks that it belongs to the cluster.
+
+use std::net::IpAddr;
+
+use jaco_identity::PeerIdentity;
+use jaco_proto::to_status;
+use jaco_state::View;
+use jaco_types::{ErrorCode, NodeId, UserError};
+use tonic::{Request, Status};
+
+use super::InternalApi;
+use crate::access::identify::check_node;
+use crate::connections::tls_listener::TlsClient;
+
+/// The node that calls, as the certificate of its connection names it.
+pub(super) struct CallingNode {
+    pub(super) id: NodeId,
+    /// SHA-256 of the key that the node proved to hold, lower-case hex.
+    public_key: String,
+    /// The incarnation of the cluster in which its certificate was issued.
+    incarnation: u64,
+    /// The address that the node calls from.
+    address: IpAddr,
+}
+
+impl CallingNode {
+    fn of(extensions: &http::Extensions) -> Result<CallingNode, Status> {
+        let refused =
+            || to_status(&UserError::new(ErrorCode::PermissionDenied, "this port serves nodes of the cluster only"));
+        let client = extensions.get::<TlsClient>().ok_or_else(refused)?;
+        let PeerIdentity::Node { node_id, public_key, incarnation, expired: false, .. } = &*client.identity else {
+            return Err(refused());
+        };
+        Ok(CallingNode {
+            id: *node_id,
+            public_key: public_key.to_string(),
+            incarnation: *incarnation,
+            address: client.address,
+        })
+    }
+
+    fn check(&self, view: &View) -> Result<(), UserError> {
+        check_node(view, self.id, &self.public_key, self.incarnation)
+    }
+}
+
+/// The sender of consensus messages. It is judged again at each message of a stream, which would otherwise go on after
+/// the node was removed.
+pub(super) struct Sender {
+    pub(super) node: CallingNode,
+    /// Whether another node has confirmed the sender, so that it may be missing in the store.
+    is_confirmed: bool,
+}
+
+impl Sender {
+    pub(super) fn is_accepted(&self, view: &View) -> bool {
+        match self.node.check(view) {
+            Ok(()) => true,
+            Err(error) => self.is_confirmed && error.code == ErrorCode::NodeUnknown,
+        }
+    }
+}
+
+impl InternalApi {
+    /// Checks that the calling node may make this call, before the body is read.
+    pub(crate) async fn authorize(&self, path: &str, extensions: &http::Extensions) -> Result<(), Status> {
+        match path {
+            "/jaco.v1.Internal/Peer" | "/jaco.v1.Internal/PeerStream" => self.sender(extensions).await.map(drop),
+            "/jaco.v1.Internal/Session" => self.present_or_removed_node(extensions).map(drop),
+            _ => self.present_node(extensions).map(drop),
+        }
+    }
+
+    /// The node that makes this call, if it belongs to the cluster.
+    pub(super) fn caller<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
+        self.present_node(request.extensions())
+    }
+
+    fn present_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
+        let node = CallingNode::of(extensions)?;
+        node.check(&self.parts.store.view()).map_err(|error| to_status(&error))?;
+        Ok(node.id)
+    }
+
+    /// The node that opens a session. A removed node may do that, as it learns there that it was removed: the leader refuses it inside
+    /// the session, with its term as proof that it leads, and any other node names the leader.
+    pub(super) fn present_or_removed_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
+        let node = CallingNode::of(extensions)?;
+        match node.check(&self.parts.store.view()) {
+            Ok(()) => Ok(node.id),
+            Err(error) if error.code == ErrorCode::NodeRemoved => Ok(node.id),
+            Err(error) => Err(to_status(&error)),
+        }
+    }
+
+    /// Identifies the sender of a consensus message. This node's store may lag, so it asks the others about a node that it does not know.
+    pub(super) async fn sender(&self, extensions: &http::Extensions) -> Result<Sender, Status> {
+        let node = CallingNode::of(extensions)?;
+        let checked = node.check(&self.parts.store.view());
+        let Err(error) = checked else { return Ok(Sender { node, is_confirmed: false }) };
+        let is_unknown = error.code == ErrorCode::NodeUnknown;
+        if is_unknown && self.parts.known_nodes.confirm(node.id, &node.public_key, node.address).await {
+            return Ok(Sender { node, is_confirmed: true });
+        }
+        Err(to_status(&error))
+    }
+}
