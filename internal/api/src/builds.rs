@@ -94,14 +94,16 @@ impl Api {
         let (jaco_yaml, compose_yaml) = (start.jaco_yaml.clone(), start.compose_yaml.clone());
         let spec =
             manifest::resolve(self.parts(), &v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() })?.spec;
-        let found =
-            spec.services.get_key_value(start.service.as_str()).filter(|_| spec.name.as_str() == start.deployment);
-        let Some((name, service, build)) =
-            found.and_then(|(name, service)| Some((name, service, service.build.clone()?)))
-        else {
+        let unknown = || {
             let text = "the texts have no such deployment, or no such service with `build`";
-            return Err(UserError::new(ErrorCode::UnknownService, text));
+            UserError::new(ErrorCode::UnknownService, text)
         };
+        // The caller's limit was checked for the name in the request, so the texts must not be those of another deployment.
+        if spec.name.as_str() != start.deployment {
+            return Err(unknown());
+        }
+        let (name, service) = spec.services.get_key_value(start.service.as_str()).ok_or_else(unknown)?;
+        let build = service.build.clone().ok_or_else(unknown)?;
         if let Some(obstacle) = &build.obstacle {
             return Err(UserError::new(ErrorCode::ValidationFailed, obstacle));
         }
@@ -153,7 +155,8 @@ impl Api {
             let password = self.parts().deployments.open_password(view, login)?;
             job.logins.push(Login { registry: login.registry.clone(), username: login.username.clone(), password });
         }
-        let ((events, answers), api) = (mpsc::channel(QUEUED_EVENTS), self.clone());
+        let (events, answers) = mpsc::channel(QUEUED_EVENTS);
+        let api = self.clone();
         self.inner.sessions.spawn(async move {
             let (api, parts) = (&api, api.parts());
             let store = |tag: String| async move {

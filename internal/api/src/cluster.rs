@@ -178,9 +178,13 @@ impl Cluster for Api {
         request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
         let view = self.parts().store.view();
-        let Some(caller) = operator(&request).ok().filter(|caller| caller.role.allows(jaco_types::Role::Viewer)) else {
-            let initialized = view.cluster().is_some();
-            return Ok(Response::new(v1::ClusterStatusResponse { initialized, ..Default::default() }));
+        let caller = match operator(&request) {
+            Ok(caller) if caller.role.allows(jaco_types::Role::Viewer) => caller,
+            // Anybody may ask, but only a viewer learns more than whether the node has a cluster.
+            Ok(_) | Err(_) => {
+                let initialized = view.cluster().is_some();
+                return Ok(Response::new(v1::ClusterStatusResponse { initialized, ..Default::default() }));
+            }
         };
         let mut answer = match view.cluster() {
             Some(_) => {

@@ -13,7 +13,9 @@ use std::collections::BTreeSet;
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentLimit, DeploymentSpec, ErrorCode, HostPaths, Node, UserError, store_key};
+use jaco_types::{
+    Deployment, DeploymentLimit, DeploymentSpec, ErrorCode, HostPaths, Node, Requester, UserError, store_key,
+};
 
 pub(crate) use fixed_names::follow_fixed_names;
 
@@ -83,8 +85,11 @@ fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
     if is_chosen && request.compose_data() == ComposeData::Copy {
         return vec![request.compose_project.clone()];
     }
-    let other = Some(request.compose_project.clone()).filter(|name| !name.is_empty() && name != spec.name.as_str());
-    other.into_iter().chain([spec.name.to_string()]).collect()
+    let named = &request.compose_project;
+    if named.is_empty() || named == spec.name.as_str() {
+        return vec![spec.name.to_string()];
+    }
+    vec![named.clone(), spec.name.to_string()]
 }
 
 /// Warns of the volumes of the spec that start `empty` after a copy, and of those of compose that it has `left`.
@@ -115,7 +120,7 @@ fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVol
 /// Decides on a first apply. A volume of the spec that has the name of one of compose's gets another.
 fn judge(
     view: &View,
-    (identity, limit): (&str, &DeploymentLimit),
+    by: &Requester,
     spec: &mut DeploymentSpec,
     request: &v1::ApplyRequest,
     mut findings: Findings,
@@ -132,12 +137,12 @@ fn judge(
     }
     let mut volumes = missed(spec, &projects, findings.own.clone());
     volumes.retain(|volume| choice != ComposeData::Unspecified || !is_settled(view, spec, volume));
-    refuse_foreign(identity, limit, &volumes)?;
-    let verdict = match findings.question(view, spec, request, &volumes) {
+    refuse_foreign(&by.identity, &by.deployments, &volumes)?;
+    let decision = match findings.question(view, spec, request, &volumes) {
         Some(question) => Err(question),
         None => weigh(view, spec, request, &findings, &volumes),
     };
-    match verdict {
+    match decision {
         Ok(None) => {}
         Ok(Some(text)) if request.dry_run => found.remarks.push(warning(text)),
         Ok(Some(text)) => found.remarks.push(warning(format!("{text}. For that, {MOVE_IN_AGAIN}"))),
@@ -173,7 +178,8 @@ fn weigh(
         }
         return Err(format!("{}. To start empty, apply with `--empty-compose-data`", fit_nothing(&left)));
     }
-    let alike = findings.alike(spec).filter(|_| volumes.is_empty() && !has_data(view, spec));
+    let starts_empty = volumes.is_empty() && !has_data(view, spec);
+    let alike = if starts_empty { findings.alike(spec) } else { None };
     match (objection(view, spec, request, volumes), alike, choice) {
         (Some(text), Some(alike), _) => Err(format!("{text}. These may be meant: {alike}")),
         (Some(text), None, _) => Err(text),
@@ -209,7 +215,9 @@ impl Api {
                 "{name} exists, so nothing is copied from docker compose, and it goes on with the cluster's data. To \
                  take compose's instead, {MOVE_IN_AGAIN}"
             );
-            found.remarks.extend((choice == ComposeData::Copy).then(|| warning(text)));
+            if choice == ComposeData::Copy {
+                found.remarks.push(warning(text));
+            }
             return Ok(found);
         }
         let is_answered = choice == ComposeData::Unspecified && is_all_settled(view, spec);
@@ -219,14 +227,14 @@ impl Api {
             return Ok(found);
         }
         let mut findings = self.search_compose_data(view, spec, request).await;
-        let (requester, limit) = (caller.requester(), &caller.deployments);
-        let caller = (requester.identity.as_str(), limit);
-        if !limit.is_limited() {
-            return judge(view, caller, spec, request, findings);
+        let by = caller.requester();
+        if !by.deployments.is_limited() {
+            return judge(view, &by, spec, request, findings);
         }
+        // A caller with a limit must not learn of the data of other projects, nor take it.
         findings.keep_to_deployment(spec);
         let request =
             v1::ApplyRequest { compose_project: String::new(), is_compose_project_chosen: false, ..request.clone() };
-        judge(view, caller, spec, &request, findings)
+        judge(view, &by, spec, &request, findings)
     }
 }

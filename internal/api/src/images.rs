@@ -46,12 +46,11 @@ impl images_server::Images for Api {
         let view = self.current_view().await?;
         tracing::info!(%actor, dry_run = request.dry_run, "images are pruned");
         let now_ms = self.parts().images().map_err(|error| to_status(&error))?.now_ms();
-        let is_recent = |push: &PushedImage| now_ms.saturating_sub(push.pushed_at_ms) < AWAITS_APPLY_MS;
-        let unused = Vec::from_iter(
-            view.list::<PushedImage>()
-                .filter(|push| !is_recent(push) && !view.uses_tag_of(push))
-                .take(FORGOTTEN_AT_ONCE),
-        );
+        let is_unused = |push: &&PushedImage| {
+            let may_await_apply = now_ms.saturating_sub(push.pushed_at_ms) < AWAITS_APPLY_MS;
+            !may_await_apply && !view.uses_tag_of(push)
+        };
+        let unused = Vec::from_iter(view.list::<PushedImage>().filter(is_unused).take(FORGOTTEN_AT_ONCE));
         if !request.dry_run && !unused.is_empty() {
             let forgotten = self.parts().store.propose(jaco_controlplane::forget_pushes(&view, &unused, &actor)).await;
             forgotten.map_err(|error| to_status(&error.user_error()))?;

@@ -31,7 +31,8 @@ impl Identity {
 
     /// A conflict without the name of an owner that is outside the caller's limit.
     pub(crate) fn without_owner(&self, mut error: UserError) -> UserError {
-        if error.details.get("owner").is_none_or(|owner| self.deployments.allows(owner)) {
+        let Some(owner) = error.details.get("owner") else { return error };
+        if self.deployments.allows(owner) {
             return error;
         }
         error.details.retain(|key, _| ["kind", "key", "domain", "name"].contains(&key.as_str()));
@@ -49,11 +50,16 @@ impl Api {
 
     /// Whether a caller may use a blob: one of its deployments has it, or it has sent the content to this node.
     pub(crate) fn may_use_blob(&self, view: &View, caller: &Identity, blob: &BlobId) -> bool {
-        let mut revisions =
-            view.list::<DeploymentRevision>().filter(|revision| caller.deployments.allows(&revision.deployment));
-        !caller.deployments.is_limited()
-            || self.parts().blobs().is_ok_and(|blobs| blobs.was_sent_by(&caller.deployments.to_string(), blob))
-            || revisions.any(|revision| revision.spec.blobs().contains(blob))
+        let limit = &caller.deployments;
+        if !limit.is_limited() {
+            return true;
+        }
+        let has_sent_it = self.parts().blobs().is_ok_and(|blobs| blobs.was_sent_by(&limit.to_string(), blob));
+        if has_sent_it {
+            return true;
+        }
+        let mut own_revisions = view.list::<DeploymentRevision>().filter(|revision| limit.allows(&revision.deployment));
+        own_revisions.any(|revision| revision.spec.blobs().contains(blob))
     }
 
     /// Errors: `blob_missing` for a blob that the caller may not use, whether the cluster has it or not.

@@ -43,8 +43,14 @@ pub(crate) fn token_of<'a>(view: &'a View, login: &DashboardLogin) -> Result<Opt
         return Ok(None);
     }
     let hash = login.token_hash.as_ref().ok_or_else(ended)?;
-    let token = view.get::<Token>(&login.identity).filter(|token| token.hash == *hash && token.revoked_at_ms.is_none());
-    token.map(Some).ok_or_else(|| UserError::new(ErrorCode::TokenRevoked, format!("{} was revoked", login.identity)))
+    // After a revocation the name may have been issued again, with another token.
+    if let Some(token) = view.get::<Token>(&login.identity)
+        && token.hash == *hash
+        && token.revoked_at_ms.is_none()
+    {
+        return Ok(Some(token));
+    }
+    Err(UserError::new(ErrorCode::TokenRevoked, format!("{} was revoked", login.identity)))
 }
 
 fn ended() -> UserError {
@@ -55,8 +61,13 @@ fn ended() -> UserError {
 ///
 /// Errors: `token_invalid`.
 pub(crate) fn find<'a>(view: &'a View, cookie: &TokenHash, now_ms: u64) -> Result<&'a DashboardLogin, UserError> {
-    let login = view.get::<DashboardLogin>(&cookie.to_string());
-    login.filter(|login| !login.is_link && now_ms < login.expires_at_ms).ok_or_else(ended)
+    let login = view.get::<DashboardLogin>(&cookie.to_string()).ok_or_else(ended)?;
+    let has_expired = now_ms >= login.expires_at_ms;
+    // The code of a link is no cookie: it must be exchanged for one, which uses it up.
+    if login.is_link || has_expired {
+        return Err(ended());
+    }
+    Ok(login)
 }
 
 /// Stores a link, and deletes the records that have ended. `None` if an earlier try has stored it.

@@ -94,6 +94,9 @@ fn remaining(view: &View, node: &Node) -> BTreeSet<String> {
     };
     let desired = view.on_node::<ReplicaDesired>(node.id);
     let desired = desired.map(|replica| replica.id.to_string());
-    let observed = view.on_node::<ReplicaObserved>(node.id).filter(|_| !is_absent);
+    if is_absent {
+        return desired.collect();
+    }
+    let observed = view.on_node::<ReplicaObserved>(node.id);
     desired.chain(observed.map(|replica| replica.id.to_string())).collect()
 }

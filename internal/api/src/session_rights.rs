@@ -25,14 +25,18 @@ impl Api {
 }
 
 /// The operator with this name and its present rights.
+///
+/// Errors: `permission_denied`, unless the operator exists, is not revoked, and is at least a deployer.
 pub(crate) fn requester(view: &View, identity: &str) -> Result<Requester, UserError> {
-    let found = match view.get::<Token>(identity) {
-        _ if identity == LOCAL => Some(Requester::local()),
-        Some(token) if token.revoked_at_ms.is_none() => Some(token.requester()),
-        Some(_) | None => None,
-    };
-    found.filter(|found| found.rights.role.allows(Role::Deployer)).ok_or_else(|| {
-        UserError::new(ErrorCode::PermissionDenied, format!("{identity:?} may not run commands in containers"))
-            .with("identity", identity)
-    })
+    if identity == LOCAL {
+        return Ok(Requester::local());
+    }
+    if let Some(token) = view.get::<Token>(identity)
+        && token.revoked_at_ms.is_none()
+        && token.role.allows(Role::Deployer)
+    {
+        return Ok(token.requester());
+    }
+    let text = format!("{identity:?} may not run commands in containers");
+    Err(UserError::new(ErrorCode::PermissionDenied, text).with("identity", identity))
 }

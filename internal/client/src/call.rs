@@ -34,7 +34,9 @@ impl Client {
             if let Some(authorization) = &self.authorization {
                 message.metadata_mut().insert("authorization", authorization.clone());
             }
-            if let Some(left) = deadline.left().filter(|_| repeat != Repeat::Stream) {
+            if let Some(left) = deadline.left()
+                && repeat != Repeat::Stream
+            {
                 // The daemon's deadline is a little later, so that the client reports its own.
                 message.set_timeout(left + Duration::from_millis(500));
             }

@@ -15,7 +15,8 @@ impl Staleness {
     /// How long the daemon had been without a majority when it last answered; `None` if it had one, or if the answer does
     /// not depend on it.
     pub fn get(&self) -> Option<Duration> {
-        Some(self.0.load(Ordering::Relaxed)).filter(|millis| *millis > 0).map(Duration::from_millis)
+        let millis = self.0.load(Ordering::Relaxed);
+        (millis > 0).then(|| Duration::from_millis(millis))
     }
 
     /// Notes the header of an answer.

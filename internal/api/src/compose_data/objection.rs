@@ -123,7 +123,8 @@ pub(super) fn objection(
 ) -> Option<String> {
     let those = |is_meant: &dyn Fn(&ComposeVolume, &v1::VolumeOnNode) -> bool| {
         let meant = volumes.iter().filter(|volume| volume.copy.as_ref().is_some_and(|copy| is_meant(volume, copy)));
-        Some(Vec::from_iter(meant.cloned())).filter(|meant| !meant.is_empty())
+        let meant = Vec::from_iter(meant.cloned());
+        (!meant.is_empty()).then_some(meant)
     };
     if let Some(names) = those(&|volume, _| fixed_names::is_shared(view, spec, &volume.name)).as_deref().map(described)
     {

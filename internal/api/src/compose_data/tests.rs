@@ -275,7 +275,7 @@ fn of_a_project_on_two_nodes_only_that_of_the_named_node_is_copied() {
         let request = v1::ApplyRequest { compose_data, compose_node, dry_run: true, ..Default::default() };
         let (view, findings) =
             (cluster_store(&["a", "b"]).store.view(), Findings { own: own.to_vec(), ..Default::default() });
-        let found = judge(&view, ("root", &DeploymentLimit::NONE), &mut notes(), &request, findings);
+        let found = judge(&view, &jaco_types::Requester::local(), &mut notes(), &request, findings);
         found.map_or_else(|error| error.message, |found| format!("copies {}", described(&found.volumes)))
     };
     for own in [[on("a", "notes", "notes_pgdata"), on("b", "notes", "notes_pgdata")], [anonymous("a"), anonymous("b")]]

@@ -65,6 +65,10 @@ fn running(replica: &ReplicaObserved) -> Option<(&ReplicaObserved, &str)> {
         | ReplicaState::Pulling => true,
         ReplicaState::Failed | ReplicaState::Stopped | ReplicaState::Completed => false,
     };
+    if !may_run {
+        return None;
+    }
     let outgoing = replica.outgoing.as_ref().map(|outgoing| outgoing.container_id.as_str());
-    replica.container_id.as_deref().or(outgoing).filter(|_| may_run).map(|container| (replica, container))
+    let container = replica.container_id.as_deref().or(outgoing)?;
+    Some((replica, container))
 }

@@ -34,7 +34,10 @@ pub(super) fn render(
         let (tag, is_active) = (&service.container.image, is_active(view, revision));
         let image = images.entry((tag.clone(), digest.to_owned())).or_insert_with(|| unused(&service, digest, nodes));
         add_user(image, revision, name.as_str(), is_active);
-        match lookups.get(tag).filter(|_| is_active && is_pinned_tag(&service)) {
+        if !is_active || !is_pinned_tag(&service) {
+            continue;
+        }
+        match lookups.get(tag) {
             Some(Ok(now)) if now.digest != digest => image.moved_to = now.digest.clone(),
             Some(Err(why)) => image.lookup_error = why.clone(),
             Some(Ok(_)) | None => {}

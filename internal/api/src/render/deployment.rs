@@ -181,7 +181,10 @@ fn unnamed_data_remark(
     spec: &DeploymentSpec,
     copy: &jaco_types::VolumeCopy,
 ) -> Option<v1::Remark> {
-    let owner = copy.owner.as_ref().filter(|_| copy.is_written && !copy.writers.is_empty())?;
+    if !copy.is_written || copy.writers.is_empty() {
+        return None;
+    }
+    let owner = copy.owner.as_ref()?;
     let is_taken = |by: &DeploymentSpec| {
         by.services.iter().filter(|(name, _)| copy.is_for(by, name)).any(|(_, service)| {
             let mut others = service.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));

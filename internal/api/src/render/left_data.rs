@@ -12,7 +12,10 @@ pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(St
     };
     let written = view.list::<VolumeCopy>().filter(|copy| copy.deployment == spec.name && copy.is_written);
     let owners = Vec::from_iter(written.filter_map(|copy| copy.owner.as_ref()).filter(is_of_run));
-    let DataOwner { service, path, .. } = owners.first().filter(|_| owners.len() >= MANY)?;
+    if owners.len() < MANY {
+        return None;
+    }
+    let DataOwner { service, path, .. } = owners.first()?;
     let text = format!(
         "runs have left {} volumes or files, such as {path} of {service}; `jaco volume prune {}` deletes the volumes, and a \
          tmpfs or a named volume at that path avoids them",

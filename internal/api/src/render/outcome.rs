@@ -124,7 +124,9 @@ impl<'a> Change<'a> {
         if let Some(verdict) = self.replica_failure(&standings, active) {
             return verdict;
         }
-        if let Some(error) = self.status_error(ErrorCode::PortConflict).filter(|_| !self.is_undecided(None)) {
+        if let Some(error) = self.status_error(ErrorCode::PortConflict)
+            && !self.is_undecided(None)
+        {
             return Verdict::Failed(error);
         }
         // The nodes look again after a change, so the scheduler may have judged by what they found before it.

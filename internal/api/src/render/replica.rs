@@ -193,7 +193,8 @@ fn fill_lost(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
     let is = |key: &str, value: &str| status.and_then(|details| details.get(key)).is_some_and(|found| found == value);
     if is("reason", ErrorCode::DataMissing.as_str()) {
         replica.code = Some(ErrorCode::DataMissing.as_str().to_owned());
-        let own = status.and_then(|details| details.get("message")).filter(|_| is("service", desired.service.as_str()));
+        let is_about_own_service = is("service", desired.service.as_str());
+        let own = if is_about_own_service { status.and_then(|details| details.get("message")) } else { None };
         replica.message = jaco_controlplane::lost_data(view, desired).or(own.cloned()).or(replica.message.take());
     }
 }

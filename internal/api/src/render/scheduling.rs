@@ -29,10 +29,12 @@ pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl I
     })
 }
 
-/// A warning concerns only the release that is active.
+/// A warning concerns only the revision that is active.
 pub(super) fn warning(deployment: &Deployment, rollout: &Rollout) -> Option<String> {
-    let found = rollout.more_errors.as_ref().filter(|_| rollout.target_revision == deployment.active_revision)?;
-    Some(found.to_string())
+    if rollout.target_revision != deployment.active_revision {
+        return None;
+    }
+    rollout.more_errors.as_ref().map(ToString::to_string)
 }
 
 pub(crate) fn jobs<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Job> {

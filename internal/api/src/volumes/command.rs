@@ -7,7 +7,7 @@ use jaco_controlplane::{AllowedBinds, check_keeps_volumes, check_projects_level,
 use jaco_proto::v1::node_volume_request::Message;
 use jaco_proto::{from_status, to_status, v1};
 use jaco_state::{Transaction, View};
-use jaco_types::{ClusterMeta, Deployment, ErrorCode, Hostname, Role, UserError};
+use jaco_types::{ClusterMeta, Deployment, DeploymentSpec, ErrorCode, Hostname, Role, UserError, VolumeCopy};
 use jaco_volumes::{Command, Pieces, Verb};
 use tonic::Streaming;
 
@@ -102,15 +102,24 @@ pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
         let text = format!("{identity} has the role {}, and this needs the role admin", by.rights.role);
         return Err(UserError::new(ErrorCode::PermissionDenied, text));
     }
-    // The name becomes a part of paths. Volumes and containers have the same rule for names.
+    // The name becomes a part of paths, so one that could leave their directory is refused. Volumes and replicas have the same rule for names.
     jaco_types::ReplicaId::new(volume)?;
-    let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    for spec in specs_with(view, volume) {
+        judge_host_access(spec, &by, &AllowedBinds::default())?;
+    }
+    Ok(())
+}
+
+/// The active specs of the deployment that owns a volume, and of those that mount it.
+fn specs_with<'a>(view: &'a View, volume: &'a str) -> impl Iterator<Item = &'a DeploymentSpec> {
     // The name of replaced content ends with the key of its volume.
     let is_meant = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
-    let owner = view.list::<jaco_types::VolumeCopy>().find(|copy| is_meant(&copy.volume)).map(|copy| &copy.deployment);
-    specs
-        .filter(|spec| owner == Some(&spec.name) || spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
-        .try_for_each(|spec| judge_host_access(spec, &by, &AllowedBinds::default()).map(drop))
+    let owner = view.list::<VolumeCopy>().find(|copy| is_meant(&copy.volume)).map(|copy| &copy.deployment);
+    let active = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    active.filter(move |spec| {
+        let owns_it = owner == Some(&spec.name);
+        owns_it || spec.volumes.keys().any(|key| spec.is_volume_of(key, volume))
+    })
 }
 
 fn audit(command: &Command, host: &Hostname) -> Transaction {

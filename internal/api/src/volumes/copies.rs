@@ -82,7 +82,7 @@ impl Api {
         let mut choice = CopyChoice {
             volume: volume.clone(),
             take: None,
-            instead_of: Some(request.instead_of.clone()).filter(|host| !host.is_empty()),
+            instead_of: (!request.instead_of.is_empty()).then(|| request.instead_of.clone()),
             absent_on: view.list::<Node>().filter(lacks_it).map(|node| node.id).collect(),
         };
         if let Some(node) = new_node {
@@ -103,8 +103,8 @@ impl Api {
         }
         let mut given_up = None;
         let plan = |view: &View| {
-            let transaction;
-            (transaction, given_up) = choice.plan(view, &identity)?;
+            let (transaction, instead_of) = choice.plan(view, &identity)?;
+            given_up = instead_of;
             Ok::<_, UserError>(Some(transaction))
         };
         update(&*self.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
@@ -201,9 +201,11 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
 
 /// The services whose replica has an anonymous volume or a file, also if they are stopped.
 fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<String> {
+    if copy.writers.is_empty() {
+        return Vec::new();
+    }
     let (deployment, spec) = (view.get::<Deployment>(copy.deployment.as_str()), view.active_spec(&copy.deployment));
-    let owner = copy.owner.as_ref().filter(|_| !copy.writers.is_empty());
-    let (Some(deployment), Some(spec), Some(owner)) = (deployment, spec, owner) else { return Vec::new() };
+    let (Some(deployment), Some(spec), Some(owner)) = (deployment, spec, &copy.owner) else { return Vec::new() };
     let users = spec.services.iter().filter(|(name, service)| {
         let stopped = service.stopped.as_ref();
         let is_global = *stopped.map_or(&service.placement, |stopped| &stopped.placement) == Placement::Global;
