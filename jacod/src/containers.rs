@@ -5,7 +5,7 @@ mod session;
 
 use std::sync::Arc;
 
-use jaco_api::{AnswerStream, Containers, ExecMessages, ExecSession, Subject};
+use jaco_api::{AnswerStream, Containers, ExecMessages, PermittedExec, Subject};
 use jaco_controlplane::HostSampler;
 use jaco_proto::v1;
 use jaco_runtime::{ReplicaProgress, Runtime, Usage};
@@ -59,7 +59,7 @@ impl Containers for OwnContainers {
 
     fn exec(
         &self,
-        command: ExecSession,
+        command: PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         Box::pin(async move {

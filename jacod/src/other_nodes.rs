@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_api::{AnswerStream, Answers, ExecMessages, ExecSession, OtherNodes};
+use jaco_api::{AnswerStream, Answers, ExecMessages, OtherNodes, PermittedExec};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
@@ -72,7 +72,7 @@ impl OtherNodes for OtherDaemons {
     fn exec(
         &self,
         node: Node,
-        command: ExecSession,
+        command: PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         Box::pin(async move {

@@ -63,7 +63,7 @@ impl Api {
             _permit: permit,
         };
         // The task ends when the client drops the receiver.
-        self.inner.sessions.spawn(backup.run());
+        self.inner.tasks.spawn(backup.run());
         Ok(Box::pin(ReceiverStream::new(receiver)))
     }
 }

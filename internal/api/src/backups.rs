@@ -11,12 +11,12 @@ use crate::Api;
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Identity, operator};
 use crate::daemon::Answers;
-use crate::session_rights::Permits;
+use crate::long_calls::Permits;
 
 type Events = AnswerStream<v1::BackupEvent>;
 
-/// Each call may start helper containers, so it counts as a session until its end.
-fn session(events: Answers<v1::BackupEvent>, permits: Permits) -> Events {
+/// Each call may start helper containers, so it counts as an exec until its end.
+fn counted(events: Answers<v1::BackupEvent>, permits: Permits) -> Events {
     let held = move |error| {
         let _held_until_the_end = &permits;
         to_status(&error)
@@ -42,7 +42,7 @@ impl backups_server::Backups for Api {
                 return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
             }
             let permits = self.take_permits(&caller)?;
-            Ok(session(self.parts().backups()?.init(request.into_inner(), caller.name.to_string()), permits))
+            Ok(counted(self.parts().backups()?.init(request.into_inner(), caller.name.to_string()), permits))
         })
         .await
     }
@@ -65,7 +65,7 @@ impl backups_server::Backups for Api {
         let caller = operator(&request)?;
         answer(async {
             let permits = self.take_permits(&caller)?;
-            Ok(session(self.parts().backups()?.list(request.into_inner()), permits))
+            Ok(counted(self.parts().backups()?.list(request.into_inner()), permits))
         })
         .await
     }
@@ -75,7 +75,7 @@ impl backups_server::Backups for Api {
         let request = v1::BackupTaskRequest { identity: caller.name.to_string(), ..request.into_inner() };
         answer(async {
             let permits = self.take_permits(&caller)?;
-            Ok(session(self.parts().backups()?.run(request).await?, permits))
+            Ok(counted(self.parts().backups()?.run(request).await?, permits))
         })
         .await
     }
@@ -85,7 +85,7 @@ impl backups_server::Backups for Api {
         answer(async {
             let (backups, permits) = (self.parts().backups()?, self.take_permits(&caller)?);
             let listed = self.list_copies(&view).await;
-            Ok(session(
+            Ok(counted(
                 backups.restore(request.into_inner(), caller.requester(), listed, crate::volumes::judge),
                 permits,
             ))

@@ -22,9 +22,9 @@ use self::images::{architecture, check_level};
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Identity, operator};
 use crate::daemon::Answers;
+use crate::long_calls::requester;
 use crate::questions::Answerable;
 use crate::replica_reports::is_lost;
-use crate::session_rights::requester;
 use crate::{Api, manifest, open};
 
 /// Lines of output that wait for the client.
@@ -157,7 +157,7 @@ impl Api {
         }
         let (events, answers) = mpsc::channel(QUEUED_EVENTS);
         let api = self.clone();
-        self.inner.sessions.spawn(async move {
+        self.inner.tasks.spawn(async move {
             let (api, parts) = (&api, api.parts());
             let store = |tag: String| async move {
                 let image = parts.containers.store_image(&tag).await?;

@@ -122,7 +122,7 @@ pub trait OtherNodes: Send + Sync + 'static {
     fn exec(
         &self,
         node: Node,
-        command: ExecSession,
+        command: PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
@@ -149,7 +149,7 @@ pub trait Containers: Send + Sync + 'static {
     /// Starts a command. The answers are its output and, last, its exit code. Dropping them ends the command.
     fn exec(
         &self,
-        command: ExecSession,
+        command: PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
@@ -177,10 +177,10 @@ pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
 
 /// A call of `Deploy.Exec` whose rights were checked.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ExecSession {
+pub struct PermittedExec {
     /// The node that serves it.
     pub node: NodeId,
-    /// The container or service of the session.
+    /// The container or service that it works on.
     pub subject: Subject,
     /// The operator.
     pub identity: String,
@@ -188,7 +188,7 @@ pub struct ExecSession {
     pub start: v1::ExecStart,
 }
 
-/// The container or service that an [`ExecSession`] works on.
+/// The container or service that a [`PermittedExec`] works on.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]
 pub enum Subject {

@@ -2,7 +2,7 @@
 //!
 //! The node that receives the call finds the container, checks the caller's rights, and writes an audit event before the command starts.
 //! The node that runs the container checks the rights again, as the first node's copy of the store may be old. Nothing is buffered on the
-//! way: a side that does not read holds the other side back. The session ends when its answer stream is dropped, so also when the authorizer
+//! way: a side that does not read holds the other side back. The exec ends when its answer stream is dropped, so also when the authorizer
 //! ends the stream of a caller that has lost its rights ([`crate::access::authorizer`]).
 
 mod prepare;
@@ -25,9 +25,9 @@ use self::prepare::{audit, prepare};
 use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
-use crate::daemon::{ExecMessages, ExecSession};
+use crate::daemon::{ExecMessages, PermittedExec};
+use crate::long_calls::requester;
 use crate::node::Target;
-use crate::session_rights::requester;
 
 impl Api {
     /// Starts a command for an operator.
@@ -100,7 +100,7 @@ impl Api {
 
     async fn run(
         &self,
-        command: ExecSession,
+        command: PermittedExec,
         messages: BoxStream<'static, Result<Option<v1::ExecRequest>, Status>>,
     ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
         let (messages, failure) = split_failure(messages);
@@ -140,7 +140,7 @@ pub(crate) fn split_failure(
             None => None,
             Some(Err(status)) => {
                 if let Some(sender) = sender.take() {
-                    // Without a receiver the answers were dropped, which has ended the session.
+                    // Without a receiver the answers were dropped, which has ended the exec.
                     let _ = sender.send(status);
                 }
                 std::future::pending().await

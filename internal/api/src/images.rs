@@ -20,8 +20,8 @@ use crate::Api;
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{identity, operator};
 use crate::daemon::OtherNodes;
+use crate::long_calls::requester;
 use crate::questions::{Answerable, ask, open};
-use crate::session_rights::requester;
 
 /// A listing waits this long for the registries, and shows its images without their answers too.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(5);

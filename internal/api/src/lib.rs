@@ -28,6 +28,7 @@ mod limited;
 mod limits;
 mod logins;
 mod logs;
+mod long_calls;
 mod manifest;
 mod marks;
 mod membership;
@@ -54,7 +55,6 @@ mod scrape;
 mod secrets;
 mod seeds;
 mod serve;
-mod session_rights;
 mod site;
 mod status_watch;
 #[cfg(test)]
@@ -80,7 +80,7 @@ pub use access::majority::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{
-    Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, NodeNetwork, OtherNodes,
+    Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, NodeNetwork, OtherNodes, PermittedExec,
     Subject,
 };
 pub use images::{keep_image, read_image_blob, whole_images};
@@ -179,10 +179,10 @@ struct Inner {
     parts: Parts,
     call_limits: Arc<CallLimits>,
     log_streams: Arc<tokio::sync::Semaphore>,
-    exec_sessions: Arc<tokio::sync::Semaphore>,
+    execs: Arc<tokio::sync::Semaphore>,
     backups: Arc<tokio::sync::Semaphore>,
-    /// The tasks of backups. Each ends when its client goes away.
-    sessions: TaskTracker,
+    /// The tasks of backups and builds. Each ends when its client goes away.
+    tasks: TaskTracker,
     reports: KeptReports,
     history_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -192,17 +192,16 @@ impl Api {
     pub fn new(parts: Parts) -> Self {
         let permits = |most| Arc::new(tokio::sync::Semaphore::new(most));
         let (log_streams, backups) = (permits(parts.limits.log_streams), permits(parts.limits.backups));
-        let exec_sessions = permits(parts.limits.exec_sessions);
+        let execs = permits(parts.limits.execs);
         let call_limits = Arc::new(CallLimits::new(&parts.limits));
-        let sessions = TaskTracker::new();
         Api {
             inner: Arc::new(Inner {
                 parts,
                 call_limits,
                 log_streams,
-                exec_sessions,
+                execs,
                 backups,
-                sessions,
+                tasks: TaskTracker::new(),
                 reports: KeptReports::default(),
                 history_turn: Arc::default(),
             }),

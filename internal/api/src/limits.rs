@@ -19,11 +19,11 @@ pub struct Limits {
     /// Maximum number of replicas of one deployment.
     pub deployment_replicas: u64,
     /// Connections to the control socket at once.
-    pub sessions: usize,
+    pub socket_connections: usize,
     /// Log streams at once, over all clients.
     pub log_streams: usize,
     /// Commands in containers at once, over all clients.
-    pub exec_sessions: usize,
+    pub execs: usize,
     /// Backups at once, over all clients.
     pub backups: usize,
     /// Largest request, bytes.
@@ -50,7 +50,7 @@ pub struct IdentityLimits {
     /// Log streams.
     pub log_streams: usize,
     /// Commands in containers.
-    pub exec_sessions: usize,
+    pub execs: usize,
 }
 
 /// What anonymous callers may use: those without a valid token or certificate.
@@ -73,14 +73,14 @@ impl Default for Limits {
         Limits {
             manifest_bytes: jaco_proto::MAX_MANIFEST_BYTES,
             deployment_replicas: 10_000,
-            sessions: 2048,
+            socket_connections: 2048,
             log_streams: 256,
             // Each command needs a connection of its own to its container's node, which accepts 64 from one node.
-            exec_sessions: 32,
+            execs: 32,
             backups: 4,
             request_bytes: jaco_proto::MAX_REQUEST_BYTES,
             request_time: Duration::from_secs(10),
-            identity: IdentityLimits { calls: 64, watches: 16, log_streams: 16, exec_sessions: 8 },
+            identity: IdentityLimits { calls: 64, watches: 16, log_streams: 16, execs: 8 },
             anonymous: AnonymousLimits {
                 request_bytes: 64 * 1024,
                 bytes: 16 * 1024 * 1024,

@@ -50,7 +50,7 @@ impl Sandboxes for Api {
 
     async fn exec(&self, request: Request<Streaming<v1::ExecRequest>>) -> Answer<Self::ExecStream> {
         let (caller, mut messages) = (operator(&request)?, request.into_inner());
-        let share = self.call_limits().exec_sessions.take(&caller).map_err(|error| to_status(&error))?;
+        let share = self.call_limits().execs.take(&caller).map_err(|error| to_status(&error))?;
         let start = first_message(&mut messages).await?;
         let (input, failure) = split_failure(messages.map_ok(Some).boxed());
         let started = answer(async { self.parts().sandboxes()?.exec(start, input, &caller.requester()).await });

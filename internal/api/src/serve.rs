@@ -51,7 +51,7 @@ use crate::scrape::Pages;
 
 /// Connections that wait to be served.
 const WAITING: usize = 16;
-/// Calls at once on one connection; further ones wait for their turn.
+/// Calls at once on one connection; further ones wait.
 const CALLS_PER_CONNECTION: u32 = 256;
 /// Maximum number of bytes of headers in one call: they hold a bearer token and little else.
 const HEADER_BYTES: u32 = 8 * 1024;
@@ -81,7 +81,7 @@ pub async fn serve_unix(api: Api, listener: UnixListener, stop: CancellationToke
     let (connections, incoming) = mpsc::channel(WAITING);
     let closed = CancellationToken::new();
     let _closes = closed.clone().drop_guard();
-    let accept = accept(listener, api.parts().limits.sessions, connections, stop.clone());
+    let accept = accept(listener, api.parts().limits.socket_connections, connections, stop.clone());
     let closing = move |connection: io::Result<ControlConnection>| {
         connection.map(|connection| ClosingConnection::new(connection, &closed))
     };
@@ -206,13 +206,13 @@ async fn accept(
     connections: mpsc::Sender<Result<ControlConnection, std::io::Error>>,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
-    let sessions = Arc::new(Semaphore::new(limit));
+    let served = Arc::new(Semaphore::new(limit));
     let refusals = Arc::new(Semaphore::new(REFUSALS));
     loop {
         let next = async {
             let refusal = refusals.clone().acquire_owned().await.map_err(std::io::Error::other)?;
             let (stream, _) = listener.accept().await?;
-            let (permit, over_limit) = match sessions.clone().try_acquire_owned() {
+            let (permit, over_limit) = match served.clone().try_acquire_owned() {
                 Ok(permit) => (permit, None),
                 Err(_) => (refusal, Some(limit)),
             };

@@ -197,7 +197,7 @@ async fn the_cluster_names_its_leader_and_members() {
 
 #[tokio::test]
 async fn a_connection_over_the_limit_gets_an_error_and_the_others_go_on() {
-    let server = Server::start(cluster_store(&["node-a"]), Limits { sessions: 1, ..Limits::default() }).await;
+    let server = Server::start(cluster_store(&["node-a"]), Limits { socket_connections: 1, ..Limits::default() }).await;
     let open = || {
         let endpoint = tonic::transport::Endpoint::try_from(format!("unix://{}", server.path.display())).unwrap();
         async move { ClusterClient::new(endpoint.connect().await.unwrap()) }

@@ -31,8 +31,8 @@ const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// `unreachable` with the reason when systemd has started the daemon and it has failed.
 pub(crate) async fn until_answered(socket: &Path) -> Result<(), UserError> {
     let Ok(mut stream) = UnixStream::connect(socket).await else { return Ok(()) };
-    // The peer of a connection is the process that made the listening socket: process 1, if that was systemd.
-    if stream.peer_cred().ok().and_then(|peer| peer.pid()) != Some(1) {
+    // The other end of a connection is the process that made the listening socket: process 1, if that was systemd.
+    if stream.peer_cred().ok().and_then(|process| process.pid()) != Some(1) {
         return Ok(());
     }
     if stream.write_all(GREETING).await.is_err() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_api::{AnswerStream, ExecMessages, ExecSession, Subject};
+use jaco_api::{AnswerStream, ExecMessages, PermittedExec, Subject};
 use jaco_proto::v1::exec_request::Message;
 use jaco_proto::v1::exec_response::Event;
 use jaco_proto::v1::exec_start::Action;
@@ -43,7 +43,11 @@ fn input_bytes(messages: ExecMessages) -> BoxStream<'static, Bytes> {
 }
 
 impl OwnContainers {
-    pub(super) fn start_session(self, session: ExecSession, messages: ExecMessages) -> AnswerStream<v1::ExecResponse> {
+    pub(super) fn start_session(
+        self,
+        session: PermittedExec,
+        messages: ExecMessages,
+    ) -> AnswerStream<v1::ExecResponse> {
         let (sender, mut events) = mpsc::channel(4);
         let mut task = tokio::task::JoinSet::new();
         task.spawn(async move {
@@ -61,7 +65,12 @@ impl OwnContainers {
     }
 
     /// Returns the exit code.
-    async fn serve(&self, mut session: ExecSession, messages: ExecMessages, output: &Output) -> Result<i32, UserError> {
+    async fn serve(
+        &self,
+        mut session: PermittedExec,
+        messages: ExecMessages,
+        output: &Output,
+    ) -> Result<i32, UserError> {
         match (session.start.action.take(), &session.subject) {
             (Some(Action::Run(run)), Subject::Service { deployment, revision, service }) => {
                 let first_size = v1::ExecRequest { message: session.start.terminal.map(Message::Size) };

@@ -27,7 +27,7 @@ pub(crate) struct CallLimits {
     /// Watches and followed audit logs.
     pub(crate) watches: Shares,
     pub(crate) log_streams: Shares,
-    pub(crate) exec_sessions: Shares,
+    pub(crate) execs: Shares,
 }
 
 impl CallLimits {
@@ -37,7 +37,7 @@ impl CallLimits {
             calls: Shares::new(limits.identity.calls, "calls"),
             watches: Shares::new(limits.identity.watches, "watches"),
             log_streams: Shares::new(limits.identity.log_streams, "log_streams"),
-            exec_sessions: Shares::new(limits.identity.exec_sessions, "exec_sessions"),
+            execs: Shares::new(limits.identity.execs, "exec_sessions"),
             limits: limits.clone(),
         }
     }

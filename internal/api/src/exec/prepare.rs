@@ -10,13 +10,13 @@ use jaco_types::{
 };
 
 use super::target;
-use crate::daemon::{ExecSession, Subject};
+use crate::daemon::{PermittedExec, Subject};
 use crate::read::find_deployment;
 
 /// Longest program name or path in the audit log, characters.
 const LETTERS: usize = 200;
 
-pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> Result<ExecSession, UserError> {
+pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> Result<PermittedExec, UserError> {
     if start.action.is_some() {
         check_projects_level(view)?;
     } else if start.command.first().is_none_or(String::is_empty) {
@@ -36,7 +36,7 @@ pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> 
             return Err(UserError::internal("the session cannot be served", "a volume has no container"));
         }
     };
-    Ok(ExecSession { node, subject, identity: by.identity.clone(), start })
+    Ok(PermittedExec { node, subject, identity: by.identity.clone(), start })
 }
 
 fn refuse_sleeping_preview(view: &View, target: &str) -> Result<(), UserError> {
@@ -92,7 +92,7 @@ fn find_service<'a>(
 
 /// The audit event. It has no arguments and no variables, as they may hold passwords. Some users quote a whole command line as the program,
 /// so the program's name ends at the first space.
-pub(super) fn audit(view: &View, exec: &ExecSession, host: &str) -> Transaction {
+pub(super) fn audit(view: &View, exec: &PermittedExec, host: &str) -> Transaction {
     let program = |command: &[String]| {
         command.first().and_then(|program| program.split_whitespace().next()).unwrap_or_default().to_owned()
     };

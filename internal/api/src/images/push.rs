@@ -15,7 +15,7 @@ use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::builds::images::check_level;
 use crate::caller::Identity;
-use crate::session_rights::requester;
+use crate::long_calls::requester;
 
 /// A fingerprint has 64 digits.
 const MAX_FINGERPRINT_BYTES: usize = 64;

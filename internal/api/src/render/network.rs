@@ -1,4 +1,4 @@
-//! Renders networks, and the verdict on a connection between two replicas.
+//! Renders networks, and whether one replica may connect to another.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -84,7 +84,7 @@ pub(crate) fn pool_remark(view: &View) -> Option<v1::Remark> {
     ))
 }
 
-/// The verdict, and the address to try.
+/// Whether the connection is allowed, and the address to try.
 pub(crate) fn connection(
     view: &View,
     from: &ReplicaObserved,

@@ -1,4 +1,4 @@
-//! Judges how the latest change of a deployment has ended. `--wait` and every other client take this verdict.
+//! Judges how the latest change of a deployment has ended. `--wait` and every other client take this outcome.
 //!
 //! The deployment's status alone is not enough: it does not tell a wait from a failure, and says nothing of containers that are to go.
 
@@ -26,7 +26,8 @@ const PATHS_TRIED_MS: u64 = 5_000;
 /// How long a failing replica that depends on other services is waited for. Those services may not have been ready.
 const SECOND_CHANCE_MS: u64 = 30_000;
 
-enum Verdict {
+/// What the records say about a change at one moment.
+enum Judgement {
     Waiting,
     /// Without news the wait ends at this time.
     WaitingUntil(u64),
@@ -38,7 +39,7 @@ enum Verdict {
 /// How far a replica has come with the change.
 enum Standing<'a> {
     Done,
-    /// It waits for a dependency, or runs until its turn comes. That ends only if the others get on.
+    /// It waits for a dependency, or runs until the rollout replaces it. That ends only if the others get on.
     Held,
     Working,
     Failed(&'a ReplicaObserved),
@@ -70,21 +71,21 @@ pub(super) fn outcome(
     let aborted = deployment.outcomes.last_abort.as_deref();
     let revision = aborted.map_or(deployment.active_revision, |rollout| rollout.target_revision);
     let change = Change { view, deployment, details, revision, now_ms };
-    let verdict = match aborted {
+    let judgement = match aborted {
         Some(rollout) => {
             change.failed_with(rollout, &format!("Revision {} is active again", deployment.active_revision))
         }
         None => change.judge(),
     };
     let plain = |state: State| v1::Outcome { state: state.into(), revision, ..v1::Outcome::default() };
-    match verdict {
-        Verdict::Waiting => plain(State::Waiting),
-        Verdict::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
-        Verdict::Reached(notes) => {
+    match judgement {
+        Judgement::Waiting => plain(State::Waiting),
+        Judgement::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
+        Judgement::Reached(notes) => {
             let sandbox_templates = templates_to_check(view, deployment);
             v1::Outcome { notes, sandbox_templates, ..plain(State::Reached) }
         }
-        Verdict::Failed(UserError { code, message, details }) => {
+        Judgement::Failed(UserError { code, message, details }) => {
             let error = Some(v1::ErrorDetail { code: code.to_string(), message, details });
             v1::Outcome { error, ..plain(State::Failed) }
         }
@@ -100,10 +101,10 @@ struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    fn judge(&self) -> Verdict {
+    fn judge(&self) -> Judgement {
         let name = &self.deployment.name;
         let Some(active) = self.view.get::<DeploymentRevision>(&DeploymentRevision::key_of(name, self.revision)) else {
-            return Verdict::Waiting;
+            return Judgement::Waiting;
         };
         let is_paused = |rollout: &&Rollout| {
             rollout.state == RolloutState::Paused && rollout.has_failure() && rollout.target_revision == self.revision
@@ -116,39 +117,43 @@ impl<'a> Change<'a> {
         if let Some(error) =
             self.status_error(ErrorCode::JobFailed).or_else(|| self.status_error(ErrorCode::DataMissing))
         {
-            return Verdict::Failed(error);
+            return Judgement::Failed(error);
         }
         // Spares and old copies are the cluster's own business, and runs have their jobs.
         let replicas = self.view.replicas_of(name).filter(|replica| replica.role == ReplicaRole::Current);
         let standings: Vec<_> = replicas.map(|replica| self.standing(replica, active)).collect();
-        if let Some(verdict) = self.replica_failure(&standings, active) {
-            return verdict;
+        if let Some(judgement) = self.replica_failure(&standings, active) {
+            return judgement;
         }
         if let Some(error) = self.status_error(ErrorCode::PortConflict)
             && !self.is_undecided(None)
         {
-            return Verdict::Failed(error);
+            return Judgement::Failed(error);
         }
         // The nodes look again after a change, so the scheduler may have judged by what they found before it.
         if let Some(error) = self.status_error(ErrorCode::BindSourceMissing) {
-            return self.after(active.applied_at_ms, PATHS_TRIED_MS, Verdict::Failed(error));
+            return self.after(active.applied_at_ms, PATHS_TRIED_MS, Judgement::Failed(error));
         }
         let all_run = standings.iter().all(|standing| matches!(standing, Standing::Done));
         if self.deployment.status != DeploymentStatus::Active || !all_run {
-            return Verdict::Waiting;
+            return Judgement::Waiting;
         }
-        let Some(mut notes) = self.old_containers() else { return Verdict::Waiting };
+        let Some(mut notes) = self.old_containers() else { return Judgement::Waiting };
         if active.spec.limits_errors() && self.is_undecided(None) {
-            return Verdict::Waiting;
+            return Judgement::Waiting;
         }
         notes.extend(self.view.of_deployment::<Rollout>(name).find_map(|rollout| warning(self.deployment, rollout)));
         let has_ports = !standings.is_empty() && active.spec.services.values().any(|service| !service.ports.is_empty());
-        self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Verdict::Reached(notes))
+        self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Judgement::Reached(notes))
     }
 
-    /// The verdict, once a time has passed. `since_ms` comes from another node's clock, which must not prolong the wait if it is far ahead.
-    fn after(&self, since_ms: u64, length_ms: u64, verdict: Verdict) -> Verdict {
-        if self.now_ms.abs_diff(since_ms) < length_ms { Verdict::WaitingUntil(since_ms + length_ms) } else { verdict }
+    /// The judgement, once a time has passed. `since_ms` comes from another node's clock, which must not prolong the wait if it is far ahead.
+    fn after(&self, since_ms: u64, length_ms: u64, judgement: Judgement) -> Judgement {
+        if self.now_ms.abs_diff(since_ms) < length_ms {
+            Judgement::WaitingUntil(since_ms + length_ms)
+        } else {
+            judgement
+        }
     }
 
     fn standing(&self, replica: &ReplicaDesired, active: &DeploymentRevision) -> Standing<'a> {
@@ -186,8 +191,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The verdict when replicas have failed for good, and no other is still on its way.
-    fn replica_failure(&self, standings: &[Standing<'_>], active: &DeploymentRevision) -> Option<Verdict> {
+    /// The judgement when replicas have failed for good, and no other is still on its way.
+    fn replica_failure(&self, standings: &[Standing<'_>], active: &DeploymentRevision) -> Option<Judgement> {
         let mut failed = Vec::new();
         for standing in standings {
             match standing {
@@ -196,7 +201,7 @@ impl<'a> Change<'a> {
                 Standing::Done | Standing::Held => {}
             }
         }
-        let verdict = Verdict::Failed(self.replica_error(failed.first()?));
+        let judgement = Judgement::Failed(self.replica_error(failed.first()?));
         let may_recover = |seen: &&ReplicaObserved| {
             let has_dependencies =
                 active.spec.services.get(&seen.service).is_some_and(|service| !service.depends_on.is_empty());
@@ -205,12 +210,12 @@ impl<'a> Change<'a> {
         let failing_since =
             failed.into_iter().filter(may_recover).filter_map(|seen| Some(seen.history.last()?.at_ms)).max();
         Some(match failing_since {
-            Some(since_ms) => self.after(since_ms, SECOND_CHANCE_MS, verdict),
-            None => verdict,
+            Some(since_ms) => self.after(since_ms, SECOND_CHANCE_MS, judgement),
+            None => judgement,
         })
     }
 
-    /// Whether a rollout has not given its verdict yet. A failure that is announced before it would miss the way back.
+    /// Whether a rollout has not been decided yet. A failure that is announced before it would miss the way back.
     fn is_undecided(&self, service: Option<&ServiceName>) -> bool {
         self.view.of_deployment::<Rollout>(&self.deployment.name).any(|rollout| {
             rollout.state == RolloutState::InProgress
@@ -246,10 +251,10 @@ impl<'a> Change<'a> {
         .with("revision", revision)
     }
 
-    fn failed_with(&self, rollout: &Rollout, consequence: &str) -> Verdict {
+    fn failed_with(&self, rollout: &Rollout, consequence: &str) -> Judgement {
         let mut error = self.error(&format!("{}. {consequence}", rollout.reason));
         error.details.extend(rollout.details.clone());
-        Verdict::Failed(error)
+        Judgement::Failed(error)
     }
 
     /// The error for a deployment whose status has this reason, and a message about it.

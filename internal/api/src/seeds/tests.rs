@@ -24,10 +24,10 @@ fn written(active: Option<Reseed>, unpacked: u8) -> Known {
 #[test]
 fn other_files_than_the_last_ones_need_a_choice_and_a_declined_one_is_remembered() {
     let known = written(reseed(1, None, Some(2)), 1);
-    let verdicts = |sent| [None, MERGE, KEEP].map(|choice| known.judge(&blob(sent), choice));
-    assert_eq!(verdicts(1), [(); 3].map(|()| reseed(1, None, Some(2))));
-    assert_eq!(verdicts(2), [reseed(1, None, Some(2)), reseed(2, MERGE, None), reseed(1, None, Some(2))]);
-    assert_eq!(verdicts(3), [None, reseed(3, MERGE, None), reseed(1, None, Some(3))]);
+    let decisions = |sent| [None, MERGE, KEEP].map(|choice| known.judge(&blob(sent), choice));
+    assert_eq!(decisions(1), [(); 3].map(|()| reseed(1, None, Some(2))));
+    assert_eq!(decisions(2), [reseed(1, None, Some(2)), reseed(2, MERGE, None), reseed(1, None, Some(2))]);
+    assert_eq!(decisions(3), [None, reseed(3, MERGE, None), reseed(1, None, Some(3))]);
 }
 
 #[test]

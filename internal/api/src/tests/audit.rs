@@ -77,11 +77,11 @@ async fn following_delivers_each_new_event_once() {
     let mut stream = AuditClient::new(server.channel.clone()).query(request).await.unwrap().into_inner();
     let first = stream.message().await.unwrap().unwrap();
     assert_eq!(types(&first.events), ["apply"]);
-    for round in 2..5 {
-        server.apply(JACO, &COMPOSE.replace("nginx:1", &format!("nginx:{round}"))).await.unwrap();
+    for revision in 2..5 {
+        server.apply(JACO, &COMPOSE.replace("nginx:1", &format!("nginx:{revision}"))).await.unwrap();
         let next = tokio::time::timeout(Duration::from_secs(5), stream.message()).await.unwrap().unwrap().unwrap();
         assert_eq!(next.events.len(), 1, "{next:?}");
-        assert_eq!(next.events[0].payload["revision"], round.to_string());
+        assert_eq!(next.events[0].payload["revision"], revision.to_string());
         assert!(next.reached.is_some());
     }
     drop(stream);

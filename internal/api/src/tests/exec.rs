@@ -16,7 +16,7 @@ impl FakeDaemon {
     /// Runs a command that echoes its input and exits with code 3, in every container but `broken`.
     pub(super) fn echo(
         &self,
-        command: &ExecSession,
+        command: &PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'static, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         let crate::Subject::Container(container) = &command.subject else { panic!("{:?}", command.subject) };
@@ -160,9 +160,9 @@ async fn commands_in_a_container_that_reaches_the_host_need_the_right_to_apply_i
 }
 
 #[tokio::test]
-async fn a_session_ends_when_its_caller_is_revoked_and_counts_against_limits_until_then() {
+async fn an_exec_ends_when_its_caller_is_revoked_and_counts_against_limits_until_then() {
     let mut limits = Limits::default();
-    (limits.identity.exec_sessions, limits.exec_sessions) = (2, 3);
+    (limits.identity.execs, limits.execs) = (2, 3);
     let server = Secured::with_limits(limits, PortLimits::default(), Duration::from_secs(5)).await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let eve = server.client(&server.operator("eve", Role::Deployer)).await;
@@ -180,8 +180,8 @@ async fn a_session_ends_when_its_caller_is_revoked_and_counts_against_limits_unt
     let ended = tokio::time::timeout(Duration::from_secs(5), answers.next()).await.unwrap();
     assert_eq!(ended.unwrap_err().code, ErrorCode::TokenRevoked);
     drop(third);
-    let free = async || server.api.inner.exec_sessions.available_permits() == 3;
-    jaco_testkit::eventually("sessions that ended make room", free).await;
+    let free = async || server.api.inner.execs.available_permits() == 3;
+    jaco_testkit::eventually("execs that ended make room", free).await;
     server.end().await;
 }
 
@@ -215,7 +215,7 @@ async fn a_slow_reader_holds_the_writer_back() {
 
 /// A file that is sent to a command must not look complete when the connection breaks in the middle.
 #[tokio::test]
-async fn a_message_that_is_too_large_ends_the_session_and_not_the_input() {
+async fn a_message_that_is_too_large_ends_the_exec_and_not_the_input() {
     let server = Secured::cluster().await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
@@ -254,7 +254,7 @@ async fn a_call_that_began_before_a_revocation_starts_no_command_after_it() {
     request.metadata_mut().insert("authorization", bearer.parse().unwrap());
     let mut client = DeployClient::new(server.anonymous().await);
     let late_start = async {
-        let is_open = async || server.api.inner.exec_sessions.available_permits() < Limits::default().exec_sessions;
+        let is_open = async || server.api.inner.execs.available_permits() < Limits::default().execs;
         jaco_testkit::eventually("the call is open", is_open).await;
         server.revoke("eve");
         sender

@@ -94,7 +94,7 @@ impl OtherNodes for FakeDaemon {
     fn exec(
         &self,
         _: Node,
-        command: ExecSession,
+        command: PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         self.echo(&command, messages)
@@ -234,7 +234,7 @@ impl Containers for FakeDaemon {
 
     fn exec(
         &self,
-        command: ExecSession,
+        command: PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         self.echo(&command, messages)

@@ -15,7 +15,7 @@ use super::messages;
 use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
 use crate::daemon::Answers;
-use crate::session_rights::{Permits, requester};
+use crate::long_calls::{Permits, requester};
 use crate::{Api, open};
 
 impl Api {

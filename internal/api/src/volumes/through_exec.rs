@@ -11,7 +11,7 @@ use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
 use crate::daemon::Answers;
-use crate::session_rights::Permits;
+use crate::long_calls::Permits;
 
 fn as_exec(events: Answers<v1::VolumeEvent>) -> AnswerStream<v1::ExecResponse> {
     events.map_ok(messages::to_exec).map_err(|error| to_status(&error)).boxed()

@@ -1,4 +1,4 @@
-//! Tests the verdict on a change, from the records alone.
+//! Tests the outcome of a change, from the records alone.
 
 use std::sync::Arc;
 

@@ -9,14 +9,14 @@ use crate::caller::{Identity, LOCAL};
 use crate::limits::over_limit;
 use crate::limits::shares::Share;
 
-/// A session counts for its caller and for this node until these are dropped.
+/// A call counts for its caller and for this node until these are dropped.
 pub(crate) type Permits = (Share, OwnedSemaphorePermit);
 
 impl Api {
     pub(crate) fn take_permits(&self, caller: &Identity) -> Result<Permits, UserError> {
-        let share = self.call_limits().exec_sessions.take(caller)?;
-        let permit = self.inner.exec_sessions.clone().try_acquire_owned().map_err(|_| {
-            let limit = self.parts().limits.exec_sessions;
+        let share = self.call_limits().execs.take(caller)?;
+        let permit = self.inner.execs.clone().try_acquire_owned().map_err(|_| {
+            let limit = self.parts().limits.execs;
             let text = format!("this node already serves {limit} commands in containers; end some of them first");
             over_limit(text, limit, "exec_sessions")
         })?;
