@@ -7,21 +7,18 @@ use jaco_identity::Acceptor;
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::internal_server::InternalServer;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 
 use crate::access::node_gate::NodeGate;
-use crate::connections::closing::ClosingConnection;
-use crate::connections::tls_listener::{PortLimits, TlsConnection, accept};
+use crate::connections::closing::closed_by;
+use crate::connections::listening::Listening;
+use crate::connections::tls_listener::{self, PortLimits};
 use crate::peer_service::InternalApi;
-use crate::serve::ServeError;
+use crate::serve::{ServeError, run_together};
 
 /// Maximum number of calls at once on one connection, streams included. Another node reads all logs of this node over one connection.
 const CALLS_PER_CONNECTION: u32 = 1024;
-/// Connections that wait to be served.
-const WAITING: usize = 16;
 
 /// Serves the port for nodes until `stop`.
 ///
@@ -34,17 +31,12 @@ pub async fn serve_nodes(
     limits: PortLimits,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
-    let (connections, incoming) = mpsc::channel(WAITING);
-    let closed = CancellationToken::new();
-    let _closes = closed.clone().drop_guard();
-    let accept = accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
-    let closing = |session: std::io::Result<TlsConnection>| {
-        session.map(|session| {
-            let end = session.usage.permit().end.clone();
-            ClosingConnection::new(session, &end)
-        })
-    };
-    let incoming = ReceiverStream::new(incoming).map(closing);
+    let Listening { connections, accepting, closer: _closer } =
+        tls_listener::listen(listener, acceptor, limits, stop.clone());
+    let incoming = connections.map(|connection| {
+        let end = connection.usage.permit().end.clone();
+        std::io::Result::Ok(closed_by(connection, &end))
+    });
     let gate = NodeGate(api.clone());
     let service = InternalServer::new(api)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -59,10 +51,7 @@ pub async fn serve_nodes(
         .add_service(service)
         .serve_with_incoming(incoming);
     tokio::select! {
-        result = async { tokio::try_join!(
-            async { server.await.map_err(ServeError::Transport) },
-            async { accept.await.map_err(ServeError::Accept) },
-        ) } => result.map(|_| ()),
+        result = run_together(server, accepting) => result,
         // Streams between nodes never end by themselves, and need no orderly end.
         () = stop.cancelled() => Ok(()),
     }

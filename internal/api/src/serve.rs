@@ -3,9 +3,9 @@
 //! Both have the same services behind the same authorizer.
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use jaco_identity::Acceptor;
 use jaco_proto::v1::alerts_server::AlertsServer;
 use jaco_proto::v1::audit_server::AuditServer;
@@ -31,9 +31,7 @@ use jaco_proto::v1::upgrades_server::UpgradesServer;
 use jaco_proto::v1::volumes_server::VolumesServer;
 use jaco_proto::v1::watch_server::WatchServer;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::net::{TcpListener, UnixListener};
 use tokio_stream::{Stream, StreamExt};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -42,15 +40,14 @@ use tonic::transport::server::Connected;
 
 use crate::Api;
 use crate::access::authorizer::Authorizer;
-use crate::caller::SocketClient;
-use crate::connections::closing::ClosingConnection;
+use crate::connections::closing::closed_when_idle;
+use crate::connections::control_socket;
+use crate::connections::listening::Listening;
 use crate::connections::tls_listener::{self, PortLimits};
 use crate::dashboard::Dashboard;
 use crate::renewal::Renewal;
 use crate::scrape::Pages;
 
-/// Connections that wait to be served.
-const WAITING: usize = 16;
 /// Calls at once on one connection; further ones wait.
 const CALLS_PER_CONNECTION: u32 = 256;
 /// Maximum number of bytes of headers in one call: they hold a bearer token and little else.
@@ -78,14 +75,9 @@ pub enum ServeError {
 /// # Errors
 /// The listener or the HTTP/2 server failed.
 pub async fn serve_unix(api: Api, listener: UnixListener, stop: CancellationToken) -> Result<(), ServeError> {
-    let (connections, incoming) = mpsc::channel(WAITING);
-    let closed = CancellationToken::new();
-    let _closes = closed.clone().drop_guard();
-    let accept = accept(listener, api.parts().limits.socket_connections, connections, stop.clone());
-    let closing = move |connection: io::Result<ControlConnection>| {
-        connection.map(|connection| ClosingConnection::new(connection, &closed))
-    };
-    Box::pin(serve(api, ReceiverStream::new(incoming).map(closing), accept, stop)).await
+    let listening = control_socket::listen(listener, api.parts().limits.socket_connections, stop.clone());
+    let Listening { connections, accepting, closer: _closer } = listening;
+    Box::pin(serve(api, connections, accepting, stop)).await
 }
 
 /// Serves the API over TLS on a port until `stop`, as [`serve_unix`] does on the socket. A client certificate is optional, as every call is
@@ -102,18 +94,13 @@ pub async fn serve_tls(
     limits: PortLimits,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
-    let (connections, incoming) = mpsc::channel(WAITING);
-    let closed = CancellationToken::new();
-    let _closes = closed.clone().drop_guard();
-    let accept = tls_listener::accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
-    let accept = async { accept.await.map_err(ServeError::Accept) };
-    let closing = |connection: io::Result<tls_listener::TlsConnection>| {
-        connection.map(|connection| {
-            let usage = connection.usage.clone();
-            ClosingConnection::new(connection, &usage.permit().end).while_used(usage)
-        })
-    };
-    Box::pin(serve(api, ReceiverStream::new(incoming).map(closing), accept, stop)).await
+    let Listening { connections, accepting, closer: _closer } =
+        tls_listener::listen(listener, acceptor, limits, stop.clone());
+    let connections = connections.map(|connection| {
+        let usage = connection.usage.clone();
+        closed_when_idle(connection, usage)
+    });
+    Box::pin(serve(api, connections, accepting, stop)).await
 }
 
 /// The authorizer of one listener, with the limits that all share.
@@ -157,8 +144,8 @@ pub(crate) fn services(api: &Api) -> Routes {
 
 async fn serve<I>(
     api: Api,
-    incoming: impl Stream<Item = io::Result<I>>,
-    accept: impl Future<Output = Result<(), ServeError>>,
+    connections: impl Stream<Item = I>,
+    accepting: impl Future<Output = io::Result<()>>,
     stop: CancellationToken,
 ) -> Result<(), ServeError>
 where
@@ -178,7 +165,7 @@ where
         .layer(Dashboard::new(authorizer.clone()))
         .layer(Pages::new(api.clone()))
         .add_routes(services(&api))
-        .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
+        .serve_with_incoming_shutdown(connections.map(io::Result::Ok), stop.clone().cancelled_owned());
     let drained = async {
         stop.cancelled().await;
         tokio::time::sleep(limits.drain).await;
@@ -189,103 +176,17 @@ where
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        result = async { tokio::try_join!(async { server.await.map_err(ServeError::Transport) }, accept) } => result.map(|_| ()),
+        result = run_together(server, accepting) => result,
         // Streams that never end must not keep the daemon from stopping.
         () = drained => Ok(()),
         () = guarding => Ok(()),
     }
 }
 
-/// Maximum number of connections over the limit that are open at once, so that their calls can be refused. More wait in the kernel's queue.
-const REFUSALS: usize = 64;
-
-/// Accepts connections. Those over the limit are accepted, too, so that their calls are refused with a reason.
-async fn accept(
-    listener: UnixListener,
-    limit: usize,
-    connections: mpsc::Sender<Result<ControlConnection, std::io::Error>>,
-    stop: CancellationToken,
+/// Runs a server beside the listener that feeds it, until both have ended or one has failed.
+pub(crate) async fn run_together(
+    server: impl Future<Output = Result<(), tonic::transport::Error>>,
+    accepting: impl Future<Output = io::Result<()>>,
 ) -> Result<(), ServeError> {
-    let served = Arc::new(Semaphore::new(limit));
-    let refusals = Arc::new(Semaphore::new(REFUSALS));
-    loop {
-        let next = async {
-            let refusal = refusals.clone().acquire_owned().await.map_err(std::io::Error::other)?;
-            let (stream, _) = listener.accept().await?;
-            let (permit, over_limit) = match served.clone().try_acquire_owned() {
-                Ok(permit) => (permit, None),
-                Err(_) => (refusal, Some(limit)),
-            };
-            Ok::<_, std::io::Error>(ControlConnection { stream, over_limit, _permit: permit })
-        };
-        let connection = tokio::select! {
-            () = stop.cancelled() => return Ok(()),
-            connection = next => connection,
-        };
-        match connection {
-            Ok(connection) => {
-                if connections.send(Ok(connection)).await.is_err() {
-                    return Ok(());
-                }
-            }
-            // This passes. Until then the connection waits in the kernel's queue.
-            Err(error) if matches!(error.raw_os_error(), Some(EMFILE | ENFILE)) => {
-                tracing::warn!(%error, "no descriptors left for a connection to the control socket");
-                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
-            }
-            Err(error) => return Err(ServeError::Accept(error)),
-        }
-    }
-}
-
-/// Linux error numbers: too many open files, in this process and in the system.
-const EMFILE: i32 = 24;
-const ENFILE: i32 = 23;
-
-/// A connection that counts against the limit until it is closed.
-#[derive(Debug)]
-struct ControlConnection {
-    stream: UnixStream,
-    over_limit: Option<usize>,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl Connected for ControlConnection {
-    type ConnectInfo = SocketClient;
-
-    fn connect_info(&self) -> SocketClient {
-        SocketClient { has_credentials: self.stream.peer_cred().is_ok(), over_limit: self.over_limit }
-    }
-}
-
-mod stream {
-    //! Reads and writes a session's stream.
-
-    use std::io;
-    use std::pin::Pin;
-    use std::task::{Context, Poll};
-
-    use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-    use super::ControlConnection;
-
-    impl AsyncRead for ControlConnection {
-        fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-            Pin::new(&mut self.stream).poll_read(cx, buf)
-        }
-    }
-
-    impl AsyncWrite for ControlConnection {
-        fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-            Pin::new(&mut self.stream).poll_write(cx, buf)
-        }
-
-        fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Pin::new(&mut self.stream).poll_flush(cx)
-        }
-
-        fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-            Pin::new(&mut self.stream).poll_shutdown(cx)
-        }
-    }
+    tokio::try_join!(server.map_err(ServeError::Transport), accepting.map_err(ServeError::Accept)).map(drop)
 }

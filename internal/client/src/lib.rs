@@ -35,6 +35,7 @@ mod volumes;
 
 pub use activation::FAILED_STATUS;
 pub use call::Events;
+pub use closable::Closable;
 pub use connect::Client;
 pub use dashboard::{Body, is_from_own_page};
 pub use deadline::Deadline;

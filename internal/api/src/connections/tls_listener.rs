@@ -17,14 +17,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
+use crate::connections::listening::{Listening, OUT_OF_DESCRIPTORS, is_out_of_descriptors};
 use crate::connections::permits::{ConnectionPermit, ConnectionPermits, Holder, PermitLimits};
 use crate::connections::usage::{ConnectionUse, Timeouts};
-
-/// Pause after the process ran out of file descriptors, before the next attempt.
-const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(100);
-/// Linux error numbers: too many open files, in this process and in the system.
-const EMFILE: i32 = 24;
-const ENFILE: i32 = 23;
 
 /// The limits of one port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,25 +86,27 @@ struct Reception {
     acceptor: Acceptor,
     limits: PortLimits,
     permits: ConnectionPermits,
-    connections: mpsc::Sender<Result<TlsConnection, io::Error>>,
+    connections: mpsc::Sender<TlsConnection>,
     /// Ends every connection.
     closed: CancellationToken,
 }
 
-/// Accepts connections until `stop`, and hands over those whose handshake succeeded. All of them end at the latest when `closed` is
-/// cancelled. Unfinished handshakes are dropped at the end.
-///
-/// # Errors
-/// The listener takes no connections any more.
-pub(crate) async fn accept(
+/// Accepts connections until `stop`, and hands over those whose handshake succeeded. Unfinished handshakes are dropped at the end. Each
+/// connection must end with its permit.
+pub(crate) fn listen(
     listener: TcpListener,
-    (acceptor, limits): (Acceptor, PortLimits),
-    connections: mpsc::Sender<Result<TlsConnection, io::Error>>,
-    (stop, closed): (CancellationToken, CancellationToken),
-) -> io::Result<()> {
-    let handshakes = ConnectionPermits::new(limits.handshake_permits());
-    let reception =
-        Reception { acceptor, limits, permits: ConnectionPermits::new(limits.permits()), connections, closed };
+    acceptor: Acceptor,
+    limits: PortLimits,
+    stop: CancellationToken,
+) -> Listening<TlsConnection> {
+    let permits = ConnectionPermits::new(limits.permits());
+    Listening::new(|connections, closed| {
+        accept(listener, Reception { acceptor, limits, permits, connections, closed }, stop)
+    })
+}
+
+async fn accept(listener: TcpListener, reception: Reception, stop: CancellationToken) -> io::Result<()> {
+    let handshakes = ConnectionPermits::new(reception.limits.handshake_permits());
     let mut under_way = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -124,7 +121,7 @@ pub(crate) async fn accept(
                     under_way.spawn(reception.clone().receive(stream, from.ip(), handshake));
                 }
             }
-            Err(error) if matches!(error.raw_os_error(), Some(EMFILE | ENFILE)) => {
+            Err(error) if is_out_of_descriptors(&error) => {
                 tracing::warn!(%error, "no descriptors left for a connection");
                 tokio::time::sleep(OUT_OF_DESCRIPTORS).await;
             }
@@ -166,7 +163,7 @@ impl Reception {
         let usage = Arc::new(ConnectionUse::new(permit, timeouts));
         let client = TlsClient { identity, address, usage: Some(usage.clone()) };
         // Fails when the server has stopped, and the connection is then closed.
-        let _ = self.connections.send(Ok(TlsConnection { stream, client, usage })).await;
+        let _ = self.connections.send(TlsConnection { stream, client, usage }).await;
     }
 }
 
