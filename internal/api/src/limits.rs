@@ -3,6 +3,7 @@
 //! A request over a limit is refused with `request_too_large`. `docs/concepts/limits.md` lists all limits.
 
 pub(crate) mod anonymous;
+mod frames;
 pub(crate) mod request_body;
 pub(crate) mod request_stream;
 pub(crate) mod shares;

@@ -26,29 +26,22 @@ use crate::{Client, Deadline, Events};
 /// Maximum number of messages of input that wait for the network.
 const QUEUED_INPUT: usize = 4;
 
+/// A call that has begun: the sender for its further messages, and its answers.
+type Exchange<M, A> = Result<(mpsc::Sender<M>, Events<A>), UserError>;
+
 impl Client {
     /// Starts a command in a container. The returned sender carries its input, which ends when the sender is dropped. The
     /// deadline is for the start only.
-    pub async fn exec(
-        &self,
-        start: ExecStart,
-        deadline: Deadline,
-    ) -> Result<(mpsc::Sender<ExecRequest>, Events<ExecResponse>), UserError> {
-        let first = ExecRequest { message: Some(exec_request::Message::Start(start)) };
-        self.exchange(first, deadline, |channel, messages| async move {
+    pub async fn exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
+        self.exchange(first_of_exec(start), deadline, |channel, messages| async move {
             DeployClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).exec(messages).await
         })
         .await
     }
 
     /// The same in the sandbox whose id is the `target`.
-    pub async fn sandbox_exec(
-        &self,
-        start: ExecStart,
-        deadline: Deadline,
-    ) -> Result<(mpsc::Sender<ExecRequest>, Events<ExecResponse>), UserError> {
-        let first = ExecRequest { message: Some(exec_request::Message::Start(start)) };
-        self.exchange(first, deadline, |channel, messages| async move {
+    pub async fn sandbox_exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
+        self.exchange(first_of_exec(start), deadline, |channel, messages| async move {
             SandboxesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).exec(messages).await
         })
         .await
@@ -59,7 +52,7 @@ impl Client {
         &self,
         volume: VolumeOnNode,
         deadline: Deadline,
-    ) -> Result<(mpsc::Sender<RestoreVolumeRequest>, Events<VolumeEvent>), UserError> {
+    ) -> Exchange<RestoreVolumeRequest, VolumeEvent> {
         let first = RestoreVolumeRequest { message: Some(restore_volume_request::Message::Volume(volume)) };
         self.exchange(first, deadline, |channel, messages| async move {
             VolumesClient::new(channel).restore(messages).await
@@ -68,11 +61,7 @@ impl Client {
     }
 
     /// Starts a build. The returned sender carries its context. The deadline is for the start only.
-    pub async fn build(
-        &self,
-        start: BuildStart,
-        deadline: Deadline,
-    ) -> Result<(mpsc::Sender<BuildRequest>, Events<BuildEvent>), UserError> {
+    pub async fn build(&self, start: BuildStart, deadline: Deadline) -> Exchange<BuildRequest, BuildEvent> {
         let first = BuildRequest { message: Some(build_request::Message::Start(start)) };
         self.exchange(
             first,
@@ -83,11 +72,7 @@ impl Client {
     }
 
     /// Starts to push an image. The returned sender carries its layers. The deadline is for the start only.
-    pub async fn push(
-        &self,
-        start: PushStart,
-        deadline: Deadline,
-    ) -> Result<(mpsc::Sender<PushRequest>, Events<PushEvent>), UserError> {
+    pub async fn push(&self, start: PushStart, deadline: Deadline) -> Exchange<PushRequest, PushEvent> {
         let first = PushRequest { message: Some(push_request::Message::Start(start)) };
         self.exchange(
             first,
@@ -102,7 +87,7 @@ impl Client {
         first: M,
         deadline: Deadline,
         send: impl Fn(Transport, Request<Messages<M>>) -> Call,
-    ) -> Result<(mpsc::Sender<M>, Events<A>), UserError>
+    ) -> Exchange<M, A>
     where
         M: Clone,
         Call: Future<Output = Result<Response<Streaming<A>>, Status>>,
@@ -116,6 +101,10 @@ impl Client {
         let answers = self.call(Repeat::Stream, first, deadline, attempt).await?;
         Ok((sender, Events::new(answers, self)))
     }
+}
+
+fn first_of_exec(start: ExecStart) -> ExecRequest {
+    ExecRequest { message: Some(exec_request::Message::Start(start)) }
 }
 
 /// The messages to the daemon: the one that says what to do, then the input.

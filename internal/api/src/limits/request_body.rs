@@ -17,10 +17,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::limits::anonymous::Account;
+use crate::limits::frames::{HEAD, announced_length, checked};
 use crate::limits::over_limit;
-
-/// Bytes before each gRPC message: whether it is compressed, and its length in four bytes.
-const HEAD: usize = 5;
 
 /// The limits of one request.
 pub(crate) struct RequestLimits {
@@ -56,14 +54,11 @@ impl RequestBody {
     }
 
     /// Counts bytes that arrived, and checks them against the limits.
-    fn account(&mut self, data: &Bytes) -> Result<(), UserError> {
+    fn account(&mut self, data: &[u8]) -> Result<(), UserError> {
         if self.head.len() < HEAD {
             let missing = HEAD - self.head.len();
             self.head.extend(data.iter().take(missing));
-            if let [_, length @ ..] = self.head.as_slice()
-                && let Ok(length) = <[u8; 4]>::try_from(length)
-            {
-                let length = u32::from_be_bytes(length) as usize;
+            if let Some(length) = announced_length(&self.head) {
                 if length > self.limits.bytes {
                     return Err(self.too_large(length));
                 }
@@ -85,10 +80,7 @@ impl http_body::Body for RequestBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match Pin::new(&mut self.body).poll_frame(cx) {
-            Poll::Ready(Some(Ok(frame))) => {
-                let checked = frame.data_ref().map_or(Ok(()), |data| self.account(data));
-                Poll::Ready(Some(checked.map(|()| frame).map_err(|error| to_status(&error))))
-            }
+            Poll::Ready(Some(Ok(frame))) => Poll::Ready(Some(checked(frame, |data| self.account(data)))),
             Poll::Ready(other) => Poll::Ready(other),
             Poll::Pending => match self.deadline.as_mut().poll(cx) {
                 Poll::Pending => Poll::Pending,
@@ -112,32 +104,16 @@ impl http_body::Body for RequestBody {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use futures_util::future::poll_fn;
     use jaco_proto::from_status;
 
     use super::*;
-
-    /// A body with these pieces that never ends.
-    struct Pieces(std::vec::IntoIter<Vec<u8>>);
-
-    impl http_body::Body for Pieces {
-        type Data = Bytes;
-        type Error = Infallible;
-
-        fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-            match self.0.next() {
-                Some(piece) => Poll::Ready(Some(Ok(Frame::data(piece.into())))),
-                None => Poll::Pending,
-            }
-        }
-    }
+    use crate::limits::frames::testing::{endless_body, message};
 
     /// Reads until the first error. Returns the bytes before it, and the limit that it names.
     async fn read(pieces: Vec<Vec<u8>>) -> (usize, String) {
         let limits = RequestLimits { bytes: 100, time: Duration::from_secs(10), account: None };
-        let mut body = RequestBody::new(Body::new(Pieces(pieces.into_iter())), limits);
+        let mut body = RequestBody::new(endless_body(pieces), limits);
         let mut bytes = 0;
         loop {
             match poll_fn(|cx| http_body::Body::poll_frame(Pin::new(&mut body), cx)).await.unwrap() {
@@ -148,10 +124,6 @@ mod tests {
                 }
             }
         }
-    }
-
-    fn message(length: u32, bytes: usize) -> Vec<u8> {
-        [&[0][..], &length.to_be_bytes(), &vec![7; bytes]].concat()
     }
 
     #[tokio::test(start_paused = true)]

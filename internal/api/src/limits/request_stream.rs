@@ -13,10 +13,8 @@ use tokio::time::Sleep;
 use tonic::Status;
 use tonic::body::Body;
 
+use crate::limits::frames::{HEAD, announced_length, checked};
 use crate::limits::over_limit;
-
-/// Bytes before each gRPC message: whether it is compressed, and its length in four bytes.
-const HEAD: usize = 5;
 
 /// The body of a request with many messages, which ends with an error when one is over a limit.
 pub(crate) struct RequestStream {
@@ -45,12 +43,9 @@ impl RequestStream {
                 let (head, rest) = data.split_at(data.len().min(HEAD - self.head.len()));
                 self.head.extend_from_slice(head);
                 data = rest;
-                if let [_, a, b, c, d] = self.head[..] {
-                    self.left = self.judge_length(u32::from_be_bytes([a, b, c, d]) as usize)?;
-                    self.head.clear();
-                } else {
-                    continue;
-                }
+                let Some(length) = announced_length(&self.head) else { continue };
+                self.left = self.judge_length(length)?;
+                self.head.clear();
             }
             let taken = data.len().min(self.left);
             data = data.split_at(taken).1;
@@ -78,10 +73,7 @@ impl http_body::Body for RequestStream {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match Pin::new(&mut self.body).poll_frame(cx) {
-            Poll::Ready(Some(Ok(frame))) => {
-                let checked = frame.data_ref().map_or(Ok(()), |data| self.account(data));
-                Poll::Ready(Some(checked.map(|()| frame).map_err(|error| to_status(&error))))
-            }
+            Poll::Ready(Some(Ok(frame))) => Poll::Ready(Some(checked(frame, |data| self.account(data)))),
             // The RPC library would report a cancelled request as its regular end, and a command would take half an input for a whole one.
             Poll::Ready(Some(Err(status))) if status.code() == tonic::Code::Cancelled => {
                 Poll::Ready(Some(Err(Status::aborted(status.message()))))
@@ -106,32 +98,15 @@ impl http_body::Body for RequestStream {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use futures_util::StreamExt;
     use jaco_proto::from_status;
 
     use super::*;
-
-    /// A body with these pieces that never ends.
-    struct Pieces(std::vec::IntoIter<Vec<u8>>);
-
-    impl http_body::Body for Pieces {
-        type Data = Bytes;
-        type Error = Infallible;
-
-        fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-            self.0.next().map_or(Poll::Pending, |piece| Poll::Ready(Some(Ok(Frame::data(piece.into())))))
-        }
-    }
-
-    fn message(length: u32, bytes: usize) -> Vec<u8> {
-        [&[0][..], &length.to_be_bytes(), &vec![7; bytes]].concat()
-    }
+    use crate::limits::frames::testing::{endless_body, message};
 
     /// Reads for a minute. Returns the bytes that arrived, and the unit of the limit that ended the request.
     async fn read(pieces: Vec<Vec<u8>>) -> (usize, Option<String>) {
-        let mut body = RequestStream::new(Body::new(Pieces(pieces.into_iter())), 100, Duration::from_secs(10));
+        let mut body = RequestStream::new(endless_body(pieces), 100, Duration::from_secs(10));
         let mut frames =
             futures_util::stream::poll_fn(|cx| http_body::Body::poll_frame(Pin::new(&mut body), cx)).boxed_local();
         let mut bytes = 0;
