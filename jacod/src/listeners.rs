@@ -1,4 +1,4 @@
-//! Binds the daemon's own TCP ports, once for all of its rounds.
+//! Binds the daemon's own TCP ports, once for all of its cycles.
 //!
 //! The ports are bound before anything else is built, also on a node without a cluster. So a port that another program
 //! uses is reported at the start, and not when the node has just joined and can no longer serve. While the node belongs
@@ -15,7 +15,7 @@ use crate::config::Config;
 /// Pause after a connection that could not be accepted: the process may be out of descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Listening sockets, not blocking. Connections wait in their queues between two rounds.
+/// Listening sockets, not blocking. Connections wait in their queues between two cycles.
 #[derive(Debug)]
 pub(crate) struct Listeners {
     /// `cluster_addr`: other nodes.
@@ -38,7 +38,7 @@ impl Listeners {
         })
     }
 
-    /// Duplicates the sockets for one round.
+    /// Duplicates the sockets for one cycle.
     pub(crate) fn try_clone(&self) -> std::io::Result<Listeners> {
         Ok(Listeners { nodes: self.nodes.try_clone()?, api: self.api.try_clone()?, metrics: self.metrics.try_clone()? })
     }

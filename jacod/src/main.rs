@@ -64,7 +64,6 @@ use nix::sys::signal::{SigSet, Signal};
 use sd_notify::NotifyState;
 
 use crate::config::{ClusterSettings, Config, Surroundings, interfaces};
-use crate::daemon::Loaded;
 use crate::logging::Logging;
 
 /// The daemon's version.
@@ -228,7 +227,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             allocator::limit_kept_memory();
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;
             let logging = runtime.block_on(async { Logging::start(&config) })?;
-            runtime.block_on(daemon::run(Loaded { config, logging }))?;
+            runtime.block_on(daemon::run(config, logging))?;
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -226,7 +226,7 @@ impl KeptDns {
     }
 }
 
-/// Keeps the sockets of published ports: here for the next round of this process, and with the service manager for the next process.
+/// Keeps the sockets of published ports: here for the next cycle of this process, and with the service manager for the next process.
 #[derive(Debug, Default)]
 pub(crate) struct KeptPorts(Mutex<BTreeMap<(Protocol, u16), OwnedFd>>);
 
@@ -235,7 +235,7 @@ impl KeptPorts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The sockets that the ingress of the previous round had open.
+    /// The sockets that the ingress of the previous cycle had open.
     pub(crate) fn take(&self) -> Vec<PortSocket> {
         let open = std::mem::take(&mut *self.lock());
         open.into_iter()

@@ -15,7 +15,7 @@ use crate::sockets;
 
 /// A task without progress for this long hangs: every call of a pass has a deadline far below it.
 const STALLED: Duration = Duration::from_secs(120);
-/// Longest time between two rounds, when there are no tasks. The wipe after a removal may take a minute and a half.
+/// Longest time between two cycles, when there are no tasks. The wipe after a removal may take a minute and a half.
 const BETWEEN: Duration = Duration::from_secs(300);
 /// Number of times that the watchdog is fed within the manager's timeout.
 const FEEDS: u32 = 3;
@@ -27,9 +27,9 @@ pub(crate) struct Watchdog {
 }
 
 enum Watched {
-    /// The tasks of the present round.
-    Round(Supervisor),
-    /// No tasks since this time, between two rounds.
+    /// The tasks of the present cycle.
+    Cycle(Supervisor),
+    /// No tasks since this time, between two cycles.
     Between(Instant),
 }
 
@@ -59,12 +59,12 @@ impl Watchdog {
         Watchdog { watched, _task: task }
     }
 
-    /// Watches the tasks of a new round.
+    /// Watches the tasks of a new cycle.
     pub(crate) fn watch(&self, tasks: &Supervisor) {
-        *lock(&self.watched) = Watched::Round(tasks.clone());
+        *lock(&self.watched) = Watched::Cycle(tasks.clone());
     }
 
-    /// Ends the round: there are no tasks until the next one.
+    /// Ends the cycle: there are no tasks until the next one.
     pub(crate) fn rest(&self) {
         *lock(&self.watched) = Watched::Between(Instant::now());
     }
@@ -77,7 +77,7 @@ fn lock(watched: &Mutex<Watched>) -> std::sync::MutexGuard<'_, Watched> {
 impl Watched {
     fn hanging(&self) -> Vec<String> {
         match self {
-            Watched::Round(tasks) => tasks.stalled(STALLED),
+            Watched::Cycle(tasks) => tasks.stalled(STALLED),
             Watched::Between(since) if since.elapsed() > BETWEEN => vec!["start".to_owned()],
             Watched::Between(_) => Vec::new(),
         }

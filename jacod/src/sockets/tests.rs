@@ -87,7 +87,7 @@ fn kept_listeners_of_another_address_are_taken_out_of_service() {
 }
 
 #[test]
-fn published_ports_stay_open_from_one_round_to_the_next_and_close_when_the_node_is_removed() {
+fn published_ports_stay_open_from_one_cycle_to_the_next_and_close_when_the_node_is_removed() {
     let ports = KeptPorts::default();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

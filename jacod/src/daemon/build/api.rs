@@ -1,0 +1,85 @@
+//! Builds the API over all other parts.
+
+use std::sync::Arc;
+
+use jaco_api::{Api, Limits};
+
+use crate::config::Config;
+use crate::consensus::ClusterConsensus;
+use crate::containers::OwnContainers;
+use crate::daemon::parts::Parts;
+use crate::diagnostics::NodeDiagnostics;
+use crate::logging::Logging;
+use crate::network::OwnNetwork;
+
+pub(super) fn build(parts: &Parts, logging: &Arc<Logging>) -> Api {
+    let Parts { base, control_plane, workload, data, monitoring, .. } = parts;
+    let cluster = parts.cluster.as_ref();
+    Api::new(jaco_api::Parts {
+        store: Arc::clone(&base.store),
+        deployments: control_plane.deployments.clone(),
+        consensus: Arc::new(consensus(parts)),
+        diagnostics: Arc::new(diagnostics(parts, logging)),
+        network: Arc::new(network(parts)),
+        other_nodes: Arc::new(base.others.clone()),
+        containers: Arc::new(OwnContainers { runtime: Arc::clone(&workload.runtime) }),
+        volumes: workload.volumes.clone(),
+        logs: data.logs.clone(),
+        history: Arc::clone(&data.history),
+        builder: Arc::clone(&data.builder),
+        lookout: Arc::clone(&monitoring.lookout),
+        enrolment: cluster.map(|cluster| cluster.enrolment.clone()),
+        backups: cluster.map(|cluster| cluster.backups.clone()),
+        alerts: cluster.map(|cluster| cluster.alerts.clone()),
+        sandboxes: cluster.map(|cluster| cluster.sandboxes.clone()),
+        // The runtime always has these two, but the API offers them only in a cluster.
+        blobs: cluster.is_some().then(|| Arc::clone(&data.blobs)),
+        images: cluster.is_some().then(|| Arc::clone(&data.images)),
+        limits: Limits::default(),
+        reserved_ports: reserved_ports(&base.config),
+        node: base.node,
+        hostname: base.config.hostname.clone(),
+        version: base.config.version.clone(),
+    })
+}
+
+fn consensus(Parts { base, control_plane, .. }: &Parts) -> ClusterConsensus {
+    ClusterConsensus {
+        replicated_store: base.replicated_store.clone(),
+        config: base.config.clone(),
+        clock: Arc::clone(&base.clock),
+        sessions: control_plane.sessions.clone(),
+        rebuild: base.rebuild.clone(),
+        removed: base.removed.clone(),
+    }
+}
+
+fn diagnostics(Parts { base, monitoring, .. }: &Parts, logging: &Arc<Logging>) -> NodeDiagnostics {
+    NodeDiagnostics {
+        config: base.config.clone(),
+        replicated_store: base.replicated_store.clone(),
+        metrics: Arc::clone(&monitoring.metrics),
+        applies: monitoring.applies.clone(),
+        logging: Arc::clone(logging),
+        supervisor: base.supervisor.clone(),
+        clock: Arc::clone(&base.clock),
+    }
+}
+
+fn network(Parts { base, workload, entrance, .. }: &Parts) -> OwnNetwork {
+    OwnNetwork {
+        discovery: Arc::clone(&workload.discovery),
+        ingress: Arc::clone(&entrance.ingress),
+        store: Arc::clone(&base.store),
+        node: base.node,
+    }
+}
+
+/// Ports of the daemon itself: no deployment may publish them.
+fn reserved_ports(config: &Config) -> Vec<u16> {
+    [config.listen_addr, config.cluster_addr, config.http_addr, config.https_addr, config.metrics_addr]
+        .iter()
+        .map(std::net::SocketAddr::port)
+        .chain([config.wg_port, config.dns_port])
+        .collect()
+}

@@ -1,0 +1,89 @@
+//! Opens the store, and connects it with the other nodes.
+
+use std::sync::Arc;
+
+use jaco_client::NodeClient;
+use jaco_consensus::{OpenError, Options as StoreOptions, PeerTransport, ReplicatedStore};
+use jaco_controlplane::{ClusterWrites, Sealing};
+use jaco_state::{Clock, Store, SystemClock};
+use jaco_task::Supervisor;
+use jaco_types::{Node, NodeId};
+use tokio_util::sync::CancellationToken;
+
+use crate::config::Config;
+use crate::daemon::parts::Base;
+use crate::metrics::CommitLatency;
+use crate::other_nodes::OtherDaemons;
+use crate::own_node::own_record;
+use crate::trust::Trust;
+
+/// What a node has because it belongs to a cluster, before any part is built. The parts of the cluster take it over.
+pub(super) struct Membership {
+    pub(super) trust: Trust,
+    /// Connects to other nodes.
+    pub(super) dialer: NodeClient,
+    /// Opens the cluster's secrets with this node's key.
+    pub(super) sealing: Sealing,
+}
+
+impl Membership {
+    pub(super) fn new(node: NodeId, trust: Trust) -> anyhow::Result<Membership> {
+        let dialer = NodeClient::new(trust.connector()?);
+        let sealing = Sealing::new(node, trust.seal_key.clone());
+        Ok(Membership { trust, dialer, sealing })
+    }
+}
+
+/// Opens the store of the node's cluster, or a store of its own while the node belongs to none.
+pub(super) async fn open(
+    config: Config,
+    node: NodeId,
+    membership: Option<&Membership>,
+    commits: &CommitLatency,
+) -> Result<Base, OpenError> {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let mut options = store_options(&config, node, &clock, commits);
+    let replicated_store = match membership {
+        None => ReplicatedStore::open(options).await?,
+        Some(Membership { trust, dialer, .. }) => {
+            options.transport = Arc::new(PeerTransport(dialer.clone()));
+            ReplicatedStore::open_joined(options, &trust.record).await?
+        }
+    };
+    let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
+    if let Some(membership) = membership {
+        expect_keys(&membership.dialer, &store);
+    }
+    Ok(Base {
+        config,
+        node,
+        clock,
+        replicated_store,
+        store,
+        others: OtherDaemons(membership.map(|membership| membership.dialer.clone())),
+        supervisor: Supervisor::new(),
+        rebuild: CancellationToken::new(),
+        removed: CancellationToken::new(),
+    })
+}
+
+/// Makes calls to other nodes fail unless the node answers with the key in its record.
+fn expect_keys(dialer: &NodeClient, store: &Arc<dyn Store>) {
+    // Weak, because the store itself has `dialer`: a strong reference would keep the store alive after the daemon's cycle.
+    let store = Arc::downgrade(store);
+    dialer.expect_keys(move |node| {
+        let view = store.upgrade()?.view();
+        view.get::<Node>(&node.to_string()).map(|node| node.public_keys.clone()).filter(|keys| !keys.is_empty())
+    });
+}
+
+fn store_options(config: &Config, node: NodeId, clock: &Arc<dyn Clock>, commits: &CommitLatency) -> StoreOptions {
+    let mut options = StoreOptions::new(&config.data_dir, node);
+    options.clock = Arc::clone(clock);
+    options.forwarded_writes = Arc::new(ClusterWrites);
+    options.observer = Arc::new(commits.clone());
+    options.feature_level = config.feature_level;
+    options.limits.store_quota_bytes = config.store_quota;
+    options.address = own_record(config, node, 0).cluster_address;
+    options
+}

@@ -1,0 +1,82 @@
+//! Builds the parts that only a node of a cluster has. All of them need its key for the cluster's secrets.
+
+use std::io;
+use std::sync::Arc;
+
+use jaco_alerts::{Alerts, NetworkCourier};
+use jaco_controlplane::{Enrolment, Sealing};
+use jaco_problems::Lookout;
+use jaco_repository::{Backups, Program};
+use jaco_sandboxes::Sandboxes;
+
+use super::base::Membership;
+use super::node::NodeParts;
+use crate::backups::{HelperContainers, OwnFiles};
+use crate::daemon::parts::ClusterParts;
+use crate::runtime::StoredSpecs;
+use crate::sandboxes::machine::OwnMachine;
+
+pub(super) fn sandboxes(node: &NodeParts, membership: &Membership) -> io::Result<Sandboxes> {
+    let NodeParts { base, data, workload, .. } = node;
+    let machine = Arc::new(OwnMachine {
+        runtime: Arc::clone(&workload.runtime),
+        discovery: Arc::clone(&workload.discovery),
+        specs: StoredSpecs { store: Arc::clone(&base.store), sealing: membership.sealing.clone() },
+        logs: Arc::clone(&data.own_logs),
+        cluster_id: membership.trust.record.cluster_id.clone(),
+        directory: std::path::absolute(base.config.data_dir.join("sandboxes"))?,
+    });
+    Ok(Sandboxes::new(jaco_sandboxes::Parts {
+        node: base.node,
+        store: Arc::clone(&base.store),
+        clock: Arc::clone(&base.clock),
+        sealing: membership.sealing.clone(),
+        machine,
+        peers: Arc::new(base.others.clone()),
+    }))
+}
+
+pub(super) fn build(
+    node: &NodeParts,
+    membership: Membership,
+    sandboxes: Sandboxes,
+    lookout: &Arc<Lookout>,
+) -> io::Result<ClusterParts> {
+    let Membership { trust, dialer, sealing } = membership;
+    let base = &node.base;
+    let enrolment = Enrolment::new(Arc::clone(&base.store), Arc::clone(&base.clock), sealing.clone())
+        .with_certificate_validity(base.config.certificate_validity);
+    let alerts = Alerts::new(jaco_alerts::Parts {
+        hostname: base.config.hostname.clone(),
+        store: Arc::clone(&base.store),
+        sealing: sealing.clone(),
+        clock: Arc::clone(&base.clock),
+        lookout: Arc::clone(lookout),
+        courier: Arc::new(NetworkCourier),
+    });
+    let backups = backups(node, sealing)?;
+    Ok(ClusterParts { trust, dialer, enrolment, sandboxes, alerts, backups })
+}
+
+fn backups(node: &NodeParts, sealing: Sealing) -> io::Result<Backups> {
+    let NodeParts { base, data, workload, control_plane, .. } = node;
+    let launcher = Arc::new(HelperContainers(Arc::clone(&workload.runtime)));
+    let files = Arc::new(OwnFiles {
+        blobs: Arc::clone(&data.blobs),
+        images: Arc::clone(&data.images),
+        sealing: sealing.clone(),
+        hostname: base.config.hostname.to_string(),
+    });
+    Ok(Backups::new(jaco_repository::Parts {
+        node: base.node,
+        store: Arc::clone(&base.store),
+        deployments: control_plane.deployments.clone(),
+        volumes: workload.volumes.clone(),
+        restic: Arc::new(Program { launcher: launcher.clone(), tunnels: Some(Arc::new(base.others.clone())) }),
+        launcher,
+        peers: Arc::new(base.others.clone()),
+        files,
+        sealing,
+        work_folder: std::path::absolute(base.config.data_dir.join("backup"))?,
+    }))
+}

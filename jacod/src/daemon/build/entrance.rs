@@ -1,0 +1,78 @@
+//! Starts the ingress, on the sockets that the previous cycle or the service manager has kept.
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+
+use jaco_controlplane::Sealing;
+use jaco_ingress::{HttpListener, Ingress, Options, Scheme, StartError};
+use jaco_types::NodeId;
+
+use crate::certificates::NodeKey;
+use crate::config::Config;
+use crate::daemon::parts::Entrance;
+use crate::daemon::process::Process;
+use crate::trust::Trust;
+use crate::{dashboard_site, failed_requests, ipv6, listeners, sandboxes, sockets};
+
+pub(super) fn start(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> anyhow::Result<Entrance> {
+    let (failures, failed_requests) = failed_requests::queue();
+    let (dashboard, dashboard_requests) = dashboard_site::queue();
+    let gateway = Arc::new(sandboxes::gateway_listener()?);
+    let options = Options {
+        failed_requests: Some(failures),
+        dashboard: Some(dashboard),
+        gateway: Some(gateway.local_addr()?),
+        trusted_proxies: process.config.trusted_proxies.clone(),
+        access_log: process.config.access_log.clone(),
+        unseal: trust.map(|trust| Arc::new(NodeKey(Sealing::new(node, trust.seal_key.clone()))) as _),
+        cache_key: trust.map(|trust| trust.seal_key.clone()),
+        cache_file: Some(process.config.data_dir.join("ingress/cache/routes.json")),
+        ..socket_options(process, trust)?
+    };
+    let ingress = Ingress::start(options).map_err(|error| with_setting(error, &process.config))?;
+    for (scheme, kept) in [(Scheme::Http, &mut process.http), (Scheme::Https, &mut process.https)] {
+        *kept = ingress.listeners(scheme)?.into_iter().map(TcpListener::from).collect();
+        sockets::keep_http(scheme, kept);
+    }
+    Ok(Entrance { ingress: Arc::new(ingress), failed_requests, dashboard_requests, gateway })
+}
+
+/// Takes the kept sockets out of the process, and returns options that have nothing else.
+fn socket_options(process: &mut Process, trust: Option<&Trust>) -> anyhow::Result<Options> {
+    let config = &process.config;
+    let has_cluster = trust.is_some();
+    if !has_cluster && process.http.is_empty() {
+        listeners::check_ingress_ports(config)?;
+    }
+    let serves_ipv6 = config.ipv6.unwrap_or_else(|| trust.is_some_and(|trust| trust.record.serves_ipv6));
+    let listeners_for = |scheme, kept: &mut Vec<TcpListener>, address: SocketAddr| {
+        let mut kept = std::mem::take(kept);
+        if has_cluster {
+            kept = sockets::close_others(scheme, kept, &ipv6::fitting(address, Some(serves_ipv6)));
+            // Any command of `jaco` starts the daemon, so ports 80 and 443 are bound only once the node belongs to a cluster.
+            if kept.is_empty() {
+                return vec![HttpListener::Bind(ipv6::listener_address(address, serves_ipv6))];
+            }
+        }
+        kept.into_iter().map(HttpListener::Inherited).collect()
+    };
+    let http = listeners_for(Scheme::Http, &mut process.http, config.http_addr);
+    let https = listeners_for(Scheme::Https, &mut process.https, config.https_addr);
+    Ok(Options {
+        https,
+        ports: process.inherited.ports().into_iter().chain(process.ports.take()).collect(),
+        port_address: ipv6::port_address(serves_ipv6),
+        port_keeper: process.ports.clone(),
+        ..Options::new(http)
+    })
+}
+
+/// Names the key of the configuration that the operator must look at.
+fn with_setting(error: StartError, config: &Config) -> anyhow::Error {
+    let setting = match &error {
+        StartError::Listen(Scheme::Http, _) | StartError::Thread(_) => format!("http_addr {}", config.http_addr),
+        StartError::Listen(Scheme::Https, _) => format!("https_addr {}", config.https_addr),
+        StartError::AccessLog(_) => "access_log (jaco.service may write below /var/log/jaco)".to_owned(),
+    };
+    anyhow::Error::new(error).context(setting)
+}

@@ -1,0 +1,44 @@
+//! Builds the lookout for problems, and the metrics.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use jaco_problems::Lookout;
+use jaco_sandboxes::Sandboxes;
+
+use super::node::NodeParts;
+use crate::daemon::parts::Monitoring;
+use crate::metrics::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources};
+use crate::vitals::NodeSources;
+
+pub(super) fn build(node: &NodeParts, sandboxes: Option<Sandboxes>, commits: CommitLatency) -> Monitoring {
+    let NodeParts { base, entrance, data, workload, control_plane } = node;
+    let (vitals, sampled) = tokio::sync::watch::channel(Default::default());
+    let sources = Arc::new(NodeSources {
+        sampled,
+        logs: data.logs.clone(),
+        sandboxes,
+        replicated_store: base.replicated_store.clone(),
+        others: base.others.clone(),
+    });
+    let lookout = Arc::new(Lookout::new(base.node, base.config.hostname.clone(), Arc::clone(&base.clock), sources));
+    let applies = ApplyDuration::new();
+    let revocations = Revocations::new();
+    let ready = Arc::new(AtomicBool::new(false));
+    let images = Arc::clone(&data.images);
+    let metrics = Arc::new(Metrics::new(Sources {
+        replicated_store: base.replicated_store.clone(),
+        scheduling: control_plane.scheduling.clone(),
+        runtime: Arc::clone(&workload.runtime),
+        ingress: Arc::clone(&entrance.ingress),
+        lookout: Arc::clone(&lookout),
+        free_bytes: Box::new(move || images.free_bytes()),
+        supervisor: base.supervisor.clone(),
+        commits,
+        applies: applies.clone(),
+        revocations: revocations.clone(),
+        ready: Arc::clone(&ready),
+        version: base.config.version.clone(),
+    }));
+    Monitoring { vitals, lookout, metrics, applies, revocations, ready }
+}

@@ -1,0 +1,96 @@
+//! Builds the parts that every node has: its network, its data, its containers and the control plane.
+
+use std::sync::Arc;
+
+use jaco_blobs::{BlobDisk, Blobs};
+use jaco_controlplane::{BootClock, Deployments, Scheduling, Sealing, SessionTable, SessionTableOptions};
+use jaco_history::History;
+use jaco_runtime::LeaseHandle;
+use jaco_scheduler::LeaseTerms;
+use jaco_volumes::Volumes;
+
+use super::base::Membership;
+use crate::daemon::parts::{Base, ControlPlane, Data, Entrance, Workload};
+use crate::sockets::KeptDns;
+use crate::stored_logs::OwnLogs;
+use crate::traffic::ClusterTraffic;
+use crate::volumes::OwnDisk;
+use crate::{builds, files, images, network, runtime, stored_logs};
+
+/// The parts that the monitoring and the parts of a cluster are built on.
+pub(super) struct NodeParts {
+    pub(super) base: Base,
+    pub(super) entrance: Entrance,
+    pub(super) data: Data,
+    pub(super) workload: Workload,
+    pub(super) control_plane: ControlPlane,
+}
+
+pub(super) fn build(
+    base: Base,
+    entrance: Entrance,
+    membership: Option<&Membership>,
+    dns: &Arc<KeptDns>,
+) -> std::io::Result<NodeParts> {
+    let sealing = membership.map(|membership| &membership.sealing);
+    let discovery =
+        network::build(&base.config, Arc::clone(&base.store), base.node, &entrance.ingress, Arc::clone(dns));
+    let traffic = ClusterTraffic {
+        ingress: Arc::clone(&entrance.ingress),
+        discovery: Arc::new(discovery),
+        store: Arc::clone(&base.store),
+        node: base.node,
+        client: membership.map(|membership| membership.dialer.clone()),
+    };
+    let data = data(&base, sealing);
+    let workload = workload(&base, sealing, &data, traffic)?;
+    let control_plane = control_plane(&base, sealing);
+    Ok(NodeParts { base, entrance, data, workload, control_plane })
+}
+
+fn data(base: &Base, sealing: Option<&Sealing>) -> Data {
+    let Base { config, node, clock, replicated_store, store, others, .. } = base;
+    let blobs = Arc::new(Blobs::new(
+        BlobDisk::new(&config.data_dir),
+        config.blob_quota,
+        *node,
+        Arc::clone(store),
+        Arc::clone(clock),
+        Arc::new(others.clone()),
+    ));
+    let builder = Arc::new(builds::builder(config));
+    let images = images::build(config, replicated_store, clock, others.clone(), sealing.cloned());
+    let logs = stored_logs::build(config, *node, store, clock, others.clone());
+    let history = Arc::new(History::new(config.data_dir.join("history")));
+    let own_logs = OwnLogs::new(logs.clone());
+    Data { blobs, builder, images, logs, own_logs, history }
+}
+
+fn workload(base: &Base, sealing: Option<&Sealing>, data: &Data, traffic: ClusterTraffic) -> std::io::Result<Workload> {
+    let Base { config, node, replicated_store, store, others, .. } = base;
+    let discovery = Arc::clone(&traffic.discovery);
+    let lease = LeaseHandle::default();
+    let on_disk = runtime::OnDisk {
+        files: files::options(config, Arc::clone(&data.blobs))?,
+        images: images::options(config, &data.images),
+        logs: Arc::clone(&data.own_logs),
+    };
+    let runtime = Arc::new(runtime::build(config, replicated_store, traffic, lease.clone(), sealing.cloned(), on_disk));
+    let disk = Arc::new(OwnDisk(Arc::clone(&runtime)));
+    let volumes = Volumes::new(*node, Arc::clone(store), disk, Arc::new(others.clone()));
+    Ok(Workload { runtime, discovery, volumes, lease })
+}
+
+fn control_plane(base: &Base, sealing: Option<&Sealing>) -> ControlPlane {
+    let Base { node, clock, replicated_store, store, .. } = base;
+    let sessions = SessionTable::new(SessionTableOptions {
+        store: Arc::clone(store),
+        predecessor: Arc::new(replicated_store.clone()),
+        own: *node,
+        clock: Arc::new(BootClock),
+        terms: LeaseTerms::default(),
+    });
+    let scheduling = Scheduling::new(Arc::clone(store)).with_sessions(sessions.clone());
+    let deployments = Deployments::new(Arc::clone(store), Arc::clone(clock)).with_sealing(sealing.cloned());
+    ControlPlane { deployments, scheduling, sessions }
+}

@@ -1,0 +1,158 @@
+//! Runs the parts of one cycle until there is a reason to end it, and stops them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use jaco_api::Api;
+use jaco_consensus::SelfCheck;
+use sd_notify::NotifyState;
+
+use super::parts::{Base, Parts};
+use super::process::StopSignals;
+use super::tasks;
+use crate::stop_order::STOP_ORDER;
+use crate::{own_address, self_check, shutdown, sockets};
+
+/// How long the API waits at the start for the node to apply everything that it acknowledged before.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
+/// Time for tasks to stop, and for requests in flight in the ingress to end.
+const STOP_DEADLINE: Duration = Duration::from_secs(8);
+const INGRESS_STOP_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Why a cycle ended.
+pub(super) enum End {
+    /// A signal.
+    Stop,
+    /// The node was initialised, or has joined a cluster.
+    Rebuild,
+    /// The node has run, and then turned out to be put back or a copy.
+    Disowned {
+        /// UUID of the cluster.
+        cluster_id: String,
+    },
+    /// The node was removed from its cluster.
+    Removed {
+        /// UUID of the cluster.
+        cluster_id: String,
+    },
+}
+
+/// One run of all parts of the daemon.
+pub(super) struct Cycle {
+    pub(super) parts: Parts,
+    pub(super) api: Api,
+}
+
+impl Cycle {
+    /// Starts the tasks, and waits for the reason to stop.
+    pub(super) async fn run(&self, signals: &mut StopSignals) -> anyhow::Result<End> {
+        tasks::basic::start(&self.parts, &self.api);
+        let opened = async {
+            self.open().await;
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            // The work starts before the API opens, if it may.
+            biased;
+            outcome = self.wait(signals) => outcome,
+            end = self.work() => Ok(end),
+            () = opened => Ok(End::Stop),
+        }
+    }
+
+    /// Starts the node's work once the check of its disk allows that. Completes when a later outcome forbids it.
+    async fn work(&self) -> End {
+        let Some(cluster) = &self.parts.cluster else {
+            tasks::work::start(&self.parts);
+            return std::future::pending().await;
+        };
+        let Base { config, replicated_store, .. } = &self.parts.base;
+        let mut checks = replicated_store.self_check();
+        let cluster_id = cluster.trust.record.cluster_id.clone();
+        if let Some(first) = self_check::until_cleared(&mut checks, config, &cluster_id).await {
+            tasks::work::start(&self.parts);
+            self_check::until(&mut checks, |now| self_check::must_give_up(&first, now)).await;
+        }
+        End::Disowned { cluster_id }
+    }
+
+    /// Opens the API, once this node has applied everything that it acknowledged before it started. So no answer is
+    /// older than one given before a restart. A node that finds no majority opens the API all the same, with a warning.
+    /// The daemon counts as ready when the API answers.
+    async fn open(&self) {
+        let Base { config, replicated_store, .. } = &self.parts.base;
+        let caught_up = async {
+            let check =
+                self_check::until(&mut replicated_store.self_check(), |check| *check != SelfCheck::Pending).await;
+            if matches!(check, SelfCheck::Copy { .. }) { Ok(()) } else { replicated_store.ready().await.map(drop) }
+        };
+        match tokio::time::timeout(CATCH_UP, caught_up).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "serving before this node has caught up"),
+            Err(_elapsed) => tracing::warn!(after = ?CATCH_UP, "serving before this node has caught up"),
+        }
+        tasks::api::start(&self.parts, &self.api);
+        self.parts.monitoring.ready.store(true, Ordering::Release);
+        sockets::notify(&[NotifyState::Ready, NotifyState::Status("serving")]);
+        tracing::info!(
+            version = config.version,
+            hostname = %config.hostname,
+            socket = %config.unix_socket.display(),
+            data_dir = %config.data_dir.display(),
+            "jacod is ready"
+        );
+    }
+
+    /// Completes with the cluster's id when the leader has reported that this node was removed.
+    async fn removed(&self) -> String {
+        match &self.parts.cluster {
+            Some(cluster) => {
+                self.parts.base.removed.cancelled().await;
+                cluster.trust.record.cluster_id.clone()
+            }
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits for the end of the cycle: a signal, a change of the node's cluster, or the failure of a part that the node needs.
+    async fn wait(&self, signals: &mut StopSignals) -> anyhow::Result<End> {
+        let Base { config, supervisor, rebuild, .. } = &self.parts.base;
+        tokio::select! {
+            _ = signals.terminate.recv() => tracing::info!("stopping: SIGTERM"),
+            _ = signals.interrupt.recv() => tracing::info!("stopping: SIGINT"),
+            () = rebuild.cancelled() => return Ok(End::Rebuild),
+            cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
+            next = own_address::until_replaced(config) => {
+                anyhow::bail!("the node's address is {next} now, so jacod must start anew")
+            }
+            fatal = supervisor.fatal() => anyhow::bail!("{fatal}"),
+        }
+        shutdown::stop_containers(config, &self.parts.workload.runtime).await;
+        Ok(End::Stop)
+    }
+
+    /// Stops all parts in order. Containers keep running, and the service manager keeps the sockets of the ingress open.
+    pub(super) async fn stop(self, is_last: bool) {
+        let Base { replicated_store, supervisor, .. } = &self.parts.base;
+        if is_last {
+            sockets::notify(&[NotifyState::Stopping]);
+        }
+        self.parts.monitoring.ready.store(false, Ordering::Release);
+        // Leadership is handed over first: this node learns of the new leader by its requests, and their port closes below.
+        replicated_store.hand_over().await;
+        let report = supervisor.stop(&STOP_ORDER.concat(), STOP_DEADLINE).await;
+        if !report.aborted.is_empty() {
+            tracing::warn!(tasks = ?report.aborted, "tasks did not stop in time");
+        }
+        self.parts.entrance.ingress.stop(INGRESS_STOP_DEADLINE).await;
+        replicated_store.shutdown().await;
+        // This comes last: containers need the names and a userspace mesh until the next process has them.
+        self.parts.workload.discovery.close();
+        tracing::info!(
+            tasks = report.joined.len(),
+            "{}",
+            if is_last { "jacod has stopped" } else { "every part has stopped" }
+        );
+    }
+}

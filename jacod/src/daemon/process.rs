@@ -1,0 +1,77 @@
+//! Takes what the process keeps over all of its cycles: the lock of the data directory, the sockets, the signals and the watchdog.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use jaco_consensus::DataDirLock;
+use jaco_ingress::Scheme;
+use jaco_state::{Clock, SystemClock};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::config::Config;
+use crate::listeners::Listeners;
+use crate::logging::Logging;
+use crate::sockets::{Inherited, KeptDns, KeptPorts};
+use crate::watchdog::Watchdog;
+use crate::{data_dir, ipv6};
+
+/// State that outlives a cycle of the daemon.
+pub(super) struct Process {
+    pub(super) config: Config,
+    pub(super) logging: Arc<Logging>,
+    pub(super) inherited: Inherited,
+    /// Published ports, over all cycles.
+    pub(super) ports: Arc<KeptPorts>,
+    pub(super) dns: Arc<KeptDns>,
+    pub(super) control: std::os::unix::net::UnixListener,
+    pub(super) listeners: Listeners,
+    /// The HTTP listeners of the ingress, once it has run. They stay open between two cycles, so that no request is refused.
+    pub(super) http: Vec<std::net::TcpListener>,
+    pub(super) https: Vec<std::net::TcpListener>,
+    /// Kept over all cycles, because a signal between two of them must not be lost.
+    pub(super) signals: StopSignals,
+    pub(super) watchdog: Watchdog,
+    _lock: DataDirLock,
+}
+
+/// The signals that end the daemon.
+pub(super) struct StopSignals {
+    pub(super) terminate: Signal,
+    pub(super) interrupt: Signal,
+}
+
+impl Process {
+    /// Finishes what an earlier process has left half done, and takes over or binds the sockets.
+    pub(super) fn start(config: Config, logging: Logging) -> anyhow::Result<Process> {
+        // The lock comes first: a second daemon must not touch the sockets of the running one.
+        let lock = data_dir::lock(&config.data_dir)?;
+        jaco_controlplane::Staging::finish(&lock)
+            .context("a restore or recovery that was decided cannot be finished")?;
+        jaco_controlplane::finish_moving_aside(&config.data_dir, SystemClock::new().now_ms())
+            .context("the state of a cluster that this node left cannot be moved aside")?;
+        let mut inherited = Inherited::take().context("the service manager's sockets cannot be taken over")?;
+        let control = inherited.control(&config.unix_socket)?;
+        control.set_nonblocking(true)?;
+        let listeners = Listeners::bind(&config)?;
+        let http = inherited.http(Scheme::Http, &ipv6::fitting(config.http_addr, config.ipv6));
+        let https = inherited.http(Scheme::Https, &ipv6::fitting(config.https_addr, config.ipv6));
+        let dns = Arc::new(inherited.dns(config.dns_port));
+        let signals =
+            StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };
+        let (logging, watchdog) = (Arc::new(logging), Watchdog::start());
+        Ok(Process {
+            config,
+            logging,
+            inherited,
+            ports: Arc::default(),
+            dns,
+            control,
+            listeners,
+            http,
+            https,
+            signals,
+            watchdog,
+            _lock: lock,
+        })
+    }
+}

@@ -1,0 +1,177 @@
+//! Starts the tasks that a node needs to find out whether it was put back or copied, and to catch up. None of them starts a container.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_api::{Api, InternalApi, InternalParts, PortLimits, serve_nodes};
+use jaco_consensus::SelfCheck;
+use jaco_controlplane::{BootClock, KnownNodes, Renewal, SessionClient};
+use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
+
+use super::duplicate_tcp;
+use crate::daemon::parts::{Base, ClusterParts, Parts};
+use crate::demand::{DEMAND_TICK, DemandMeter};
+use crate::listeners::refuse;
+use crate::self_check;
+use crate::sessions::{NodeFacts, SessionReceiver};
+use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE};
+
+/// How often the watchdog learns whether consensus still answers.
+const STORE_PULSE: Duration = Duration::from_secs(10);
+
+pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
+    spawn_store_watch(&parts.base);
+    spawn_metrics(parts);
+    let Some(cluster) = &parts.cluster else {
+        spawn_refusal(&parts.base, NODE_PORT, &parts.listeners.nodes);
+        spawn_refusal(&parts.base, API_TLS, &parts.listeners.api);
+        return;
+    };
+    spawn_node_port(parts, cluster, api);
+    spawn_renewal(&parts.base, cluster);
+    spawn_session(parts, cluster);
+}
+
+/// Watches the store. An I/O error of the log or of a snapshot ends the daemon, because it could not keep what it acknowledges.
+fn spawn_store_watch(base: &Base) {
+    let (replicated_store, config) = (base.replicated_store.clone(), base.config.clone());
+    base.supervisor.spawn_service(STORE, OnExit::StopNode, move |context| {
+        let (replicated_store, config) = (replicated_store.clone(), config.clone());
+        async move {
+            let compared = async {
+                // A failure to catch up is logged when the API opens.
+                drop(replicated_store.ready().await);
+                config.follow_cluster(&replicated_store).await;
+                std::future::pending().await
+            };
+            let alive = async {
+                loop {
+                    replicated_store.answers().await;
+                    context.pulse.beat();
+                    tokio::time::sleep(STORE_PULSE).await;
+                }
+            };
+            tokio::select! {
+                () = compared => Ok(()),
+                () = alive => Ok(()),
+                () = context.shutdown.cancelled() => Ok(()),
+                fatal = replicated_store.fatal() => Err(fatal.reason),
+            }
+        }
+    });
+}
+
+fn spawn_metrics(Parts { base, monitoring, listeners, .. }: &Parts) {
+    let metrics = Arc::clone(&monitoring.metrics);
+    let listener = listeners.metrics.try_clone();
+    base.supervisor.spawn_service(METRICS, OnExit::Restart(Backoff::default()), move |context| {
+        let metrics = Arc::clone(&metrics);
+        let listener = duplicate_tcp(&listener);
+        async move { metrics.serve(listener?, context).await.map_err(|error| error.to_string()) }
+    });
+}
+
+/// Closes connections to a port of the cluster while this node belongs to none.
+fn spawn_refusal(base: &Base, name: &'static str, listener: &std::net::TcpListener) {
+    let listener = listener.try_clone();
+    base.supervisor.spawn_service(name, OnExit::Restart(Backoff::default()), move |context| {
+        let listener = duplicate_tcp(&listener);
+        async move {
+            refuse(listener?, context.shutdown).await;
+            Ok::<(), String>(())
+        }
+    });
+}
+
+/// Serves the port for other nodes: consensus, sessions, certificates, logs.
+fn spawn_node_port(Parts { base, control_plane, listeners, .. }: &Parts, cluster: &ClusterParts, api: &Api) {
+    let api = InternalApi::new(InternalParts {
+        store: Arc::clone(&base.store),
+        peers: Arc::new(base.replicated_store.clone()),
+        known_nodes: KnownNodes::new(
+            base.node,
+            Arc::new(base.replicated_store.clone()),
+            cluster.dialer.clone(),
+            cluster.trust.record.nodes.clone(),
+        ),
+    })
+    .with_daemon(api.clone(), control_plane.sessions.clone());
+    let acceptor = cluster.trust.nodes_acceptor().map_err(|error| error.to_string());
+    let listener = listeners.nodes.try_clone();
+    base.supervisor.spawn_service(NODE_PORT, OnExit::StopNode, move |context| {
+        let (api, acceptor) = (api.clone(), acceptor.clone());
+        let listener = duplicate_tcp(&listener);
+        async move {
+            Box::pin(serve_nodes(api, listener?, acceptor?, PortLimits::default(), context.shutdown))
+                .await
+                .map_err(|error| error.to_string())
+        }
+    });
+}
+
+fn spawn_renewal(base: &Base, cluster: &ClusterParts) {
+    let renewal = Renewal {
+        node: base.node,
+        data_dir: base.config.data_dir.clone(),
+        credential: Arc::clone(&cluster.trust.credential),
+        authorities: Arc::clone(&cluster.trust.authorities),
+        enrolment: cluster.enrolment.clone(),
+        signers: Arc::new(cluster.dialer.clone()),
+        store: Arc::clone(&base.store),
+        clock: Arc::clone(&base.clock),
+    };
+    renewal.spawn(&base.supervisor);
+}
+
+/// Keeps this node's session with the leader.
+fn spawn_session(parts: &Parts, cluster: &ClusterParts) {
+    let Parts { base, control_plane, workload, .. } = parts;
+    let client = Arc::new(SessionClient::new(
+        Arc::new(base.replicated_store.clone()),
+        control_plane.sessions.clone(),
+        Arc::new(BootClock),
+        Arc::new(cluster.dialer.clone()),
+        Arc::new(NodeFacts::new(
+            base.replicated_store.clone(),
+            spawn_demand_meter(parts),
+            base.config.clone(),
+            &cluster.trust,
+        )),
+        Arc::new(SessionReceiver {
+            lease: workload.lease.clone(),
+            replicated_store: base.replicated_store.clone(),
+            removed: base.removed.clone(),
+        }),
+    ));
+    let checks = base.replicated_store.self_check();
+    base.supervisor.spawn_service(SESSION, OnExit::Restart(Backoff::default()), move |context| {
+        let (client, mut checks) = (Arc::clone(&client), checks.clone());
+        async move {
+            context.shutdown.run_until_cancelled(self_check::until(&mut checks, SelfCheck::may_announce)).await;
+            client.run(context).await
+        }
+    });
+}
+
+fn spawn_demand_meter(Parts { base, workload, entrance, .. }: &Parts) -> Arc<DemandMeter> {
+    let meter = Arc::new(DemandMeter {
+        store: Arc::clone(&base.store),
+        node: base.node,
+        ingress: Arc::clone(&entrance.ingress),
+        runtime: Arc::clone(&workload.runtime),
+        measured: Default::default(),
+    });
+    let measuring = Arc::clone(&meter);
+    base.supervisor.spawn_loop(
+        LoopSpec::new(DEMAND, DEMAND_TICK),
+        Wake::new(),
+        move |context: jaco_task::TaskContext| {
+            let meter = Arc::clone(&measuring);
+            async move {
+                context.shutdown.run_until_cancelled(meter.measure()).await;
+                Ok::<(), std::convert::Infallible>(())
+            }
+        },
+    );
+    meter
+}

@@ -1,0 +1,197 @@
+//! Starts the node's work: all tasks that must not run on a copy of a node, or on one that was put back and has not caught up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_certificates::{DnsHook, Issuer, Staging};
+use jaco_controlplane::{LeaderLoops, spawn_upgrade_loop};
+use jaco_ingress::unavailable_ports_report;
+use jaco_state::{Store, commit};
+use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
+
+use crate::certificates::ClusterSurroundings;
+use crate::daemon::parts::{Base, ClusterParts, Parts};
+use crate::stop_order::{ALERTS, AUTHORITY, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER};
+use crate::{allocator, backups, builds, failed_requests, files, images, previews, sandboxes, stored_logs};
+
+/// The scheduler makes a full pass this often, even if no change has woken it.
+const SCHEDULER_TICK: Duration = Duration::from_secs(30);
+
+/// Time until the next attempt, when the report of unavailable ports could not be committed.
+const PORTS_TICK: Duration = Duration::from_secs(5);
+
+/// Longest time between a node's report that it is ready and the next step of the authority's replacement.
+const AUTHORITY_TICK: Duration = Duration::from_secs(5);
+
+/// Longest time until a new leader continues the orders of its predecessor.
+const ISSUER_TICK: Duration = Duration::from_secs(3);
+
+pub(in crate::daemon) fn start(parts: &Parts) {
+    let supervisor = &parts.base.supervisor;
+    parts.control_plane.scheduling.spawn(supervisor, LoopSpec::new(SCHEDULER, SCHEDULER_TICK));
+    spawn_runtime(parts);
+    spawn_routes(parts);
+    spawn_unavailable_ports(parts);
+    spawn_revocation_times(parts);
+    allocator::spawn(supervisor);
+    if let Some(cluster) = &parts.cluster {
+        start_in_cluster(parts, cluster);
+    }
+}
+
+fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
+    let Parts { base, control_plane, workload, data, entrance, .. } = parts;
+    let Base { config, clock, store, supervisor, .. } = base;
+    workload.discovery.spawn(supervisor);
+    cluster.enrolment.spawn_rotation(supervisor);
+    spawn_authority(parts, cluster);
+    spawn_issuer(parts, cluster);
+    spawn_upgrades(base);
+    files::spawn(supervisor, store, &workload.runtime, &data.blobs);
+    images::spawn(supervisor, store, &workload.runtime, &data.images);
+    builds::spawn(supervisor, &data.builder);
+    stored_logs::spawn(supervisor, &data.logs, config.log_export.clone());
+    failed_requests::spawn(supervisor, store, &data.logs, &entrance.failed_requests);
+    previews::spawn(supervisor, store, clock, &workload.volumes);
+    spawn_usage_history(parts);
+    spawn_alerts(base, cluster);
+    backups::spawn(supervisor, &cluster.backups);
+    sandboxes::spawn(supervisor, &cluster.sandboxes);
+    let raft = Arc::new(base.replicated_store.clone());
+    LeaderLoops::new(Arc::clone(store), control_plane.sessions.clone(), raft).spawn(supervisor);
+}
+
+/// Starts the runtime, even without a leader. Containers that ran before are started again, and none is
+/// removed before the store has caught up.
+fn spawn_runtime(Parts { base, workload, .. }: &Parts) {
+    let runtime = Arc::clone(&workload.runtime);
+    base.supervisor.spawn_service(RUNTIME, OnExit::Restart(Backoff::default()), move |context| {
+        let runtime = Arc::clone(&runtime);
+        async move { runtime.run(context.shutdown, context.pulse).await.map_err(|error| error.to_string()) }
+    });
+}
+
+/// Starts the updates of the ingress's routes. Until the store has caught up, the ingress uses the cached routes.
+fn spawn_routes(Parts { base, entrance, .. }: &Parts) {
+    let (ingress, replicated_store) = (Arc::clone(&entrance.ingress), base.replicated_store.clone());
+    base.supervisor.spawn_service(ROUTES, OnExit::Restart(Backoff::default()), move |context| {
+        let (ingress, replicated_store) = (Arc::clone(&ingress), replicated_store.clone());
+        async move {
+            tokio::select! {
+                () = context.shutdown.cancelled() => return Ok(()),
+                caught_up = replicated_store.ready() => caught_up.map_err(|error| error.to_string())?,
+            };
+            let node = replicated_store.node_id();
+            let store: Arc<dyn Store> = Arc::new(replicated_store);
+            ingress
+                .route_loop(store, node, context.shutdown, |report| {
+                    if let Some(error) = report.cache_error {
+                        tracing::warn!(%error, "the last known routes could not be kept for the next start");
+                    }
+                })
+                .await;
+            Ok::<(), String>(())
+        }
+    });
+}
+
+fn spawn_unavailable_ports(Parts { base, entrance, .. }: &Parts) {
+    let (replicated_store, conditions) = (base.replicated_store.clone(), entrance.ingress.unavailable_ports());
+    let changes = conditions.clone();
+    let pass = move |_context| {
+        let replicated_store = replicated_store.clone();
+        let transaction =
+            unavailable_ports_report(&replicated_store.view(), replicated_store.node_id(), &conditions.borrow());
+        async move {
+            let Some(transaction) = transaction else { return Ok(()) };
+            commit(&replicated_store, transaction).await.map(drop)
+        }
+    };
+    base.supervisor.spawn_woken_loop(LoopSpec::new(PORTS, PORTS_TICK), pass, move |wake| {
+        let mut changes = changes.clone();
+        async move {
+            while changes.changed().await.is_ok() {
+                wake.notify();
+            }
+        }
+    });
+}
+
+fn spawn_revocation_times(Parts { base, monitoring, .. }: &Parts) {
+    let (revocations, replicated_store) = (monitoring.revocations.clone(), base.replicated_store.clone());
+    let clock = Arc::clone(&base.clock);
+    base.supervisor.spawn_service(REVOCATIONS, OnExit::Restart(Backoff::default()), move |context| {
+        let (revocations, replicated_store) = (revocations.clone(), replicated_store.clone());
+        let clock = Arc::clone(&clock);
+        async move {
+            revocations.follow(Arc::new(replicated_store), clock, context).await;
+            Ok::<(), String>(())
+        }
+    });
+}
+
+/// Carries on a replacement of the cluster's certificate authority, while this node leads. It has its own loop, so
+/// that it continues when the data key cannot be replaced.
+fn spawn_authority(Parts { base, control_plane, .. }: &Parts, cluster: &ClusterParts) {
+    let (enrolment, sessions) = (cluster.enrolment.clone(), control_plane.sessions.clone());
+    base.supervisor.spawn_loop(LoopSpec::new(AUTHORITY, AUTHORITY_TICK), Wake::new(), move |_context| {
+        let (enrolment, sessions) = (enrolment.clone(), sessions.clone());
+        async move { enrolment.keep_authority(&sessions).await }
+    });
+}
+
+/// Gets and renews the certificates of domains, while this node leads.
+fn spawn_issuer(Parts { base, entrance, .. }: &Parts, cluster: &ClusterParts) {
+    let surroundings = ClusterSurroundings {
+        ingress: Arc::clone(&entrance.ingress),
+        store: Arc::clone(&base.store),
+        node: base.node,
+        client: cluster.dialer.clone(),
+    };
+    let issuer = Issuer {
+        store: Arc::clone(&base.store),
+        sealing: cluster.enrolment.sealing().clone(),
+        clock: Arc::clone(&base.clock),
+        surroundings: Arc::new(surroundings),
+        first_settings: base.config.acme.clone(),
+        dns_hook: base.config.acme_dns_hook.clone().map(DnsHook),
+        staging: Staging::default(),
+    };
+    issuer.spawn(&base.supervisor, ISSUER_TICK);
+}
+
+fn spawn_upgrades(base: &Base) {
+    let socket = base.config.upgrade_socket();
+    // The connection says nothing: the helper asks the daemon what was requested.
+    spawn_upgrade_loop(&base.supervisor, Arc::clone(&base.store), base.node, move || {
+        if let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
+            tracing::warn!(%error, socket = %socket.display(), "the upgrade helper cannot be started");
+        }
+    });
+}
+
+fn spawn_usage_history(Parts { base, workload, data, entrance, monitoring, .. }: &Parts) {
+    let sampler = crate::usage_history::Sampler {
+        history: Arc::clone(&data.history),
+        vitals: monitoring.vitals.clone(),
+        node: base.node,
+        store: Arc::clone(&base.store),
+        clock: Arc::clone(&base.clock),
+        runtime: Arc::clone(&workload.runtime),
+        ingress: Arc::clone(&entrance.ingress),
+        engine: base.config.engine(),
+        data_dir: base.config.data_dir.clone(),
+    };
+    sampler.spawn(&base.supervisor);
+}
+
+fn spawn_alerts(base: &Base, cluster: &ClusterParts) {
+    let alerts = cluster.alerts.clone();
+    base.supervisor.spawn_service(ALERTS, OnExit::Restart(Backoff::default()), move |context| {
+        let alerts = alerts.clone();
+        async move {
+            context.shutdown.run_until_cancelled(Box::pin(alerts.run())).await;
+            Ok::<(), String>(())
+        }
+    });
+}
