@@ -1,7 +1,7 @@
 //! Gives the API the containers of this node: their progress and usage, and commands in them.
 
+mod actions;
 mod exec;
-mod session;
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ impl Containers for OwnContainers {
             if let (Subject::Container(container), None) = (&command.subject, &command.start.action) {
                 return exec::start(&self.runtime, container, command.start, messages).await;
             }
-            Ok(self.clone().start_session(command, messages))
+            Ok(self.clone().start_action(command, messages))
         })
     }
 }

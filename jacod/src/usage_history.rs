@@ -17,7 +17,7 @@ use jaco_types::{NodeId, ReplicaObserved, Route, Stored, VolumeCopy};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::vitals::{DiskWatches, Disks};
+use crate::disks::{DiskWatches, Disks};
 
 pub(crate) const USAGE_HISTORY: &str = "usage-history";
 /// With less free the history is not written, so that it takes no room that the store needs.

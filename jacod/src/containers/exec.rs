@@ -21,8 +21,8 @@ pub(super) async fn start(
     let started = runtime.exec(container, engine_command(start)).await;
     let Execution { input, output, handle, hang_up } = started.map_err(|error| not_started(&error))?;
     let feeding = Some(feed(input, messages, handle.clone()).boxed());
-    let session = RunningCommand { output, feeding, handle, hang_up };
-    Ok(Box::pin(stream::unfold(Some(session), |session| async move { Some(session?.next().await) })))
+    let command = RunningCommand { output, feeding, handle, hang_up };
+    Ok(Box::pin(stream::unfold(Some(command), |command| async move { Some(command?.next().await) })))
 }
 
 pub(super) fn engine_command(start: v1::ExecStart) -> ExecCommand {
@@ -83,7 +83,7 @@ struct RunningCommand {
 type Answer = Result<v1::ExecResponse, Status>;
 
 impl RunningCommand {
-    /// The next answer, and the session when more is to come.
+    /// The next answer, and the command when more is to come.
     async fn next(mut self) -> (Answer, Option<RunningCommand>) {
         use v1::exec_response::Event;
 

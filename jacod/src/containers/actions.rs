@@ -1,7 +1,7 @@
-//! Runs the sessions of `jaco run`, `cp` and `port-forward`. A session ends when its answers are dropped.
+//! Runs the actions of `jaco run`, `cp` and `port-forward`. An action ends when its answers are dropped.
 
 use std::future::ready;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -24,12 +24,12 @@ use super::exec::{engine_command, terminal_size};
 const PIECE: usize = 64 * 1024;
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
-/// Sends a session's answers.
+/// Sends an action's answers.
 struct Output(mpsc::Sender<Result<Event, UserError>>);
 
 impl Output {
     async fn send(&self, event: Event) {
-        // The session's task is aborted when the receiver is dropped.
+        // The action's task is aborted when the receiver is dropped.
         drop(self.0.send(Ok(event)).await);
     }
 }
@@ -43,16 +43,12 @@ fn input_bytes(messages: ExecMessages) -> BoxStream<'static, Bytes> {
 }
 
 impl OwnContainers {
-    pub(super) fn start_session(
-        self,
-        session: PermittedExec,
-        messages: ExecMessages,
-    ) -> AnswerStream<v1::ExecResponse> {
+    pub(super) fn start_action(self, exec: PermittedExec, messages: ExecMessages) -> AnswerStream<v1::ExecResponse> {
         let (sender, mut events) = mpsc::channel(4);
         let mut task = tokio::task::JoinSet::new();
         task.spawn(async move {
             let output = Output(sender);
-            let ended = Box::pin(self.serve(session, messages, &output)).await;
+            let ended = Box::pin(self.serve(exec, messages, &output)).await;
             drop(output.0.send(ended.map(Event::ExitCode)).await);
         });
         Box::pin(stream::poll_fn(move |context| {
@@ -65,16 +61,11 @@ impl OwnContainers {
     }
 
     /// Returns the exit code.
-    async fn serve(
-        &self,
-        mut session: PermittedExec,
-        messages: ExecMessages,
-        output: &Output,
-    ) -> Result<i32, UserError> {
-        match (session.start.action.take(), &session.subject) {
+    async fn serve(&self, mut exec: PermittedExec, messages: ExecMessages, output: &Output) -> Result<i32, UserError> {
+        match (exec.start.action.take(), &exec.subject) {
             (Some(Action::Run(run)), Subject::Service { deployment, revision, service }) => {
-                let first_size = v1::ExecRequest { message: session.start.terminal.map(Message::Size) };
-                let command = ExecCommand { command: run.command, ..engine_command(session.start) };
+                let first_size = v1::ExecRequest { message: exec.start.terminal.map(Message::Size) };
+                let command = ExecCommand { command: run.command, ..engine_command(exec.start) };
                 let has_input = command.stdin;
                 let (attached, _until_the_end) =
                     self.runtime.run_one_off(deployment, *revision, service, command).await?;
@@ -90,14 +81,12 @@ impl OwnContainers {
             }
             (Some(Action::CopyTo(path)), Subject::Container(container)) => {
                 let is_directory = self.runtime.engine().is_directory(container, &path).await?;
-                let (directory, name) =
-                    if is_directory { (path.as_str(), "") } else { path.rsplit_once('/').unwrap_or(("", &path)) };
+                let Destination { directory, name } = Destination::of(&path, is_directory);
                 output.send(Event::Stdout(name.into())).await;
-                self.runtime.engine().upload(container, &format!("{directory}/"), input_bytes(messages)).await?;
+                self.runtime.engine().upload(container, &directory, input_bytes(messages)).await?;
             }
             (Some(Action::ForwardPort(port)), Subject::Container(container)) => {
-                forward(self.address(&session.start.target, container, port).await?, input_bytes(messages), output)
-                    .await?
+                forward(self.address(&exec.start.target, container, port).await?, input_bytes(messages), output).await?
             }
             (action, subject) => {
                 return Err(UserError::internal(
@@ -154,14 +143,36 @@ impl OwnContainers {
     async fn address(&self, replica: &str, container: &str, port: u32) -> Result<SocketAddr, UserError> {
         let found = self.runtime.engine().inspect(container).await?.filter(|found| found.is_up());
         let address = found.and_then(|found| found.networks.into_values().flatten().next());
+        socket_address(replica, address, port)
+    }
+}
+
+/// Where the archive of a copy is unpacked.
+#[derive(Debug, PartialEq)]
+struct Destination<'a> {
+    /// With a slash at its end.
+    directory: String,
+    /// The name that the client must give to what it copies; empty if that keeps its own.
+    name: &'a str,
+}
+
+impl Destination<'_> {
+    /// A copy goes into a directory that exists. Any other path names the copy itself.
+    fn of(path: &str, is_directory: bool) -> Destination<'_> {
+        let (directory, name) = if is_directory { (path, "") } else { path.rsplit_once('/').unwrap_or(("", path)) };
+        Destination { directory: format!("{directory}/"), name }
+    }
+}
+
+/// Where a forwarded connection goes. `address` is that of the replica's container, if it runs and has one.
+fn socket_address(replica: &str, address: Option<IpAddr>, port: u32) -> Result<SocketAddr, UserError> {
+    let (Some(address), Ok(port)) = (address, u16::try_from(port)) else {
         let text = format!(
             "{replica} has no address of its own now; with `network_mode`, name the service whose network it shares"
         );
-        address
-            .zip(u16::try_from(port).ok())
-            .map(SocketAddr::from)
-            .ok_or_else(|| UserError::new(ErrorCode::Conflict, text))
-    }
+        return Err(UserError::new(ErrorCode::Conflict, text));
+    };
+    Ok(SocketAddr::new(address, port))
 }
 
 /// Carries one TCP connection, until the container closes it.
@@ -189,5 +200,50 @@ async fn forward(address: SocketAddr, mut input: BoxStream<'static, Bytes>, outp
     tokio::select! {
         ended = receive => ended,
         never = send => never,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_goes_into_a_directory_or_takes_the_name_of_the_path() {
+        let at = |directory: &str, name| Destination { directory: directory.to_owned(), name };
+        assert_eq!(Destination::of("/etc/app", true), at("/etc/app/", ""));
+        assert_eq!(Destination::of("/etc/app", false), at("/etc/", "app"));
+        assert_eq!(Destination::of("/app", false), at("/", "app"));
+        assert_eq!(Destination::of("app", false), at("/", "app"));
+    }
+
+    #[test]
+    fn a_port_is_forwarded_only_to_an_address_of_the_container_itself() {
+        let own = Some(IpAddr::from([192, 0, 2, 7]));
+        assert_eq!(socket_address("shop-web-0", own, 80).unwrap().to_string(), "192.0.2.7:80");
+        assert_eq!(socket_address("shop-web-0", None, 80).unwrap_err().code, ErrorCode::Conflict);
+        assert!(socket_address("shop-web-0", own, 65_536 + 80).is_err(), "it must not become port 80");
+    }
+
+    #[tokio::test]
+    async fn a_forwarded_connection_is_answered_after_the_end_of_its_input() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let container = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            let mut received = Vec::new();
+            connection.read_to_end(&mut received).await.unwrap();
+            connection.write_all(&received.to_ascii_uppercase()).await.unwrap();
+        };
+        let (sender, mut events) = mpsc::channel(16);
+        let output = Output(sender);
+        let input = stream::iter(["pi", "ng"].map(Bytes::from)).boxed();
+        let (ended, ()) = tokio::join!(forward(listener.local_addr().unwrap(), input, &output), container);
+        ended.unwrap();
+        let mut answer = Vec::new();
+        while let Ok(Ok(Event::Stdout(piece))) = events.try_recv() {
+            answer.extend(piece);
+        }
+        assert_eq!(answer, b"PING");
     }
 }

@@ -1,0 +1,97 @@
+//! Turns the request counters of routes into the rates of their services, for the autoscaler. Pure.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use jaco_proto::v1;
+
+/// The counter of a route at one moment.
+pub(super) struct Counted {
+    pub(super) route: String,
+    /// The key of the route's service.
+    pub(super) service: String,
+    /// Requests that were answered since the ingress has the route.
+    pub(super) requests: u64,
+}
+
+/// The rate of each route between its last two counts, by the route's name.
+#[derive(Default)]
+pub(super) struct RequestRates(BTreeMap<String, RouteRate>);
+
+struct RouteRate {
+    service: String,
+    counted_at: Instant,
+    requests: u64,
+    per_second: f64,
+}
+
+impl RequestRates {
+    /// Takes the counts of all routes, and forgets the routes that are not among them. A new route has the rate 0 until its second count.
+    pub(super) fn follow(&mut self, counts: impl Iterator<Item = Counted>, now: Instant) {
+        let rates = counts.map(|Counted { route, service, requests }| {
+            let per_second = self.0.get(&route).map_or(0.0, |before| {
+                // Two counts in quick succession must not turn a few requests into a high rate.
+                let seconds = (now - before.counted_at).as_secs_f64().max(1.0);
+                requests.saturating_sub(before.requests) as f64 / seconds
+            });
+            (route, RouteRate { service, counted_at: now, requests, per_second })
+        });
+        self.0 = rates.collect();
+    }
+
+    /// The sums over the routes of each service. `in_flight` gives the open requests of a route.
+    pub(super) fn by_service(&self, in_flight: impl Fn(&str) -> u64) -> BTreeMap<String, v1::ServiceDemand> {
+        let mut services = BTreeMap::<String, v1::ServiceDemand>::new();
+        for (route, rate) in &self.0 {
+            let sum = services.entry(rate.service.clone()).or_default();
+            sum.per_second += rate.per_second;
+            sum.in_flight += in_flight(route);
+        }
+        services
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn counted(route: &str, service: &str, requests: u64) -> Counted {
+        Counted { route: route.to_owned(), service: service.to_owned(), requests }
+    }
+
+    #[test]
+    fn a_rate_is_the_average_since_the_previous_count() {
+        let begun = Instant::now();
+        let mut rates = RequestRates::default();
+        let mut rate_at = |millis, requests| {
+            rates.follow([counted("a", "shop/web", requests)].into_iter(), begun + Duration::from_millis(millis));
+            rates.by_service(|_| 0)["shop/web"].per_second
+        };
+        assert_eq!(rate_at(0, 1_000), 0.0, "the requests before the first count have no time");
+        assert_eq!(rate_at(3_000, 1_030), 10.0);
+        assert_eq!(rate_at(3_100, 1_035), 5.0, "less than a second counts as one");
+        assert_eq!(rate_at(6_100, 7), 0.0, "the counter has begun anew");
+        assert_eq!(rate_at(8_100, 11), 2.0);
+    }
+
+    #[test]
+    fn a_service_has_the_sum_of_its_present_routes() {
+        let begun = Instant::now();
+        let at = |second| begun + Duration::from_secs(second);
+        let all = |requests| {
+            [counted("a", "shop/web", requests), counted("b", "shop/web", 2 * requests), counted("c", "blog/web", 0)]
+        };
+        let mut rates = RequestRates::default();
+        rates.follow(all(0).into_iter(), at(0));
+        rates.follow(all(8).into_iter(), at(2));
+        let demand = |per_second, in_flight| v1::ServiceDemand { per_second, in_flight };
+        assert_eq!(
+            rates.by_service(|route| if route == "a" { 5 } else { 1 }),
+            [("blog/web".to_owned(), demand(0.0, 1)), ("shop/web".to_owned(), demand(12.0, 6))].into()
+        );
+        rates.follow([counted("a", "shop/web", 10)].into_iter(), at(4));
+        assert_eq!(rates.by_service(|_| 0), [("shop/web".to_owned(), demand(1.0, 0))].into());
+    }
+}
