@@ -1,4 +1,4 @@
-//! Gives the backups in a repository this node's engine, its files and the other nodes, and runs their schedule.
+//! Gives the backups in a repository this node's engine and its files, and runs their schedule.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
@@ -6,8 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
 use jaco_blobs::Blobs;
 use jaco_consensus::FEATURE_LEVEL;
 use jaco_controlplane::{
@@ -15,16 +13,14 @@ use jaco_controlplane::{
 };
 use jaco_identity::RecoveryKey;
 use jaco_images::Images;
-use jaco_proto::v1;
-use jaco_repository::{Backups, ClusterFiles, IMAGES_FOLDER, Input, Launcher, Needs, Peers, STORE_FILE, Tunnels};
+use jaco_repository::{Backups, ClusterFiles, IMAGES_FOLDER, Input, Launcher, Needs, STORE_FILE};
 use jaco_runtime::{Runtime, Tool};
 use jaco_state::{Clock, SystemClock, View};
 use jaco_task::{Backoff, OnExit, Supervisor};
-use jaco_types::{ErrorCode, Node, UserError};
-use jaco_volumes::{Answers, Call, Pieces};
+use jaco_types::{ErrorCode, UserError};
+use jaco_volumes::{Call, Pieces};
 
 use crate::VERSION;
-use crate::other_nodes::OtherDaemons;
 use crate::stop_order::BACKUPS;
 
 /// Schedules count in minutes.
@@ -52,30 +48,6 @@ impl Launcher for HelperContainers {
         let Needs { volumes, paths, new_directories, has_network } = needs;
         let arguments = vec!["restic-helper".to_owned()];
         Box::pin(self.0.start_tool(Tool { arguments, volumes, paths, new_directories, has_network }))
-    }
-}
-
-impl Tunnels for OtherDaemons {
-    fn open<'a>(
-        &'a self,
-        node: &'a Node,
-        requests: BoxStream<'static, v1::RepositoryBytes>,
-    ) -> Call<'a, Answers<v1::RepositoryBytes>> {
-        Box::pin(jaco_api::open(self, node, requests))
-    }
-}
-
-impl Peers for OtherDaemons {
-    fn part<'a>(
-        &'a self,
-        node: &'a Node,
-        orders: BoxStream<'static, v1::PartOrder>,
-    ) -> Call<'a, Answers<v1::PartAnswer>> {
-        Box::pin(jaco_api::open(self, node, orders))
-    }
-
-    fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>> {
-        Box::pin(jaco_api::open(self, node, stream::iter([request]).boxed()))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Calls the daemons of other nodes, on the port that is for nodes only.
 
+mod streams;
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -1,16 +1,13 @@
-//! Gives the commands on volumes this node's runtime, and the other nodes.
+//! Gives the commands on volumes this node's runtime.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::BoxStream;
 use jaco_proto::v1;
 use jaco_runtime::{ComposeUse, ListedVolume, Runtime};
-use jaco_types::{DataOwner, DeploymentName, DeploymentSpec, Node, ReplicaIndex, ServiceName};
-use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room, Round, Settled, Staged};
-
-use crate::other_nodes::OtherDaemons;
+use jaco_types::{DataOwner, DeploymentName, DeploymentSpec, ReplicaIndex, ServiceName};
+use jaco_volumes::{Call, Disk, Hold, OpenVolume, Pieces, Room, Round, Settled, Staged};
 
 pub(crate) struct OwnDisk(pub(crate) Arc<Runtime>);
 
@@ -190,15 +187,5 @@ impl Staged for OwnStaged {
 impl Settled for OwnSettled {
     fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
         Box::pin(self.0.freeze_for(limit, work))
-    }
-}
-
-impl Peers for OtherDaemons {
-    fn receive<'a>(
-        &'a self,
-        node: &'a Node,
-        messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
-    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
-        Box::pin(jaco_api::open(self, node, messages))
     }
 }

@@ -1,0 +1,44 @@
+//! Lets backups and volumes open their streams to other nodes. The type of the messages chooses the call.
+
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use jaco_api::open;
+use jaco_proto::v1;
+use jaco_types::Node;
+use jaco_volumes::{Answers, Call};
+
+use super::OtherDaemons;
+
+impl jaco_repository::Tunnels for OtherDaemons {
+    fn open<'a>(
+        &'a self,
+        node: &'a Node,
+        requests: BoxStream<'static, v1::RepositoryBytes>,
+    ) -> Call<'a, Answers<v1::RepositoryBytes>> {
+        Box::pin(open(self, node, requests))
+    }
+}
+
+impl jaco_repository::Peers for OtherDaemons {
+    fn part<'a>(
+        &'a self,
+        node: &'a Node,
+        orders: BoxStream<'static, v1::PartOrder>,
+    ) -> Call<'a, Answers<v1::PartAnswer>> {
+        Box::pin(open(self, node, orders))
+    }
+
+    fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>> {
+        Box::pin(open(self, node, stream::iter([request]).boxed()))
+    }
+}
+
+impl jaco_volumes::Peers for OtherDaemons {
+    fn receive<'a>(
+        &'a self,
+        node: &'a Node,
+        messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
+    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
+        Box::pin(open(self, node, messages))
+    }
+}
