@@ -125,7 +125,7 @@ impl Consensus for ClusterConsensus {
         sightings.extend(own.map(|sighting| (self.replicated_store.node_id(), sighting)));
         ConsensusStatus {
             // Without a majority no leader is reported, even if raft still names one.
-            leader: status.leader.filter(|_| quorum),
+            leader: if quorum { status.leader } else { None },
             index: status.applied_index,
             quorum,
             voters: status.voters,

@@ -17,9 +17,9 @@ const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 pub(crate) fn lock(data_dir: &Path) -> anyhow::Result<DataDirLock> {
     DataDirLock::acquire(data_dir).map_err(|error| {
         let is_unit = std::env::var_os("NOTIFY_SOCKET").is_some();
-        match advice(&error, data_dir).filter(|_| is_unit) {
-            Some(advice) => anyhow::Error::from(error).context(advice),
-            None => error.into(),
+        match advice(&error, data_dir) {
+            Some(advice) if is_unit => anyhow::Error::from(error).context(advice),
+            Some(_) | None => error.into(),
         }
     })
 }

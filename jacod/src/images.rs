@@ -142,7 +142,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     });
 }
 
-/// A cleanup just waits for its next turn while there is no leader or no engine, or while an image arrives. Other parts report those.
+/// A cleanup just waits for its next pass while there is no leader or no engine, or while an image arrives. Other parts report those.
 fn can_wait(error: UserError) -> Result<(), UserError> {
     if matches!(error.code, ErrorCode::ImagePullFailed | ErrorCode::DiskFull) { Err(error) } else { Ok(()) }
 }

@@ -37,11 +37,20 @@ fn note(config: &Config, interfaces: &[Interface]) -> Option<String> {
 
 /// The address that the next start would take, if that is a reason to start anew: the node's own is back, or one has come in its place.
 fn replacement(config: &Config, present: &[Interface]) -> Option<Ipv4Addr> {
-    let (own, earlier) = (config.cluster_addr.ip(), Earlier::read(&config.data_dir));
-    let next = choose_address(present, earlier).filter(|next| config.is_address_chosen && *next != own)?;
+    if !config.is_address_chosen {
+        return None;
+    }
+    let own = config.cluster_addr.ip();
+    let earlier = Earlier::read(&config.data_dir);
+    let next = choose_address(present, earlier)?;
+    if next == own {
+        return None;
+    }
     let has_own = present.iter().any(|interface| interface.address == own);
     let is_new = present.iter().any(|interface| interface.address == next && !is_stopgap(&config.data_dir, interface));
-    (earlier == Earlier::Address(next) || (!has_own && is_new)).then_some(next)
+    let is_back = earlier == Earlier::Address(next);
+    let has_come_instead = !has_own && is_new;
+    (is_back || has_come_instead).then_some(next)
 }
 
 /// Completes with the address for which the daemon must start anew.
@@ -55,8 +64,10 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
         tokio::time::sleep(INTERVAL).await;
         let Ok(present) = interfaces() else { continue };
         let next = replacement(config, &present);
-        if let Some(next) = next.filter(|_| next == before) {
-            return next;
+        if next == before
+            && let Some(address) = next
+        {
+            return address;
         }
         let has_own = present.iter().any(|interface| interface.address == own);
         if has_own && Earlier::read(&config.data_dir) != Earlier::Nothing {
@@ -64,7 +75,8 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
         } else if !has_own && had_own {
             tracing::warn!(address = %own, "this machine no longer has the node's address; see cluster_addr in jacod.yaml");
         }
-        (before, had_own) = (next, has_own);
+        before = next;
+        had_own = has_own;
     }
 }
 

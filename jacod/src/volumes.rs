@@ -51,7 +51,8 @@ impl Disk for OwnDisk {
 
     fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
-            let (deployment, mut owner) = (DeploymentName::new(&source.deployment)?, None);
+            let deployment = DeploymentName::new(&source.deployment)?;
+            let mut owner = None;
             if source.key.is_empty() {
                 let (service, index) = (ServiceName::new(&source.service)?, ReplicaIndex::Index(source.number));
                 owner = Some(DataOwner { service, index, path: source.path.clone(), is_file: false });

@@ -97,8 +97,8 @@ impl<S: Subscriber> Layer<S> for Repeats {
         }
         let mut text = Text(metadata.target().to_owned());
         event.record(&mut text);
-        let verdict = self.0.lock().unwrap_or_else(PoisonError::into_inner).judge(&text.0, Instant::now());
-        match verdict {
+        let decision = self.0.lock().unwrap_or_else(PoisonError::into_inner).judge(&text.0, Instant::now());
+        match decision {
             LogDecision::LeaveOut => false,
             LogDecision::Pass { left_out: 0 } => true,
             LogDecision::Pass { left_out } => {
@@ -195,8 +195,8 @@ mod tests {
         tracing::subscriber::with_default(subscriber, || {
             assert_eq!(after(|n| tracing::warn!(target: "openraft::core", "heartbeat {n} failed")), 1);
             assert_eq!(after(|n| tracing::error!(target: "openraft::core", index = n, "lost")), 1);
-            assert_eq!(after(|n| tracing::info!(target: "openraft::core", "round {n}")), 10);
-            assert_eq!(after(|n| tracing::warn!(target: "jaco_runtime", "round {n}")), 10);
+            assert_eq!(after(|n| tracing::info!(target: "openraft::core", "pass {n}")), 10);
+            assert_eq!(after(|n| tracing::warn!(target: "jaco_runtime", "pass {n}")), 10);
         });
     }
 }

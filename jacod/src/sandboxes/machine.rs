@@ -102,13 +102,15 @@ fn found(container: &Container) -> Option<Found> {
             has_log: true,
         })
     };
+    let address = container.networks.values().copied().flatten().next();
+    let keeps_log = container.label(label::SANDBOX_LOG) == "true";
     Some(Found {
         id: container.label(label::SANDBOX).parse().ok()?,
         container: container.id.clone(),
         greeting: container.label(label::SANDBOX_GREETING).to_owned(),
         user: container.label(label::SANDBOX_USER).parse().ok()?,
-        address: container.networks.values().copied().flatten().next().filter(|_| container.is_up()),
-        log: logged().filter(|_| container.label(label::SANDBOX_LOG) == "true"),
+        address: if container.is_up() { address } else { None },
+        log: if keeps_log { logged() } else { None },
     })
 }
 
