@@ -76,7 +76,9 @@ impl ClusterFiles for OwnFiles {
                 leader: self.hostname.clone(),
                 now_ms: SystemClock::new().now_ms(),
             };
-            let (own_view, blobs, keyring) = (view.clone(), Arc::clone(&self.blobs), self.sealing.keyring(view)?);
+            let own_view = view.clone();
+            let blobs = Arc::clone(&self.blobs);
+            let keyring = self.sealing.keyring(view)?;
             let mut file = BufWriter::new(File::create(folder.join(STORE_FILE)).map_err(cannot_write)?);
             let write = move || {
                 write_backup(&own_view, &origin, Some((blobs.disk(), &keyring)), &mut file).map_err(cannot_write)?;
@@ -94,7 +96,8 @@ impl ClusterFiles for OwnFiles {
     }
 
     fn rehearse<'a>(&'a self, folder: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()> {
-        let (file, data_dir) = (folder.join(STORE_FILE), folder.join("rehearsal"));
+        let file = folder.join(STORE_FILE);
+        let data_dir = folder.join("rehearsal");
         let rehearse = move || {
             std::fs::create_dir(&data_dir).map_err(cannot_write)?;
             let reader = Reader { version: VERSION, feature_level: FEATURE_LEVEL };

@@ -14,7 +14,8 @@ const CLEANUP_TICK: Duration = Duration::from_secs(300);
 
 pub(crate) fn builder(config: &Config) -> Builder {
     let layout = crate::files::layout(config);
-    let (directory, private) = (layout.files.with_file_name("builds"), layout.secrets.with_extension("builds"));
+    let directory = layout.files.with_file_name("builds");
+    let private = layout.secrets.with_extension("builds");
     let socket = std::path::absolute(&config.docker_socket).unwrap_or_else(|_| config.docker_socket.clone());
     Builder::new(Options { memory, ..Options::new(config.hostname.clone(), directory, private, socket) })
 }

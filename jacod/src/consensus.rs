@@ -113,7 +113,8 @@ impl Consensus for ClusterConsensus {
             Leadership::Leader { .. } => true,
             Leadership::Follower { leader } => leader.is_some(),
         };
-        let (now, now_ms) = (self.sessions.now(), self.clock.now_ms());
+        let now = self.sessions.now();
+        let now_ms = self.clock.now_ms();
         let last_seen = |heard: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(heard)));
         let quorum = knows_leader && self.since_majority() <= CUT_OFF_AFTER;
         let mut sightings = self.replicated_store.sightings();

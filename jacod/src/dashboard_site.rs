@@ -21,7 +21,8 @@ pub(crate) fn queue() -> (mpsc::Sender<DashboardRequest>, Queue) {
 pub(crate) fn spawn(supervisor: &Supervisor, api: &Api, queue: &Queue) {
     let (api, queue) = (api.clone(), Arc::clone(queue));
     supervisor.spawn_service(DASHBOARD_SITE, OnExit::StopNode, move |context: TaskContext| {
-        let (api, requests) = (api.clone(), queue.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let api = api.clone();
+        let requests = queue.lock().unwrap_or_else(PoisonError::into_inner).take();
         async move {
             context.shutdown.run_until_cancelled(Box::pin(serve(api, requests.ok_or("it has run before")?))).await;
             Ok::<(), &str>(())

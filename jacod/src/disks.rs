@@ -30,7 +30,8 @@ impl Disks {
         let measure = |folder: &Path| {
             let disk = rustix::fs::statvfs(folder).ok()?;
             let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-            let (used_bytes, free_bytes) = (bytes(disk.f_blocks.saturating_sub(disk.f_bfree)), bytes(disk.f_bavail));
+            let used_bytes = bytes(disk.f_blocks.saturating_sub(disk.f_bfree));
+            let free_bytes = bytes(disk.f_bavail);
             Some(Disk { folder: folder.display().to_string(), used_bytes, free_bytes })
         };
         let device = |folder: &Path| rustix::fs::stat(folder).ok().map(|found| found.st_dev);
@@ -83,10 +84,12 @@ mod tests {
     #[test]
     fn the_engines_disk_is_foreseen_to_be_full_after_an_hour_of_growth() {
         let folder = tempfile::tempdir().unwrap();
-        let (history, mut watches) = (History::new(folder.path().to_owned()), DiskWatches::default());
+        let history = History::new(folder.path().to_owned());
+        let mut watches = DiskWatches::default();
         let mut first_warning = None;
         for sample in 0..400 {
-            let (now_ms, engine_bytes) = (1_798_761_600_000 + sample * SAMPLE_MS, (sample + 1) * (10 << 20));
+            let now_ms = 1_798_761_600_000 + sample * SAMPLE_MS;
+            let engine_bytes = (sample + 1) * (10 << 20);
             history.record(Sample::new(now_ms, Used::default(), (1 << 30, Some(engine_bytes))), true);
             let disk = |used_bytes| Disk { folder: "/".into(), used_bytes, free_bytes: (20 << 30) - used_bytes };
             let disks =

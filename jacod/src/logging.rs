@@ -44,7 +44,8 @@ pub(crate) struct Logging {
 impl Logging {
     /// Starts logging for the whole process. Must be called once, inside the runtime and before anything else.
     pub(crate) fn start(config: &Config) -> Result<Logging, anyhow::Error> {
-        let (level, traces) = (config.log_level, traces::layer(config)?);
+        let level = config.log_level;
+        let traces = traces::layer(config)?;
         let has_traces = traces.is_some();
         let (filter, handle) = reload::Layer::new(filter(level, has_traces));
         let recent = Recent::default();

@@ -225,7 +225,8 @@ impl Collector for Figures {
             gauge(&mut encoder, "disk_free_bytes", "Free space on the disk of the data directory", free)?;
         }
         ingress::ingress(&mut encoder, &self.0.ingress.stats())?;
-        let (view, now_ms) = (self.0.replicated_store.view(), SystemClock::new().now_ms());
+        let view = self.0.replicated_store.view();
+        let now_ms = SystemClock::new().now_ms();
         ingress::certificates(&mut encoder, &jaco_certificates::statuses(&view, now_ms), now_ms)?;
         cluster::encode(&mut encoder, &view, &self.0.version)?;
         backups::encode(&mut encoder, &view, now_ms)?;

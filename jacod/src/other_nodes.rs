@@ -66,7 +66,8 @@ impl OtherNodes for OtherDaemons {
     ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>> {
         Box::pin(async move {
             let answers = self.client()?.open_encoded(node.id, &node.cluster_address, path, messages).await;
-            let (answers, node) = (answers.map_err(|error| unreachable(node, error))?, node.clone());
+            let answers = answers.map_err(|error| unreachable(node, error))?;
+            let node = node.clone();
             Ok(answers.map_err(move |error| unreachable(&node, error)).boxed())
         })
     }

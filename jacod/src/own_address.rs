@@ -59,7 +59,8 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
     if !own.is_ipv4() || own.is_loopback() {
         return std::future::pending().await;
     }
-    let (mut before, mut had_own) = (None, true);
+    let mut before = None;
+    let mut had_own = true;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Ok(present) = interfaces() else { continue };
@@ -98,7 +99,8 @@ mod tests {
             Earlier::keep(directory.path(), config.cluster_addr.ip().to_string().parse().unwrap(), interfaces).unwrap();
             config
         };
-        let (both, only_vpn) = ([lan.clone(), vpn.clone()], [vpn.clone()]);
+        let both = [lan.clone(), vpn.clone()];
+        let only_vpn = [vpn.clone()];
         let usual = start(&both);
         assert_eq!([replacement(&usual, &both), replacement(&usual, &only_vpn)], [None, None]);
         assert_eq!(replacement(&usual, &[new.clone(), vpn]), Some(new.address));

@@ -74,7 +74,8 @@ pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcom
     let key = read_recovery_key(&arguments.recovery_key_file)?;
     let login = read_login()?;
     let lost = LostCluster::open(&arguments.repository, login, &key).await?;
-    let (backup, folder) = (lost.newest(arguments.at_ms)?, folder_beside(&config.data_dir)?);
+    let backup = lost.newest(arguments.at_ms)?;
+    let folder = folder_beside(&config.data_dir)?;
     let hostname = arguments.name.clone().unwrap_or_else(|| config.hostname.to_string());
     if !arguments.dry_run {
         let fetched = lost.fetch(backup, folder.path()).await?;

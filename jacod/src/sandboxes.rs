@@ -52,7 +52,9 @@ pub(crate) fn spawn(supervisor: &Supervisor, sandboxes: &Sandboxes) {
 
 pub(crate) fn spawn_gateway(supervisor: &Supervisor, sandboxes: &Sandboxes, api: &Api, listener: &Arc<TcpListener>) {
     // Most clusters have no sandboxes, and pay nothing for them.
-    let (site, api, listener) = (OnceLock::new(), api.clone(), Arc::clone(listener));
+    let site = OnceLock::new();
+    let api = api.clone();
+    let listener = Arc::clone(listener);
     let services =
         move |authorization, client| site.get_or_init(|| Site::new(api.clone())).services_for(authorization, client);
     let gateway = Gateway::new(sandboxes.clone(), Arc::new(services));

@@ -63,7 +63,8 @@ impl SessionSource for NodeFacts {
         let (cpu, memory) =
             self.host.sample().inspect(|(cpu, memory)| self.meter.note_pressure(cpu.max(*memory))).unzip();
         let log = self.replicated_store.status().log;
-        let (sync, disk_full) = (self.syncs.sample(&log), log.disk_full);
+        let sync = self.syncs.sample(&log);
+        let disk_full = log.disk_full;
         NodeSample { reconciled: self.meter.runtime.is_reconciled(), cpu, memory, sync, disk_full }
     }
 

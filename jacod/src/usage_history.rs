@@ -50,7 +50,8 @@ impl Sampler {
         supervisor.spawn_service(USAGE_HISTORY, OnExit::Restart(Backoff::default()), move |context: TaskContext| {
             let sampler = Arc::clone(&sampler);
             async move {
-                let (sizes, engine_folder) = (watch::Sender::default(), watch::Sender::default());
+                let sizes = watch::Sender::default();
+                let engine_folder = watch::Sender::default();
                 tokio::select! {
                     () = context.shutdown.cancelled() => {}
                     () = sampler.take_samples(&sizes, &engine_folder) => {}
@@ -63,8 +64,10 @@ impl Sampler {
     }
 
     async fn take_samples(&self, sizes: &watch::Sender<Sizes>, engine_folder: &watch::Sender<Option<PathBuf>>) {
-        let (mut period, mut counted) = (UsagePeriod::default(), (Instant::now(), self.ingress.stats().routes));
-        let (mut recent_answers, mut disk_watches) = (RecentAnswers::default(), DiskWatches::default());
+        let mut period = UsagePeriod::default();
+        let mut counted = (Instant::now(), self.ingress.stats().routes);
+        let mut recent_answers = RecentAnswers::default();
+        let mut disk_watches = DiskWatches::default();
         // It begins the first period. Otherwise that would have no sample, and its requests would be lost.
         self.runtime.usage_in(&mut period).await;
         loop {
@@ -113,7 +116,9 @@ impl Sampler {
 
     /// Asks for what may take the engine long, so that no sample waits for it.
     async fn ask_engine(&self, sizes: &watch::Sender<Sizes>, engine_folder: &watch::Sender<Option<PathBuf>>) {
-        let (mut seen, mut asked_for, mut due_at) = (Vec::new(), Vec::new(), Instant::now());
+        let mut seen = Vec::new();
+        let mut asked_for = Vec::new();
+        let mut due_at = Instant::now();
         loop {
             // An engine that does not answer still has its disk.
             if let Some(folder) = self.engine.data_folder().await {
@@ -167,7 +172,8 @@ fn answers_between(before: &BTreeMap<String, RouteStats>, now: &BTreeMap<String,
         let [.., errors] = *requests;
         [requests.iter().sum(), errors, *duration_micros]
     };
-    let (before, now) = (totals(before), totals(now));
+    let before = totals(before);
+    let now = totals(now);
     let is_anew = before.iter().zip(&now).any(|(before, now)| now < before);
     let [requests, errors, micros] =
         if is_anew { now } else { [now[0] - before[0], now[1] - before[1], now[2] - before[2]] };

@@ -24,7 +24,9 @@ impl Disk for OwnDisk {
 
     fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
         let describe = |found: jaco_runtime::ComposeVolume| {
-            let (project, name, is_in_use) = (project.to_owned(), found.name, found.is_in_use);
+            let project = project.to_owned();
+            let name = found.name;
+            let is_in_use = found.is_in_use;
             let volume = v1::ComposeVolume { project, name, is_in_use, ..Default::default() };
             match found.used_as {
                 ComposeUse::Named(key) => v1::ComposeVolume { key, ..volume },
@@ -54,7 +56,8 @@ impl Disk for OwnDisk {
             let deployment = DeploymentName::new(&source.deployment)?;
             let mut owner = None;
             if source.key.is_empty() {
-                let (service, index) = (ServiceName::new(&source.service)?, ReplicaIndex::Index(source.number));
+                let service = ServiceName::new(&source.service)?;
+                let index = ReplicaIndex::Index(source.number);
                 owner = Some(DataOwner { service, index, path: source.path.clone(), is_file: false });
             }
             self.0.copy_from_compose((&source.project, &source.name), name, &deployment, owner).await
@@ -104,7 +107,8 @@ impl Disk for OwnDisk {
 
 fn describe(ListedVolume { volume, kept_files, bytes }: ListedVolume) -> v1::Volume {
     let (deployment, source) = volume.origin();
-    let (deployment, source) = (deployment.to_owned(), source.to_owned());
+    let deployment = deployment.to_owned();
+    let source = source.to_owned();
     v1::Volume {
         replaced_at_ms: volume.replaced_at_ms().unwrap_or(0),
         engine_name: volume.name,

@@ -21,7 +21,8 @@ impl Api {
         caller: &Identity,
         id: Option<v1::RequestId>,
     ) -> Result<v1::AlertList, Status> {
-        let (alerts, id) = (self.parts().alerts().map_err(|error| to_status(&error))?, request_id(id)?);
+        let alerts = self.parts().alerts().map_err(|error| to_status(&error))?;
+        let id = request_id(id)?;
         alerts.commit(&command, &caller.name, id).await.map_err(|error| to_status(&error))?;
         Ok(jaco_alerts::list(&self.view()?, true, self.now_ms()))
     }
@@ -30,14 +31,17 @@ impl Api {
 #[tonic::async_trait]
 impl Alerts for Api {
     async fn add(&self, request: Request<v1::AddAlertTargetRequest>) -> Answer<v1::AlertTarget> {
-        let (caller, mut request) = (operator(&request)?, request.into_inner());
-        let (name, id) = (request.name.clone(), request.request_id.take());
+        let caller = operator(&request)?;
+        let mut request = request.into_inner();
+        let name = request.name.clone();
+        let id = request.request_id.take();
         let targets = self.change_alerts(Command::Add(request), &caller, id).await?.targets;
         Ok(Response::new(targets.into_iter().find(|target| target.name == name).unwrap_or_default()))
     }
 
     async fn remove(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
-        let (caller, v1::RemoveRequest { name, request_id }) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let v1::RemoveRequest { name, request_id } = request.into_inner();
         self.change_alerts(Command::Remove(name.clone()), &caller, request_id).await?;
         Ok(Response::new(v1::RemoveResponse { name, removed: true }))
     }
@@ -48,12 +52,14 @@ impl Alerts for Api {
     }
 
     async fn test(&self, request: Request<v1::TestAlertsRequest>) -> Answer<v1::TestAlertsResponse> {
-        let (caller, view) = (operator(&request)?, self.current_view().await?);
+        let caller = operator(&request)?;
+        let view = self.current_view().await?;
         answer(async { self.parts().alerts()?.test(&view, &request.get_ref().name, &caller.name).await }).await
     }
 
     async fn silence(&self, request: Request<v1::SilenceAlertsRequest>) -> Answer<v1::AlertSilence> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         let subject = if request.subject.is_empty() { AlertSilence::ALL.to_owned() } else { request.subject };
         let command = Command::Silence { subject: subject.clone(), length: Duration::from_millis(request.length_ms) };
         let silences = self.change_alerts(command, &caller, request.request_id).await?.silences;

@@ -81,9 +81,11 @@ impl backups_server::Backups for Api {
     }
 
     async fn restore(&self, request: Request<v1::RestoreBackupRequest>) -> Answer<Events> {
-        let (caller, view) = (operator(&request)?, self.current_view().await?);
+        let caller = operator(&request)?;
+        let view = self.current_view().await?;
         answer(async {
-            let (backups, permits) = (self.parts().backups()?, self.take_permits(&caller)?);
+            let backups = self.parts().backups()?;
+            let permits = self.take_permits(&caller)?;
             let listed = self.list_copies(&view).await;
             Ok(counted(
                 backups.restore(request.into_inner(), caller.requester(), listed, crate::volumes::judge),

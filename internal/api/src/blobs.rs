@@ -36,7 +36,8 @@ pub(crate) fn blob_ids(list: v1::BlobList) -> Result<Vec<BlobId>, UserError> {
 #[tonic::async_trait]
 impl blobs_server::Blobs for Api {
     async fn lacking(&self, request: Request<v1::BlobList>) -> Answer<v1::BlobList> {
-        let (caller, view) = (operator(&request)?, self.view()?);
+        let caller = operator(&request)?;
+        let view = self.view()?;
         answer(async {
             let (own, mut lacking): (Vec<_>, Vec<_>) =
                 blob_ids(request.into_inner())?.into_iter().partition(|blob| self.may_use_blob(&view, &caller, blob));
@@ -47,9 +48,11 @@ impl blobs_server::Blobs for Api {
     }
 
     async fn write(&self, request: Request<v1::BlobPiece>) -> Answer<v1::WriteBlobResponse> {
-        let (caller, v1::BlobPiece { blob, offset, data }) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let v1::BlobPiece { blob, offset, data } = request.into_inner();
         answer(async {
-            let (blobs, blob) = (self.parts().blobs()?, BlobId::new(blob)?);
+            let blobs = self.parts().blobs()?;
+            let blob = BlobId::new(blob)?;
             let offset = if caller.deployments.is_limited() {
                 blobs.write_as(&caller.deployments.to_string(), &blob, offset, data).await?
             } else {
@@ -61,7 +64,8 @@ impl blobs_server::Blobs for Api {
     }
 
     async fn replicate(&self, request: Request<v1::BlobList>) -> Answer<v1::ReplicateResponse> {
-        let (caller, view) = (operator(&request)?, self.view()?);
+        let caller = operator(&request)?;
+        let view = self.view()?;
         answer(async {
             let blobs = blob_ids(request.into_inner())?;
             self.check_blobs(&view, &caller, &blobs)?;

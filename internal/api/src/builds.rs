@@ -150,7 +150,8 @@ impl Api {
         service: &str,
         messages: Messages,
     ) -> Result<Answers<v1::BuildEvent>, UserError> {
-        let (deployment, service) = (job.deployment.clone(), ServiceName::new(service)?);
+        let deployment = job.deployment.clone();
+        let service = ServiceName::new(service)?;
         for login in view.list::<RegistryCredential>() {
             let password = self.parts().deployments.open_password(view, login)?;
             job.logins.push(Login { registry: login.registry.clone(), username: login.username.clone(), password });
@@ -158,7 +159,8 @@ impl Api {
         let (events, answers) = mpsc::channel(QUEUED_EVENTS);
         let api = self.clone();
         self.inner.tasks.spawn(async move {
-            let (api, parts) = (&api, api.parts());
+            let api = &api;
+            let parts = api.parts();
             let store = |tag: String| async move {
                 let image = parts.containers.store_image(&tag).await?;
                 // The apply checks this again, but its deadline is too short for the copies of a large image.

@@ -30,7 +30,8 @@ impl Api {
         change: fn(Domain) -> Change,
         request: Request<v1::ChangeCertificateRequest>,
     ) -> Answer<v1::ChangeCertificateResponse> {
-        let (actor, request) = (identity(&request)?, request.into_inner());
+        let actor = identity(&request)?;
+        let request = request.into_inner();
         self.commit_change(change(domain(&request.domain)?), &actor, request.request_id).await?;
         Ok(Response::new(v1::ChangeCertificateResponse {}))
     }
@@ -73,7 +74,8 @@ impl Certificates for Api {
     }
 
     async fn add(&self, request: Request<v1::AddCertificateRequest>) -> Answer<v1::AddCertificateResponse> {
-        let (actor, request) = (identity(&request)?, request.into_inner());
+        let actor = identity(&request)?;
+        let request = request.into_inner();
         let domains =
             WebFacts::read(&request.chain).into_iter().flat_map(|facts| facts.domains).map(String::from).collect();
         let certificate = WebCertificate { chain: request.chain, key: request.key.into() };
@@ -90,7 +92,8 @@ impl Certificates for Api {
     }
 
     async fn create_authority(&self, request: Request<v1::CreateAuthorityRequest>) -> Answer<v1::InternalAuthority> {
-        let (actor, request) = (identity(&request)?, request.into_inner());
+        let actor = identity(&request)?;
+        let request = request.into_inner();
         let domains =
             request.domains.iter().map(|text| domain(text.trim_start_matches('.'))).collect::<Result<_, _>>()?;
         self.commit_change(Change::Authority { domains, replace: request.replace }, &actor, request.request_id).await?;
@@ -111,7 +114,8 @@ impl Settings for Api {
     }
 
     async fn set(&self, request: Request<v1::SetSettingsRequest>) -> Answer<v1::SettingsResponse> {
-        let (actor, request) = (identity(&request)?, request.into_inner());
+        let actor = identity(&request)?;
+        let request = request.into_inner();
         let values = request.values.into_iter().map(|(key, value)| (key, value.into())).collect();
         self.commit_change(Change::Set(values), &actor, request.request_id).await?;
         self.read_settings()

@@ -63,7 +63,8 @@ impl Cluster for Api {
     }
 
     async fn get_usage(&self, request: Request<v1::UsageRequest>) -> Result<Response<v1::UsageResponse>, Status> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         caller.check_filter(&request.deployment)?;
         let view = self.view_for(&caller)?;
         if !request.deployment.is_empty() {
@@ -122,7 +123,8 @@ impl Cluster for Api {
     }
 
     async fn node_accept_data(&self, request: Request<v1::NodeAcceptDataRequest>) -> Answer<v1::NodeOperationResponse> {
-        let (actor, request) = (identity(&request)?, request.into_inner());
+        let actor = identity(&request)?;
+        let request = request.into_inner();
         let id = request_id(request.request_id)?;
         answer(async {
             let hostname = membership::hostname(&request.hostname)?;

@@ -52,7 +52,8 @@ fn about_silent_node(
     request: &v1::ApplyRequest,
     node: &Node,
 ) -> Result<Option<v1::Remark>, UserError> {
-    let (host, reported) = (&node.hostname, view.get::<HostPaths>(&node.id.to_string()));
+    let host = &node.hostname;
+    let reported = view.get::<HostPaths>(&node.id.to_string());
     let had =
         |project: &String| reported.is_some_and(|reported| reported.compose_projects.contains(&store_key(project)));
     let text = match (request.compose_data(), projects(spec, request).into_iter().find(had)) {
@@ -125,7 +126,9 @@ fn judge(
     request: &v1::ApplyRequest,
     mut findings: Findings,
 ) -> Result<FoundData, UserError> {
-    let (choice, projects, mut found) = (request.compose_data(), projects(spec, request), FoundData::default());
+    let choice = request.compose_data();
+    let projects = projects(spec, request);
+    let mut found = FoundData::default();
     for (_, volume) in &findings.own {
         fixed_names::make_way(spec, &volume.name);
     }
@@ -169,7 +172,8 @@ fn weigh(
     findings: &Findings,
     volumes: &[ComposeVolume],
 ) -> Result<Option<String>, String> {
-    let (choice, empty) = (request.compose_data(), without_data(view, spec, volumes));
+    let choice = request.compose_data();
+    let empty = without_data(view, spec, volumes);
     let left = passed_over(spec, &projects(spec, request), findings.own.clone(), volumes);
     if choice != ComposeData::Leave && volumes.is_empty() && !left.is_empty() && !has_data(view, spec) {
         // Only its image knows whether a service without volumes has data.
@@ -200,7 +204,9 @@ impl Api {
         spec: &mut DeploymentSpec,
         request: &v1::ApplyRequest,
     ) -> Result<FoundData, UserError> {
-        let (name, choice, mut found) = (&spec.name.to_string(), request.compose_data(), FoundData::default());
+        let name = &spec.name.to_string();
+        let choice = request.compose_data();
+        let mut found = FoundData::default();
         if spec.preview.is_some() {
             return Ok(found);
         }

@@ -36,7 +36,8 @@ impl Deploy for Api {
         caller.check_deployment(&request.deployment)?;
         let view = self.current_view().await?;
         let id = request_id(request.request_id)?;
-        let (deployments, by) = (&self.parts().deployments, caller.requester());
+        let deployments = &self.parts().deployments;
+        let by = caller.requester();
         // After a restore the history is whole, but only the last revisions have their images. The rollback reports its own refusals.
         if !request.dry_run
             && let Ok(planned) = deployments.rehearse_rollback(&view, &request.deployment, request.to, &by)
@@ -89,7 +90,8 @@ impl Deploy for Api {
     }
 
     async fn delete(&self, request: Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         caller.check_deployment(&request.deployment)?;
         let known = self.view_for(&caller)?;
         let was_preview = known.list::<Preview>().any(|preview| preview.name.as_str() == request.deployment);

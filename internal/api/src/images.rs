@@ -42,7 +42,8 @@ impl images_server::Images for Api {
     }
 
     async fn prune(&self, request: Request<v1::PruneImagesRequest>) -> Answer<v1::PruneImagesResponse> {
-        let (actor, request) = (identity(&request)?, request.into_inner());
+        let actor = identity(&request)?;
+        let request = request.into_inner();
         let view = self.current_view().await?;
         tracing::info!(%actor, dry_run = request.dry_run, "images are pruned");
         let now_ms = self.parts().images().map_err(|error| to_status(&error))?.now_ms();
@@ -89,7 +90,8 @@ impl images_server::Images for Api {
     }
 
     async fn remove(&self, request: Request<v1::RemoveImageRequest>) -> Answer<v1::RemoveImageResponse> {
-        let (actor, view) = (identity(&request)?, self.current_view().await?);
+        let actor = identity(&request)?;
+        let view = self.current_view().await?;
         answer(async {
             let transaction =
                 jaco_controlplane::remove_image(&view, &request.get_ref().image, &requester(&view, &actor)?)?;

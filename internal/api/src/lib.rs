@@ -191,7 +191,8 @@ impl Api {
     /// Builds the API from its parts.
     pub fn new(parts: Parts) -> Self {
         let permits = |most| Arc::new(tokio::sync::Semaphore::new(most));
-        let (log_streams, backups) = (permits(parts.limits.log_streams), permits(parts.limits.backups));
+        let log_streams = permits(parts.limits.log_streams);
+        let backups = permits(parts.limits.backups);
         let execs = permits(parts.limits.execs);
         let call_limits = Arc::new(CallLimits::new(&parts.limits));
         Api {

@@ -79,7 +79,8 @@ pub(crate) fn issue_link(
     code: &TokenHash,
     now_ms: u64,
 ) -> Result<Option<Transaction>, UserError> {
-    let (domain, hash) = (domain(view)?, code.to_string());
+    let domain = domain(view)?;
+    let hash = code.to_string();
     if view.get::<DashboardLogin>(&hash).is_some() {
         return Ok(None);
     }

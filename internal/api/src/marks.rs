@@ -33,7 +33,8 @@ fn unconfirmed_detail() -> (&'static str, String) {
 
 /// The details of a node's status that follow from its mark and from what machines have told this node.
 pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node) -> Vec<(String, String)> {
-    let (record, hostname) = (view.get::<NodeMark>(&node.id.to_string()), node.hostname.as_str());
+    let record = view.get::<NodeMark>(&node.id.to_string());
+    let hostname = node.hostname.as_str();
     let waits =
         record.filter(|record| record.data_waits).map(|_| (DATA_WAITS_DETAIL, NodeMark::why_data_waits(hostname)));
     let ahead = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::why_left_out(hostname)));

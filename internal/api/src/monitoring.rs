@@ -21,7 +21,8 @@ const CHANGES: [&str; 6] = ["apply", "rollback", "restart", "scale", "stop", "st
 #[tonic::async_trait]
 impl Monitoring for Api {
     async fn get_usage_history(&self, request: Request<v1::UsageHistoryRequest>) -> Answer<v1::UsageHistory> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         caller.check_filter(&request.deployment)?;
         let view = self.view()?;
         let history = answer(self.usage_history(&view, &request, &caller)).await?;

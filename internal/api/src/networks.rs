@@ -41,7 +41,8 @@ impl Api {
         view: &View,
         request: v1::ExplainConnectionRequest,
     ) -> Result<v1::ExplainConnectionResponse, UserError> {
-        let ((from, container), (to, _)) = (target::find(view, &request.from)?, target::find(view, &request.to)?);
+        let (from, container) = target::find(view, &request.from)?;
+        let (to, _) = target::find(view, &request.to)?;
         let mut explained = render::connection(view, from, to)?;
         if explained.address.is_empty() {
             explained.not_tried =

@@ -29,7 +29,8 @@ pub(crate) fn refuse_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(
     for other in others.filter_map(|other| view.active_spec(&other.name)) {
         let theirs = written(other);
         if let Some(data) = own.iter().find(|own| theirs.iter().any(|their| paths_overlap(own, their))) {
-            let (name, owner) = (&spec.name, &other.name);
+            let name = &spec.name;
+            let owner = &other.name;
             let text =
                 format!("{name} would write to {data}, as {owner} does; give each its own, for example by a variable");
             return Err(UserError::new(ErrorCode::NameConflict, text).with("name", data).with("owner", owner));
@@ -62,7 +63,8 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     by_deployment.retain(|other, _| view.preview(other).is_none());
     by_deployment.retain(|other, copies| **other != spec.name && copies.iter().all(has_counterpart));
     let remark = |(other, copies): (_, Vec<&VolumeCopy>)| {
-        let (name, mut names) = (&spec.name, Vec::from_iter(copies.iter().map(|copy| copy.name())));
+        let name = &spec.name;
+        let mut names = Vec::from_iter(copies.iter().map(|copy| copy.name()));
         names.dedup();
         let text = format!(
             "{name} starts on empty volumes. If it is {other} under a new name, it leaves {} behind; `jaco volume backup` and \
@@ -95,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_second_deployment_may_read_the_data_of_the_first_but_not_write_to_it() {
-        let (cluster, shop) = (cluster_store(&["a"]), deployed(with_mount("shop", "bind", "/srv/db", false)));
+        let cluster = cluster_store(&["a"]);
+        let shop = deployed(with_mount("shop", "bind", "/srv/db", false));
         cluster.write(|transaction| shop.put_into(transaction)).unwrap();
         let is_refused = |(name, path, read_only)| {
             refuse_shared_data(&cluster.store.view(), &with_mount(name, "bind", path, read_only)).is_err()
@@ -111,7 +114,8 @@ mod tests {
 
     #[test]
     fn a_new_name_for_the_same_services_and_volumes_is_told_what_it_leaves() {
-        let (cluster, shop) = (cluster_store(&["a"]), with_mount("shop", "volume", "data", false));
+        let cluster = cluster_store(&["a"]);
+        let shop = with_mount("shop", "volume", "data", false);
         let writers = [Writer { deployment: shop.name.clone(), service: service_name("db"), number: 0 }].into();
         let copy = VolumeCopy::of_spec(&shop, &VolumeName::new("data").unwrap(), NodeId(1));
         cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, writers, ..copy })).unwrap();

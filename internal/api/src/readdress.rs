@@ -85,7 +85,8 @@ impl Api {
     }
 
     fn note_moves<'a>(&self, addresses: impl IntoIterator<Item = (&'a u64, &'a String)>) {
-        let (parts, view) = (self.parts(), self.parts().store.view());
+        let parts = self.parts();
+        let view = self.parts().store.view();
         for (&node, address) in addresses {
             // A node asks its own old address whether it is a copy, so that one stays.
             let is_other = NodeId(node) != parts.node && view.get::<Node>(&NodeId(node).to_string()).is_some();

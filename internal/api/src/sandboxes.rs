@@ -49,7 +49,8 @@ impl Sandboxes for Api {
     type ExecStream = AnswerStream<v1::ExecResponse>;
 
     async fn exec(&self, request: Request<Streaming<v1::ExecRequest>>) -> Answer<Self::ExecStream> {
-        let (caller, mut messages) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let mut messages = request.into_inner();
         let share = self.call_limits().execs.take(&caller).map_err(|error| to_status(&error))?;
         let start = first_message(&mut messages).await?;
         let (input, failure) = split_failure(messages.map_ok(Some).boxed());
@@ -64,13 +65,15 @@ impl Sandboxes for Api {
     type LogsStream = AnswerStream<v1::LogsResponse>;
 
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Answer<Self::LogsStream> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         let found = answer(async { self.parts().sandboxes()?.find(&request.replica_id, &caller.requester()).await });
         let sandbox = found.await?.into_inner();
         // The lines of the ingress and of builds are not the sandbox's own.
         let search =
             request.search.map(|search| v1::LogSearch { sources: Vec::new(), includes_removed: true, ..search });
-        let (deployment, service) = (sandbox.deployment.into(), sandbox.template.into());
+        let deployment = sandbox.deployment.into();
+        let service = sandbox.template.into();
         self.open_logs(v1::LogsRequest { deployment, service, search, ..request }, &caller).await.map(Response::new)
     }
 }

@@ -29,7 +29,8 @@ impl Api {
 #[tonic::async_trait]
 impl Scheduler for Api {
     async fn command_rollout(&self, request: Request<v1::CommandRolloutRequest>) -> Answer<v1::SchedulerResponse> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         caller.check_deployment(&request.deployment)?;
         answer(async {
             let command = match request.command() {
@@ -56,7 +57,8 @@ impl Scheduler for Api {
     }
 
     async fn run_job(&self, request: Request<v1::RunJobRequest>) -> Answer<v1::RunJobResponse> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         caller.check_deployment(&request.deployment)?;
         answer(async {
             let commit = self
@@ -75,7 +77,8 @@ impl Scheduler for Api {
     }
 
     async fn cordon(&self, request: Request<v1::CordonRequest>) -> Answer<v1::SchedulerResponse> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         answer(async {
             self.command(SchedulerCommand::Cordon(request.hostname.parse()?), &caller, request.request_id).await?;
             Ok(v1::SchedulerResponse {})
@@ -84,7 +87,9 @@ impl Scheduler for Api {
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
-        let (caller, view, target) = (operator(&request)?, self.view()?, &request.get_ref().target);
+        let caller = operator(&request)?;
+        let view = self.view()?;
+        let target = &request.get_ref().target;
         answer(async {
             // The replica must be the caller's, but the room on the nodes depends on all deployments.
             if caller.deployments.is_limited() {

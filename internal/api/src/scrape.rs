@@ -44,7 +44,8 @@ impl Page {
     }
 
     async fn answer(self, api: &Api) -> Result<Response<Body>, UserError> {
-        let (parts, view) = (api.parts(), api.parts().store.view());
+        let parts = api.parts();
+        let view = api.parts().store.view();
         Ok(match self {
             Page::Metrics => reply(StatusCode::OK, OPENMETRICS, parts.diagnostics.metrics().await?.into()),
             Page::Discovery => reply(StatusCode::OK, "application/json", targets::all(&view).to_string().into()),

@@ -21,7 +21,8 @@ impl Api {
         caller: &Identity,
         id: Option<v1::RequestId>,
     ) -> Result<(), UserError> {
-        let (parts, id) = (self.parts(), request_id(id).map_err(|status| from_status(&status))?);
+        let parts = self.parts();
+        let id = request_id(id).map_err(|status| from_status(&status))?;
         // A change that seems to have no effect is not proposed, so the view must be current.
         parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
         change
@@ -39,7 +40,8 @@ impl Api {
 #[tonic::async_trait]
 impl Secrets for Api {
     async fn set(&self, request: Request<v1::SetSecretRequest>) -> Answer<v1::SetSecretResponse> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         answer(async {
             let name = SecretName::new(request.name)?;
             let change = RecordChange::SetSecret {
@@ -56,7 +58,8 @@ impl Secrets for Api {
     }
 
     async fn remove(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         answer(async {
             self.change_record(
                 RecordChange::RemoveSecret(SecretName::new(&request.name)?),
@@ -90,8 +93,8 @@ fn registry_key(given: &str) -> Result<String, UserError> {
 #[tonic::async_trait]
 impl Registry for Api {
     async fn login(&self, request: Request<v1::LoginRequest>) -> Answer<v1::RegistryLogin> {
-        let (caller, v1::LoginRequest { registry, username, password, request_id }) =
-            (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let v1::LoginRequest { registry, username, password, request_id } = request.into_inner();
         answer(async {
             let registry = registry_key(&registry)?;
             self.change_record(
@@ -110,7 +113,9 @@ impl Registry for Api {
     }
 
     async fn logout(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
-        let (caller, request, view) = (operator(&request)?, request.into_inner(), self.current_view().await?);
+        let caller = operator(&request)?;
+        let request = request.into_inner();
+        let view = self.current_view().await?;
         answer(async {
             let name = registry_key(&request.name)?;
             self.change_record(RecordChange::Logout(name.clone()), &caller, request.request_id).await?;
@@ -137,7 +142,8 @@ impl NodeLabels for Api {
     }
 
     async fn change(&self, request: Request<v1::NodeLabelsRequest>) -> Answer<v1::NodeLabelsResponse> {
-        let (caller, request) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let request = request.into_inner();
         let changes = request
             .remove
             .into_iter()

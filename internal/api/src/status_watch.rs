@@ -161,8 +161,10 @@ struct Digest {
 impl Digest {
     /// The log index and the time without a majority are left out, because they grow while the deployments stay the same.
     fn of(status: &mut v1::StatusResponse) -> Digest {
-        let (index, stale_ms) = (std::mem::take(&mut status.index), status.stale_ms.take());
-        let (problems, mut hasher) = (std::mem::take(&mut status.problems), DefaultHasher::new());
+        let index = std::mem::take(&mut status.index);
+        let stale_ms = status.stale_ms.take();
+        let problems = std::mem::take(&mut status.problems);
+        let mut hasher = DefaultHasher::new();
         hasher.write(&status.encode_to_vec());
         (status.index, status.stale_ms, status.problems) = (index, stale_ms, problems);
         Digest {

@@ -32,7 +32,8 @@ impl Upgrades for Api {
     }
 
     async fn finish(&self, request: Request<v1::FinishUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
-        let (identity, request) = (identity(&request)?, request.into_inner());
+        let identity = identity(&request)?;
+        let request = request.into_inner();
         let v1::UpgradeOutcome { from, to, code, message } = request.outcome.unwrap_or_default();
         // A newer `jaco` may know more codes.
         let code = (!code.is_empty()).then(|| ErrorCode::parse(&code).unwrap_or(ErrorCode::UpgradeFailed));

@@ -49,8 +49,8 @@ impl Volumes for Api {
     }
 
     async fn backup_frozen(&self, request: Request<v1::FrozenBackupRequest>) -> Answer<Events> {
-        let (caller, v1::FrozenBackupRequest { host, engine_names, freeze_limit_ms }) =
-            (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let v1::FrozenBackupRequest { host, engine_names, freeze_limit_ms } = request.into_inner();
         let mut names = engine_names.into_iter();
         let engine_name = names.next().ok_or_else(|| to_status(&messages::malformed()))?;
         let verb = messages::frozen_backup(names.collect(), freeze_limit_ms).map_err(|error| to_status(&error))?;
@@ -59,7 +59,8 @@ impl Volumes for Api {
     }
 
     async fn restore(&self, request: Request<Streaming<v1::RestoreVolumeRequest>>) -> Answer<Events> {
-        let (caller, mut requests) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let mut requests = request.into_inner();
         let Some(Message::Volume(volume)) = requests.message().await?.and_then(|first| first.message) else {
             return Err(to_status(&messages::malformed()));
         };
@@ -68,13 +69,15 @@ impl Volumes for Api {
     }
 
     async fn r#move(&self, request: Request<v1::MoveVolumeRequest>) -> Answer<Events> {
-        let (caller, v1::MoveVolumeRequest { volume, to }) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let v1::MoveVolumeRequest { volume, to } = request.into_inner();
         let to = Hostname::new(to).map_err(|error| to_status(&error.into()))?;
         self.serve_command(&caller, &volume.unwrap_or_default(), Verb::Move(to), stream::empty().boxed()).await
     }
 
     async fn copy_from_compose(&self, request: Request<v1::ComposeVolume>) -> Answer<Events> {
-        let (caller, source) = (operator(&request)?, request.into_inner());
+        let caller = operator(&request)?;
+        let source = request.into_inner();
         let copy = source.copy.clone().unwrap_or_default();
         self.serve_command(&caller, &copy, Verb::CopyFromCompose(Box::new(source)), stream::empty().boxed()).await
     }

@@ -234,7 +234,8 @@ mod tests {
     #[tokio::test]
     async fn after_a_node_of_another_name_no_other_server_is_tried() {
         let node = TestNode::start("n2", "10.0.0.2").await;
-        let (dead, next) = ("127.0.0.1:1", std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let dead = "127.0.0.1:1";
+        let next = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let servers = format!("{dead},{},{}", node.address(), next.local_addr().unwrap());
         let remote = remote(&node, servers, None);
         let (connected, ()) = tokio::join!(connect(&remote), node.is_sent_nothing());

@@ -58,7 +58,8 @@ impl Process {
         let dns = Arc::new(inherited.dns(config.dns_port));
         let signals =
             StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };
-        let (logging, watchdog) = (Arc::new(logging), Watchdog::start());
+        let logging = Arc::new(logging);
+        let watchdog = Watchdog::start();
         Ok(Process {
             config,
             logging,

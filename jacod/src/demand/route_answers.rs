@@ -100,7 +100,8 @@ impl AnswerCounter {
         readings: impl Iterator<Item = (String, Reading)>,
         now: Instant,
     ) -> BTreeMap<String, v1::RouteAnswers> {
-        let (mut known, mut reports) = (std::mem::take(&mut self.0), BTreeMap::new());
+        let mut known = std::mem::take(&mut self.0);
+        let mut reports = BTreeMap::new();
         for (name, last) in readings {
             let mut tracked = known.remove(&name).unwrap_or(Tracked {
                 last,
@@ -203,7 +204,8 @@ mod tests {
 
     #[test]
     fn a_change_is_compared_with_the_minutes_before_it_without_its_gap() {
-        let (mut counter, begun) = (AnswerCounter::default(), Instant::now());
+        let mut counter = AnswerCounter::default();
+        let begun = Instant::now();
         let mut read = |second: u64, errors, attempt, is_in_gap| {
             let reading = Reading {
                 counts: Counts { answers: second * 10, errors },

@@ -60,7 +60,8 @@ fn finished(encoder: &mut DescriptorEncoder<'_>, prefix: &str, series: &[(Labels
     for (labels, finished) in series {
         let bounds = DURATION_BUCKETS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(finished.durations).collect();
-        let (sum, count) = (finished.duration_micros as f64 / 1e6, finished.durations.iter().sum());
+        let sum = finished.duration_micros as f64 / 1e6;
+        let count = finished.durations.iter().sum();
         if labels.is_empty() {
             family.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
         } else {

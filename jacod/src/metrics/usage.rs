@@ -30,7 +30,8 @@ pub(super) struct Measured {
 impl Measured {
     pub(super) fn new(usage: &NodeUsage, view: &View, own: NodeId) -> Self {
         let node = usage.machine.into_iter().map(|usage| (Vec::new(), usage)).collect();
-        let (mut containers, mut restarts) = (Vec::new(), Vec::new());
+        let mut containers = Vec::new();
+        let mut restarts = Vec::new();
         for replica in view.on_node::<ReplicaObserved>(own) {
             let labels = vec![
                 ("deployment", replica.deployment.to_string()),

@@ -76,7 +76,8 @@ async fn start(authority: &Authority, number: u64) -> RunningNode {
         clock: Arc::new(SystemWallClock),
         handshake_timeout: Duration::from_secs(5),
     });
-    let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+    let stop = CancellationToken::new();
+    let tasks = TaskTracker::new();
     tasks.spawn(serve_nodes(api, listener, acceptor.unwrap(), PortLimits::default(), stop.clone()));
     tasks.close();
     RunningNode { store, node, node_client, stop, tasks, _disk: disk }
@@ -158,7 +159,8 @@ async fn three_stores_are_one_over_tls() {
 /// An attacker with a copy of one node's disk can sign certificates: for an unknown node, or in the name of another one.
 async fn a_certificate_alone_admits_no_node(authority: &Authority, callee: &Node) {
     let stranger = Node { id: NodeId(0x5eed), ..callee.clone() };
-    let (impostor, key) = (Node { id: NodeId(1), ..callee.clone() }, PrivateKey::generate().unwrap());
+    let impostor = Node { id: NodeId(1), ..callee.clone() };
+    let key = PrivateKey::generate().unwrap();
     for node in [&stranger, &impostor] {
         let (node_client, _credential) = dialer(authority, node, &key);
         let address = &callee.cluster_address;

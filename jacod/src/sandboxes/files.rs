@@ -21,7 +21,8 @@ static AGENT_NAME: LazyLock<String> =
 /// Each file with its path in the container. Blocks.
 pub(super) fn provide(directory: &Path, user: u32, resolver: Ipv4Addr) -> io::Result<Vec<(PathBuf, &'static str)>> {
     let users = format!("root:x:0:0::/root:/bin/sh\nuser:x:{user}:{user}::/home/user:/bin/bash\n");
-    let (groups, resolver_text) = (format!("root:x:0:\nuser:x:{user}:\n"), format!("nameserver {resolver}\n"));
+    let groups = format!("root:x:0:\nuser:x:{user}:\n");
+    let resolver_text = format!("nameserver {resolver}\n");
     let files = [
         (AGENT_NAME.clone(), AGENT_PROGRAM, 0o755, AGENT),
         (format!("passwd-{user}"), users.as_bytes(), 0o644, "/etc/passwd"),

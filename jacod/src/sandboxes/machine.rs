@@ -46,10 +46,13 @@ impl OwnMachine {
 
     async fn start_container(&self, Order { id, user, template }: &Order) -> Result<Found, UserError> {
         check_memory()?;
-        let (service, view) = (self.service(template)?, self.specs.store.view());
+        let service = self.service(template)?;
+        let view = self.specs.store.view();
         let service = view.with_late_pin((&template.deployment, &template.name), &service);
         let network = self.discovery.sandbox_network(&template.settings.egress).await?;
-        let (directory, user, resolver) = (self.directory.clone(), *user, network.gateway);
+        let directory = self.directory.clone();
+        let user = *user;
+        let resolver = network.gateway;
         let files = tokio::task::spawn_blocking(move || files::provide(&directory, user, resolver)).await;
         let files = files.map_err(std::io::Error::from).flatten();
         let greeting = format!("{:032x}", rand::random::<u128>());

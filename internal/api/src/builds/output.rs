@@ -23,7 +23,8 @@ impl Api {
         let store = move |events: Vec<Result<v1::BuildEvent, UserError>>| {
             let subject =
                 Subject { deployment: deployment.clone(), service: service.clone(), replica: None, revision: 0 };
-            let (logs, time_ns) = (api.parts().logs.clone(), api.now_ms().saturating_mul(1_000_000));
+            let logs = api.parts().logs.clone();
+            let time_ns = api.now_ms().saturating_mul(1_000_000);
             let lines = events
                 .iter()
                 .filter_map(text_of)

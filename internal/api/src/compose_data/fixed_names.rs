@@ -46,7 +46,8 @@ pub(super) fn is_shared(view: &View, spec: &DeploymentSpec, name: &str) -> bool 
 ///
 /// It warns when a deployment first follows another one, which may have started empty.
 pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec, limit: &DeploymentLimit) -> Vec<Remark> {
-    let (active, mut remarks) = (view.active_spec(&spec.name), Vec::new());
+    let active = view.active_spec(&spec.name);
+    let mut remarks = Vec::new();
     let is_active = |name: &str| active.is_some_and(|active| has_volume(active, name));
     let plain = spec.volumes.values_mut().filter(|volume| volume.driver_opts.is_empty());
     for name in plain.filter_map(|volume| volume.literal_name.as_mut()) {

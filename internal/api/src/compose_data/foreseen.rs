@@ -13,7 +13,8 @@ fn record(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Option<
         return None;
     }
     let record = if volume.key.is_empty() {
-        let (service, index) = (ServiceName::new(&volume.service).ok()?, ReplicaIndex::Index(volume.number));
+        let service = ServiceName::new(&volume.service).ok()?;
+        let index = ReplicaIndex::Index(volume.number);
         let owner = DataOwner { service, index, path: volume.path.clone(), is_file: false };
         VolumeCopy::unnamed(name, node, spec.name.clone(), owner).attached()
     } else {

@@ -73,7 +73,8 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
             );
         }
     }
-    let (names, commands) = (described(volumes), removals(view, spec, volumes));
+    let names = described(volumes);
+    let commands = removals(view, spec, volumes);
     match volumes.iter().flat_map(|volume| other_writers(view, spec, volume)).next() {
         Some(other) => format!(
             "the deleted deployment {other} has left data in the place of {names}; to go on with that, declare the volume \

@@ -44,7 +44,8 @@ impl Findings {
 }
 
 fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
-    let (projects, names) = (projects(spec, request), fixed_names::given_names(spec));
+    let projects = projects(spec, request);
+    let names = fixed_names::given_names(spec);
     let mut question = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
     // `-p` names the project, and is there to start another one from the same files.
     if !request.is_second && request.compose_data() != ComposeData::Leave {

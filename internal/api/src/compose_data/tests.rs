@@ -9,7 +9,8 @@ use super::objection::described;
 use super::*;
 
 fn notes() -> DeploymentSpec {
-    let (mut db, source) = (service("db:1", 1), VolumeName::new("pgdata").unwrap());
+    let mut db = service("db:1", 1);
+    let source = VolumeName::new("pgdata").unwrap();
     db.container.mounts.push(Mount::Volume {
         source,
         target: "/data".into(),
@@ -56,7 +57,8 @@ fn an_apply_goes_on_only_with_a_choice_and_after_the_copy() {
         let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
         objection(&cluster.store.view(), &notes(), &request, volumes).unwrap_or_default()
     };
-    let (stopped, running) = ([named("pgdata")], [ComposeVolume { is_in_use: true, ..named("pgdata") }]);
+    let stopped = [named("pgdata")];
+    let running = [ComposeVolume { is_in_use: true, ..named("pgdata") }];
     assert_eq!(objection(ComposeData::Unspecified, &[]) + &objection(ComposeData::Leave, &running), "");
     assert!(
         objection(ComposeData::Unspecified, &stopped).contains("notes_pgdata on a. Stop its containers and apply with")
@@ -79,7 +81,8 @@ fn an_apply_goes_on_only_with_a_choice_and_after_the_copy() {
 
 #[test]
 fn only_the_data_that_is_in_the_way_is_named_for_removal() {
-    let (cluster, volumes) = (cluster_store(&["a"]), [named("pgdata"), named("uploads")]);
+    let cluster = cluster_store(&["a"]);
+    let volumes = [named("pgdata"), named("uploads")];
     let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
     let fresh = VolumeCopy { volume: "jaco_notes_uploads".into(), source: "uploads".into(), ..record() };
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() }).put(fresh)).unwrap();
@@ -93,8 +96,8 @@ fn a_silent_node_stops_a_copy_and_an_apply_beside_data_that_it_has_reported() {
     let cluster = cluster_store(&["a"]);
     let spec = DeploymentSpec { volumes: [(VolumeName::new("pgdata").unwrap(), Default::default())].into(), ..notes() };
     let outcome = |choice: ComposeData| {
-        let (view, request) =
-            (cluster.store.view(), v1::ApplyRequest { compose_data: choice.into(), ..Default::default() });
+        let view = cluster.store.view();
+        let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
         match about_silent_node(&view, &spec, &request, view.list::<Node>().next().unwrap()) {
             Ok(None) => "goes on",
             Ok(Some(_)) => "warns",
@@ -117,7 +120,8 @@ fn with_fixed_name(deployment: &str, external: bool) -> DeploymentSpec {
 
 #[test]
 fn a_volume_that_compose_has_under_its_fixed_name_is_copied_beside_that() {
-    let (mut spec, key) = (with_fixed_name("notes", false), VolumeName::new("pgdata").unwrap());
+    let mut spec = with_fixed_name("notes", false);
+    let key = VolumeName::new("pgdata").unwrap();
     fixed_names::make_way(&mut spec, "notes_pgdata");
     assert_eq!(spec.engine_volume(&key), "pg");
     let found = ComposeVolume { name: "pg".into(), ..named("pgdata") };
@@ -133,7 +137,8 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
                 ComposeVolume { project: project.into(), key: key.into(), name: name.into(), ..Default::default() };
             ("a".to_owned(), ComposeVolume { service: "db".into(), path: "/cache".into(), ..volume })
         };
-        let (mut spec, projects) = (with_fixed_name("notes", false), ["folder".into(), "notes".into()]);
+        let mut spec = with_fixed_name("notes", false);
+        let projects = ["folder".into(), "notes".into()];
         let missed = missed(&mut spec, &projects, found.iter().map(volume).collect());
         Vec::from_iter(missed.into_iter().map(|volume| volume.name))
     };
@@ -162,7 +167,8 @@ fn copy(compose_project: &str, found: &[(String, ComposeVolume)]) -> String {
         dry_run: true,
         ..Default::default()
     };
-    let (view, mut spec) = (cluster_store(&["a", "b"]).store.view(), with_fixed_name("notes", false));
+    let view = cluster_store(&["a", "b"]).store.view();
+    let mut spec = with_fixed_name("notes", false);
     let projects = projects(&spec, &request);
     let volumes = missed(&mut spec, &projects, found.to_vec());
     objection(&view, &spec, &request, &volumes).unwrap_or_else(|| format!("copies {}", described(&volumes)))
@@ -188,9 +194,11 @@ fn a_copy_asks_whose_a_volume_is_on_a_node_where_the_project_has_no_other() {
 
 #[test]
 fn no_choice_starts_on_the_data_of_another_deployment_and_only_that_of_a_deleted_one_is_named_for_removal() {
-    let (cluster, mut spec) = (cluster_store(&["a"]), with_fixed_name("notes", false));
+    let cluster = cluster_store(&["a"]);
+    let mut spec = with_fixed_name("notes", false);
     let of_compose = ComposeVolume { name: "pg".into(), ..named("pgdata") };
-    let (found, mut blog) = (missed(&mut spec, &[], vec![("a".into(), of_compose)]), with_fixed_name("blog", false));
+    let found = missed(&mut spec, &[], vec![("a".into(), of_compose)]);
+    let mut blog = with_fixed_name("blog", false);
     fixed_names::make_way(&mut blog, "pg");
     let writers = [Writer { deployment: blog.name.clone(), service: service_name("db"), number: 0 }].into();
     let copy = VolumeCopy::of_spec(&blog, &VolumeName::new("pgdata").unwrap(), NodeId(1));
@@ -210,7 +218,8 @@ fn no_choice_starts_on_the_data_of_another_deployment_and_only_that_of_a_deleted
 
 #[test]
 fn later_applies_keep_to_the_copy() {
-    let (cluster, key) = (cluster_store(&["a"]), VolumeName::new("pgdata").unwrap());
+    let cluster = cluster_store(&["a"]);
+    let key = VolumeName::new("pgdata").unwrap();
     let mounted = |deployment, external| {
         let mut spec = with_fixed_name(deployment, external);
         follow_fixed_names(&cluster.store.view(), &mut spec, &DeploymentLimit::default());
@@ -226,7 +235,8 @@ fn later_applies_keep_to_the_copy() {
 
 #[test]
 fn a_volume_in_which_another_deployment_has_data_is_not_left() {
-    let (cluster, mut spec) = (cluster_store(&["a"]), with_fixed_name("notes", false));
+    let cluster = cluster_store(&["a"]);
+    let mut spec = with_fixed_name("notes", false);
     let found = [ComposeVolume { name: "pg".into(), ..named("pgdata") }];
     fixed_names::make_way(&mut spec, "pg");
     let used = VolumeCopy::of_spec(&with_fixed_name("other", true), &VolumeName::new("pgdata").unwrap(), NodeId(1));
@@ -251,7 +261,8 @@ fn the_warning_about_a_followed_volume_names_its_deployment_to_those_who_may_rea
 
 #[test]
 fn a_copy_names_what_starts_empty_and_what_it_passes_over() {
-    let (mut spec, projects) = (notes(), ["folder".into(), "notes".into()]);
+    let mut spec = notes();
+    let projects = ["folder".into(), "notes".into()];
     let anonymous = ["/cache", "/spool"].map(|target| Mount::Anonymous { target: target.into(), read_only: false });
     spec.services.get_mut(&service_name("db")).unwrap().container.mounts.extend(anonymous);
     let cache =
@@ -267,14 +278,18 @@ fn a_copy_names_what_starts_empty_and_what_it_passes_over() {
 #[test]
 fn of_a_project_on_two_nodes_only_that_of_the_named_node_is_copied() {
     let anonymous = |host: &str| {
-        let (project, service, path, name) = ("notes".into(), "db".into(), "/cache".into(), format!("0f{host}"));
+        let project = "notes".into();
+        let service = "db".into();
+        let path = "/cache".into();
+        let name = format!("0f{host}");
         (host.to_owned(), ComposeVolume { project, service, path, name, ..Default::default() })
     };
     let outcome = |own: &[(String, ComposeVolume)], node: &str| {
-        let (compose_data, compose_node) = (ComposeData::Copy.into(), node.to_owned());
+        let compose_data = ComposeData::Copy.into();
+        let compose_node = node.to_owned();
         let request = v1::ApplyRequest { compose_data, compose_node, dry_run: true, ..Default::default() };
-        let (view, findings) =
-            (cluster_store(&["a", "b"]).store.view(), Findings { own: own.to_vec(), ..Default::default() });
+        let view = cluster_store(&["a", "b"]).store.view();
+        let findings = Findings { own: own.to_vec(), ..Default::default() };
         let found = judge(&view, &jaco_types::Requester::local(), &mut notes(), &request, findings);
         found.map_or_else(|error| error.message, |found| format!("copies {}", described(&found.volumes)))
     };

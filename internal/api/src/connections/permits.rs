@@ -200,7 +200,8 @@ mod tests {
 
     #[test]
     fn a_new_connection_takes_the_oldest_place_of_its_address_then_of_all() {
-        let (permits, server) = (ConnectionPermits::new(LIMITS), CancellationToken::new());
+        let permits = ConnectionPermits::new(LIMITS);
+        let server = CancellationToken::new();
         let take = |holder| permits.take(holder, &server).unwrap();
         let (first, second) = (take(address("192.0.2.1")), take(address("192.0.2.1")));
         let third = take(address("192.0.2.1"));
@@ -215,7 +216,8 @@ mod tests {
 
     #[test]
     fn no_connection_takes_the_place_of_an_identified_caller() {
-        let (permits, server) = (ConnectionPermits::new(LIMITS), CancellationToken::new());
+        let permits = ConnectionPermits::new(LIMITS);
+        let server = CancellationToken::new();
         let take = |holder| permits.take(holder, &server);
         let [eve, kim] = [(); 2].map(|()| take(address("192.0.2.1")).unwrap());
         eve.keep(operator("eve"));
@@ -233,7 +235,8 @@ mod tests {
 
     #[test]
     fn an_identity_keeps_only_as_many_places_as_it_may_and_none_after_its_revocation() {
-        let (permits, server) = (ConnectionPermits::new(LIMITS), CancellationToken::new());
+        let permits = ConnectionPermits::new(LIMITS);
+        let server = CancellationToken::new();
         let take = |host| permits.take(address(&format!("192.0.2.{host}")), &server).unwrap();
         let held = [1, 2, 3, 4].map(|host| {
             let permit = take(host);

@@ -31,7 +31,8 @@ pub(super) fn render(
     let mut images = BTreeMap::new();
     for (revision, name, service) in view.kept_services() {
         let Some(digest) = service.container.pin() else { continue };
-        let (tag, is_active) = (&service.container.image, is_active(view, revision));
+        let tag = &service.container.image;
+        let is_active = is_active(view, revision);
         let image = images.entry((tag.clone(), digest.to_owned())).or_insert_with(|| unused(&service, digest, nodes));
         add_user(image, revision, name.as_str(), is_active);
         if !is_active || !is_pinned_tag(&service) {

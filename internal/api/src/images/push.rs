@@ -70,7 +70,8 @@ impl Api {
     }
 
     async fn name_pushed(&self, purpose: Purpose, image: ImageInfo, identity: &str) -> Result<v1::Pushed, UserError> {
-        let (parts, digest) = (self.parts(), image.digest.clone());
+        let parts = self.parts();
+        let digest = image.digest.clone();
         let ticket = match purpose {
             Purpose::Build { deployment, fingerprint } => {
                 let id = parts.builder.remember(deployment, fingerprint, image);
@@ -79,7 +80,8 @@ impl Api {
             Purpose::Tag(tag) => {
                 // The upload may have taken long, so the rights are read again.
                 let view = self.current_view().await.map_err(|status| from_status(&status))?;
-                let (by, now_ms) = (requester(&view, identity)?, parts.images()?.now_ms());
+                let by = requester(&view, identity)?;
+                let now_ms = parts.images()?.now_ms();
                 let transaction = jaco_controlplane::push_image(&view, (&tag, image), &by, now_ms)?;
                 parts.store.propose(transaction).await.map_err(|error| error.user_error())?;
                 None

@@ -122,7 +122,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_address_has_a_burst_of_calls_and_then_one_at_a_time() {
-        let (callers, begin) = (callers(), Instant::now());
+        let callers = callers();
+        let begin = Instant::now();
         let call = |address: &str, millis| {
             callers.count_call(address.parse().unwrap(), begin + Duration::from_millis(millis)).is_ok()
         };
@@ -135,7 +136,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn addresses_beyond_number_cost_no_memory() {
-        let (callers, now) = (callers(), Instant::now());
+        let callers = callers();
+        let now = Instant::now();
         for number in 0..3 * ADDRESSES {
             callers.count_call(IpAddr::from((number as u32).to_be_bytes()), now).unwrap();
         }

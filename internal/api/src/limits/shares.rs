@@ -36,7 +36,8 @@ impl Shares {
         let mut taken = self.taken();
         let count = taken.entry(identity.name.clone()).or_default();
         if *count >= self.most {
-            let (most, unit) = (self.most, self.unit);
+            let most = self.most;
+            let unit = self.unit;
             let text = format!(
                 "{} has {most} {} on this node already; end some of them first",
                 identity.name,

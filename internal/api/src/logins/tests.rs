@@ -56,7 +56,8 @@ async fn a_node_whose_clock_is_ahead_logs_nobody_out() {
 #[test]
 fn a_cluster_has_a_limit_of_logins_and_those_that_have_ended_make_room() {
     let store = cluster();
-    let (now_ms, code) = (store.view().now_ms(), LoginCode::generate().unwrap().hash());
+    let now_ms = store.view().now_ms();
+    let code = LoginCode::generate().unwrap().hash();
     let login = |number: usize| DashboardLogin {
         hash: number.to_string(),
         is_link: false,

@@ -165,7 +165,8 @@ impl Internal for InternalApi {
 
     async fn read_blob(&self, request: Request<v1::BlobPiece>) -> Answer<v1::BlobPiece> {
         self.caller(&request)?;
-        let (parts, piece) = (self.daemon()?.api.parts(), request.into_inner());
+        let parts = self.daemon()?.api.parts();
+        let piece = request.into_inner();
         answer(async {
             Ok(v1::BlobPiece { data: parts.blobs()?.read(piece.blob.parse()?, piece.offset).await?, ..piece })
         })
@@ -173,7 +174,8 @@ impl Internal for InternalApi {
     }
 
     async fn fetch_blobs(&self, request: Request<v1::BlobList>) -> Answer<v1::ReplicateResponse> {
-        let (caller, parts) = (self.caller(&request)?, self.daemon()?.api.parts());
+        let caller = self.caller(&request)?;
+        let parts = self.daemon()?.api.parts();
         answer(async {
             parts.blobs()?.fetch(&blob_ids(request.into_inner())?, Some(caller)).await?;
             Ok(v1::ReplicateResponse { done: true })

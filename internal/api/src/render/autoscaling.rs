@@ -50,8 +50,8 @@ mod tests {
     fn the_last_change_is_shown_until_the_deployment_is_deleted() {
         let autoscale = Some(Autoscale { max: 5, cpu: Some(70), ..Autoscale::default() });
         let web = ServiceSpec { autoscale, ..service("web:1", 1) };
-        let (cluster, mut shop) =
-            (cluster_store(&["a"]), deployed(deployment_spec("shop", [("db", service("db:1", 1)), ("web", web)])));
+        let cluster = cluster_store(&["a"]);
+        let mut shop = deployed(deployment_spec("shop", [("db", service("db:1", 1)), ("web", web)]));
         shop.deployment.autoscaled.insert(service_name("web"), 3);
         let audit = |event: &str, deployment: &str, reason: &str| {
             let facts =

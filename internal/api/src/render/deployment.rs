@@ -102,7 +102,8 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         if !has_data || hosts.contains(&replica.hostname) {
             return None;
         }
-        let (id, host) = (&replica.id, &replica.hostname);
+        let id = &replica.id;
+        let host = &replica.hostname;
         let text = if jaco_controlplane::is_kept_by_data(view, spec, replica) {
             format!(
                 "{id} stays on {host} with its data, until `jaco volume move` brings that along or `jaco volume start-empty` leaves it"
@@ -135,7 +136,8 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
     let Some(active) = view.active_spec(&spec.name) else { return unused_restores(view, spec) };
     let mut remarks = Vec::new();
     for (key, volume) in &active.volumes {
-        let (engine_name, source) = (active.engine_volume(key), active.volume_source(key));
+        let engine_name = active.engine_volume(key);
+        let source = active.volume_source(key);
         if !active.holds_its_data(key) || !is_mounted(active, &engine_name) || is_mounted(spec, &engine_name) {
             continue;
         }
@@ -251,8 +253,8 @@ mod tests {
         let cluster = cluster_store(&["a"]);
         cluster.write(|transaction| _ = transaction.put(VolumeCopy { generation: 1, ..restored })).unwrap();
         let warnings = |key: &str| {
-            let (mut db, mount) =
-                (service("db:1", 1), serde_json::json!({"type": "volume", "source": key, "target": "/data"}));
+            let mut db = service("db:1", 1);
+            let mount = serde_json::json!({"type": "volume", "source": key, "target": "/data"});
             db.container.mounts.push(serde_json::from_value(mount).unwrap());
             unmounted_data_remarks(&cluster.store.view(), &deployment_spec("shop", [("db", db)])).len()
         };

@@ -36,12 +36,13 @@ mod tests {
     #[test]
     fn only_the_data_of_many_runs_is_named() {
         let job = ServiceSpec { job: Some(Default::default()), ..service("dump:1", 0) };
-        let (cluster, spec) =
-            (cluster_store(&["a"]), deployment_spec("shop", [("db", service("db:1", 1)), ("dump", job)]));
+        let cluster = cluster_store(&["a"]);
+        let spec = deployment_spec("shop", [("db", service("db:1", 1)), ("dump", job)]);
         for number in 0..20 {
             assert_eq!(left_data_detail(&cluster.store.view(), &spec), None);
             for name in ["db", "dump"] {
-                let (service, index) = (service_name(name), ReplicaIndex::Index(number));
+                let service = service_name(name);
+                let index = ReplicaIndex::Index(number);
                 let owner = DataOwner { service, index, path: "/data".into(), is_file: false };
                 let copy = VolumeCopy::unnamed(format!("{name}{number}"), NodeId(1), spec.name.clone(), owner);
                 cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy })).unwrap();

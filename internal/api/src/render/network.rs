@@ -90,7 +90,8 @@ pub(crate) fn connection(
     from: &ReplicaObserved,
     to: &ReplicaObserved,
 ) -> Result<v1::ExplainConnectionResponse, UserError> {
-    let (of_source, of_target) = (networks_of(view, from)?, networks_of(view, to)?);
+    let of_source = networks_of(view, from)?;
+    let of_target = networks_of(view, to)?;
     let shared = of_source.iter().find_map(|own| of_target.iter().find(|other| other.scope == own.scope));
     let endpoint = to.endpoints.iter().find(|endpoint| shared.is_none_or(|shared| shared.key == endpoint.network));
     let rule = match shared {

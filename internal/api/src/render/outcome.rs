@@ -242,7 +242,8 @@ impl<'a> Change<'a> {
     }
 
     fn error(&self, why: &str) -> UserError {
-        let (name, revision) = (&self.deployment.name, self.revision);
+        let name = &self.deployment.name;
+        let revision = self.revision;
         UserError::new(
             ErrorCode::RolloutAborted,
             format!("revision {revision} of deployment {name} did not become healthy: {why}"),

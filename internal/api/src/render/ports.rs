@@ -23,7 +23,8 @@ pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details:
     let ready = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Ready);
     let nodes: Vec<(String, UnavailablePorts)> =
         ready.map(|status| (hostname(view, status.id), taken(status))).collect();
-    let (mut texts, mut is_open_nowhere) = (Vec::new(), false);
+    let mut texts = Vec::new();
+    let mut is_open_nowhere = false;
     for port in own {
         let key = (port.protocol, port.host_port);
         let before = texts.len();

@@ -25,7 +25,8 @@ fn render(view: &View, route: &Route) -> v1::Route {
     let replicas = view
         .list::<ReplicaDesired>()
         .filter(|desired| desired.deployment == route.deployment && desired.service == route.service);
-    let (mut ready, mut total) = (0, 0);
+    let mut ready = 0;
+    let mut total = 0;
     let mut hosts: BTreeSet<&str> = BTreeSet::new();
     for desired in replicas {
         total += 1;

@@ -58,7 +58,8 @@ mod tests {
         let mut web = service("web:1", 2);
         web.container.labels.insert(label::METRICS_PORT.into(), "9100".into());
         let shop = deployed(deployment_spec("shop", [("web", web), ("db", service("db:1", 1))]));
-        let (store, node) = (empty_store(), ready_node(1, "a"));
+        let store = empty_store();
+        let node = ready_node(1, "a");
         let endpoints = vec![Endpoint { network: "default".parse().unwrap(), address: [10, 0, 0, 2].into() }];
         let fill = |transaction: &mut jaco_state::Transaction| {
             shop.put_into(transaction);

@@ -54,7 +54,8 @@ fn a_volume_that_no_container_has_had_follows_the_project() {
 
 #[test]
 fn the_record_guards_the_volume_of_a_deleted_deployment() {
-    let (cluster, shop) = (cluster_store(&["a"]), deployment_name("shop"));
+    let cluster = cluster_store(&["a"]);
+    let shop = deployment_name("shop");
     let known = || Known::of(&cluster.store.view(), &shop, &Existing::default(), "./data").unwrap();
     let copy = VolumeCopy::new("jaco_shop_data-c2bbd0".to_owned(), NodeId(1), shop.clone(), "./data".to_owned());
     let put = |copy: VolumeCopy| cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
@@ -89,7 +90,8 @@ struct History {
 
 impl History {
     fn apply(mut self, sent: u8, choice: Option<SeedChoice>) -> Self {
-        let (active, unpacked) = (self.revisions.last().cloned().unwrap_or_default(), self.unpacked.last().cloned());
+        let active = self.revisions.last().cloned().unwrap_or_default();
+        let unpacked = self.unpacked.last().cloned();
         let known = Known { active, is_written: unpacked.is_some(), unpacked };
         self.revisions.extend(known.judge(&blob(sent), choice));
         if choice.is_some() {

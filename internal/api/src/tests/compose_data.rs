@@ -138,7 +138,9 @@ async fn a_copy_that_comes_after_the_first_apply_says_that_it_copies_nothing() {
 #[tokio::test]
 async fn the_plan_of_a_dry_run_starts_a_service_on_the_node_of_its_copy() {
     let server = beside(&["notes"], &[]).await;
-    let (project, service, path) = ("notes".into(), "cache".into(), "/data".into());
+    let project = "notes".into();
+    let service = "cache".into();
+    let path = "/data".into();
     let anonymous = v1::ComposeVolume { project, service, path, name: "0f".into(), ..Default::default() };
     server.fake.of_compose.lock().unwrap().push(anonymous);
     // Without data, the service after `app` goes to the other node.
@@ -195,7 +197,9 @@ async fn a_volume_whose_key_or_service_was_renamed_is_not_left_in_silence() {
         ""
     );
 
-    let (project, service, path) = ("notes".into(), "cache".into(), "/data".into());
+    let project = "notes".into();
+    let service = "cache".into();
+    let path = "/data".into();
     let anonymous = v1::ComposeVolume { project, service, path, name: "0f".into(), ..Default::default() };
     server.fake.of_compose.lock().unwrap().push(anonymous);
     let text = outcome(&server, dry(notes(ComposeData::Copy))).await;

@@ -227,7 +227,8 @@ async fn a_preview_is_marked_and_says_when_it_goes() {
     server.write(|transaction| _ = transaction.put(meta));
     server.apply(JACO, COMPOSE).await.unwrap();
     let local = Browser(Client::connect(jaco_client::Endpoint::Socket(server.path.clone())).await.unwrap());
-    let (jaco_yaml, compose_yaml) = (JACO.replace("shop\n", "shop--pr-1\n"), COMPOSE.to_owned());
+    let jaco_yaml = JACO.replace("shop\n", "shop--pr-1\n");
+    let compose_yaml = COMPOSE.to_owned();
     let request = v1::ApplyRequest { jaco_yaml, compose_yaml, is_preview: true, ..Default::default() };
     server.deploy().apply(request).await.unwrap();
     assert_eq!(local.get("/").await.1.matches(">preview<").count(), 1);

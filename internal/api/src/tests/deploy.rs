@@ -264,7 +264,8 @@ async fn a_moved_tag_comes_with_pull_and_restart_and_a_rollback_brings_the_old_i
         String::from_iter(updates.map(|update| format!("{} {}", update.old.unwrap(), update.new.unwrap())))
     };
     let change = async |change: v1::ServiceChange| {
-        let (deployment, replicas) = ("shop".to_owned(), [("web".to_owned(), 3)].into());
+        let deployment = "shop".to_owned();
+        let replicas = [("web".to_owned(), 3)].into();
         let request = v1::ChangeServicesRequest { deployment, change: change.into(), replicas, ..Default::default() };
         server.deploy().change_services(request).await.unwrap().into_inner()
     };
@@ -298,7 +299,8 @@ async fn a_renamed_volume_is_told_what_it_leaves_and_the_advice_takes_that_along
     let server = Server::cluster().await;
     server.apply("deployment: shop\n", &database("data", "")).await.unwrap();
     let warning = async |keys: &str| {
-        let (jaco_yaml, compose_yaml) = ("deployment: shop\n".to_owned(), database("pgdata", keys));
+        let jaco_yaml = "deployment: shop\n".to_owned();
+        let compose_yaml = database("pgdata", keys);
         let request = v1::ApplyRequest { jaco_yaml, compose_yaml, dry_run: true, ..Default::default() };
         let remarks = server.deploy().apply(request).await.unwrap().into_inner().remarks;
         remarks.into_iter().map(|remark| remark.message).find(|text| text.contains("no service will see"))
@@ -318,7 +320,8 @@ async fn only_the_first_apply_that_follows_to_the_volume_of_another_deployment_i
         answer.remarks.iter().any(|remark| remark.message.contains("not docker compose's volume pg"))
     };
     assert!(!is_told("early").await);
-    let (owner, key) = (jaco_testkit::deployment_spec("shop", []), jaco_types::VolumeName::new("data").unwrap());
+    let owner = jaco_testkit::deployment_spec("shop", []);
+    let key = jaco_types::VolumeName::new("data").unwrap();
     let copy = jaco_types::VolumeCopy::of_spec(&owner, &key, NodeId(1));
     server.write(|transaction| _ = transaction.put(jaco_types::VolumeCopy { volume: "jaco-own-pg".into(), ..copy }));
     assert_eq!([is_told("late").await, is_told("late").await, is_told("shop").await], [true, false, false]);
@@ -330,7 +333,8 @@ async fn a_second_deployment_from_the_same_files_gets_volumes_of_its_own() {
     let server = Server::cluster().await;
     server.apply("deployment: shop\n", &database("data", "")).await.unwrap();
     let second = async |keys: &str| {
-        let (jaco_yaml, compose_yaml) = ("deployment: staging\n".to_owned(), database("data", keys));
+        let jaco_yaml = "deployment: staging\n".to_owned();
+        let compose_yaml = database("data", keys);
         server.deploy().apply(v1::ApplyRequest { jaco_yaml, compose_yaml, is_second: true, ..Default::default() }).await
     };
     let refusal = from_status(&second("name: jaco_shop_data").await.unwrap_err());

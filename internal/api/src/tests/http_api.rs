@@ -42,7 +42,8 @@ async fn cluster() -> Secured {
     let server = Secured::cluster().await;
     let admin = server.client(&server.operator("root-of-all", Role::Admin)).await;
     for name in ["shop", "payroll"] {
-        let (jaco_yaml, compose_yaml) = (format!("deployment: {name}"), "services: {web: {image: 'nginx:1'}}".into());
+        let jaco_yaml = format!("deployment: {name}");
+        let compose_yaml = "services: {web: {image: 'nginx:1'}}".into();
         admin
             .apply(v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() }, Deadline::none())
             .await

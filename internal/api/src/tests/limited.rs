@@ -132,7 +132,8 @@ async fn no_token_is_issued_whose_limit_would_not_hold() {
 #[tokio::test]
 async fn of_the_volume_of_another_compose_project_only_an_admin_learns_more_than_that_its_name_is_taken() {
     let Scene { server, root, ci, .. } = Scene::start().await;
-    let (name, key) = ("shop-pg".into(), "pg".into());
+    let name = "shop-pg".into();
+    let key = "pg".into();
     let foreign = v1::ComposeVolume { project: "blog".into(), name, key, ..Default::default() };
     server.fake.of_compose.lock().unwrap().push(foreign);
     let shop =
@@ -156,7 +157,9 @@ async fn of_the_volume_of_another_compose_project_only_an_admin_learns_more_than
 #[tokio::test]
 async fn a_limited_token_does_not_start_empty_beside_a_compose_project_by_another_name_and_learns_no_more() {
     let Scene { server, ci, .. } = Scene::start().await;
-    let (project_name, name, key) = ("store".into(), "store_data".into(), "data".into());
+    let project_name = "store".into();
+    let name = "store_data".into();
+    let key = "data".into();
     let other = v1::ComposeVolume { project: project_name, name, key, ..Default::default() };
     server.fake.of_compose.lock().unwrap().push(other);
     server.fake.compose_folders.lock().unwrap().insert("/srv/store".into(), ["store".into()].into());

@@ -53,7 +53,8 @@ pub(super) fn stored_logs(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>) -> L
 
 /// Stores the line of one container of this service, which then goes.
 pub(super) async fn print(api: &Api, deployment: &str, service: &str, index: u32) {
-    let (deployment, service) = (deployment_name(deployment), service_name(service));
+    let deployment = deployment_name(deployment);
+    let service = service_name(service);
     let replica = ReplicaId::indexed(&deployment, &service, index).unwrap();
     let id = replica.to_string();
     let container = LoggedContainer {

@@ -71,7 +71,8 @@ async fn a_limited_token_gets_neither_the_curves_nor_the_changes_of_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_shows_a_problem_that_no_record_has() {
-    let (cluster, fake) = (cluster_store(&["node-a"]), Arc::new(FakeDaemon::default()));
+    let cluster = cluster_store(&["node-a"]);
+    let fake = Arc::new(FakeDaemon::default());
     let api = Api::new(parts(&cluster.store, &fake, Limits::default()));
     let caller = Identity {
         token_hash: None,

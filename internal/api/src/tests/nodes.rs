@@ -125,7 +125,8 @@ async fn a_node_is_drained_when_its_last_container_is_removed() {
 }
 
 fn good_join() -> v1::JoinRequest {
-    let (key, names) = (jaco_identity::PrivateKey::generate().unwrap(), jaco_identity::RequestNames::default());
+    let key = jaco_identity::PrivateKey::generate().unwrap();
+    let names = jaco_identity::RequestNames::default();
     v1::JoinRequest {
         host_routes: Vec::new(),
         secret: "a".repeat(64),
@@ -194,7 +195,8 @@ fn the_addresses_and_the_version_of_a_joining_node_are_checked() {
 #[tokio::test]
 async fn the_progress_of_an_empty_node_has_the_move_that_the_leader_has_not_listed_yet() {
     let server = secured::Secured::cluster().await;
-    let (host, other) = (jaco_testkit::hostname("node-a"), ready_node(2, "node-b").node);
+    let host = jaco_testkit::hostname("node-a");
+    let other = ready_node(2, "node-b").node;
     exec::deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let enrolment = server.api.parts().enrolment().unwrap();
     enrolment.operate(&host, jaco_types::NodeOperationKind::Drain, true, "local", None).await.unwrap();

@@ -92,8 +92,10 @@ async fn a_link_logs_one_browser_in_on_any_node_with_the_rights_of_its_identity(
 #[tokio::test]
 async fn a_login_ends_with_its_identity_also_if_the_name_is_issued_again() {
     let server = Secured::cluster().await;
-    let (site, guest) = (offer(&server, false), server.client(&server.operator("guest", Role::Viewer)).await);
-    let (browser, unused) = (Browser::of(&site, &guest).await, link(&guest).await.unwrap());
+    let site = offer(&server, false);
+    let guest = server.client(&server.operator("guest", Role::Viewer)).await;
+    let browser = Browser::of(&site, &guest).await;
+    let unused = link(&guest).await.unwrap();
     let mut events = browser.send(Request::get("/").header("accept", "text/event-stream"), "").await.into_body();
     await_text(&mut events, "event: page").await;
     server.revoke("guest");

@@ -17,7 +17,8 @@ use crate::replica_reports::is_lost;
 
 impl Api {
     pub(crate) async fn list_copies(&self, view: &View) -> v1::ListVolumesResponse {
-        let (mut list, mut answered) = (v1::ListVolumesResponse::default(), BTreeSet::new());
+        let mut list = v1::ListVolumesResponse::default();
+        let mut answered = BTreeSet::new();
         for (node, answer) in self.ask_all(view, v1::ListRequest {}).await {
             match answer {
                 Ok(own) => {
@@ -43,8 +44,9 @@ impl Api {
             .filter(|copy| !copy.is_older && !copy.is_host_path() && !view.is_left_by_preview(copy))
             .filter(is_missing)
         {
-            let (engine_name, deployment, source) =
-                (copy.volume.clone(), copy.deployment.to_string(), copy.source.clone());
+            let engine_name = copy.volume.clone();
+            let deployment = copy.deployment.to_string();
+            let source = copy.source.clone();
             list.missing.push(described(
                 view,
                 copy.node,
@@ -143,7 +145,8 @@ fn not_made(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
             let engine_name = spec.engine_volume(key);
             let has_data = view.copies_of(&engine_name).any(|copy| copy.is_written);
             if !listed.contains(&engine_name) && !has_data && !jaco_types::Placeholder::is_in(&engine_name) {
-                let (deployment, source) = (spec.name.to_string(), spec.volume_source(key).to_owned());
+                let deployment = spec.name.to_string();
+                let source = spec.volume_source(key).to_owned();
                 volumes
                     .insert(engine_name.clone(), v1::Volume { engine_name, deployment, source, ..Default::default() });
             }
@@ -204,7 +207,8 @@ fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<Strin
     if copy.writers.is_empty() {
         return Vec::new();
     }
-    let (deployment, spec) = (view.get::<Deployment>(copy.deployment.as_str()), view.active_spec(&copy.deployment));
+    let deployment = view.get::<Deployment>(copy.deployment.as_str());
+    let spec = view.active_spec(&copy.deployment);
     let (Some(deployment), Some(spec), Some(owner)) = (deployment, spec, &copy.owner) else { return Vec::new() };
     let users = spec.services.iter().filter(|(name, service)| {
         let stopped = service.stopped.as_ref();

@@ -62,7 +62,8 @@ mod tests {
             let bind = serde_json::json!({"type": "bind", "source": source, "target": source, "read_only": read_only});
             db.container.mounts.push(serde_json::from_value(bind).unwrap());
         }
-        let (cluster, shop) = (cluster_store(&["a"]), deployed(deployment_spec("shop", [("db", db)])));
+        let cluster = cluster_store(&["a"]);
+        let shop = deployed(deployment_spec("shop", [("db", db)]));
         let desired = replica_desired(&shop.revision, "db", 0, cluster.store.view().list::<Node>().next().unwrap());
         let seen = ReplicaObserved { has_anonymous_volumes: true, ..replica_observed(&desired, ReplicaState::Running) };
         cluster.write(|transaction| _ = transaction.put(shop.revision).put(desired).put(seen)).unwrap();
@@ -75,7 +76,8 @@ mod tests {
         let mut db = service("db:1", 0);
         let bind = serde_json::json!({"type": "bind", "source": "/srv/db", "target": "/data", "read_only": false});
         db.container.mounts.push(serde_json::from_value(bind).unwrap());
-        let (cluster, shop) = (cluster_store(&["a"]), deployed(deployment_spec("shop", [("db", db)])));
+        let cluster = cluster_store(&["a"]);
+        let shop = deployed(deployment_spec("shop", [("db", db)]));
         let deployment = jaco_testkit::deployment_name("shop");
         let mut path = VolumeCopy::of_host_path("/srv/db", jaco_types::NodeId(1), deployment.clone());
         path.writers.insert(Writer { deployment, service: jaco_testkit::service_name("db"), number: 0 });

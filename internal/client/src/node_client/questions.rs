@@ -62,8 +62,8 @@ impl NodeClient {
         let request = Request::new(Messages(messages));
         let mut client = ready(channel).await.map_err(|status| failure(address, &status))?;
         let answers = client.streaming(request, PathAndQuery::from_static(path), Encoded).await;
-        let (answers, address) =
-            (answers.map_err(|status| failure(address, &status))?.into_inner(), address.to_owned());
+        let answers = answers.map_err(|status| failure(address, &status))?.into_inner();
+        let address = address.to_owned();
         Ok(Box::pin(answers.map(move |answer| {
             let _open_until_the_end = &connection;
             answer.map_err(|status| failure(&address, &status))

@@ -96,7 +96,8 @@ fn spawn_routes(Parts { base, entrance, .. }: &Parts) {
 }
 
 fn spawn_unavailable_ports(Parts { base, entrance, .. }: &Parts) {
-    let (replicated_store, conditions) = (base.replicated_store.clone(), entrance.ingress.unavailable_ports());
+    let replicated_store = base.replicated_store.clone();
+    let conditions = entrance.ingress.unavailable_ports();
     let changes = conditions.clone();
     let pass = move |_context| {
         let replicated_store = replicated_store.clone();

@@ -74,12 +74,14 @@ fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
     fn one(message: impl Message) -> Vec<Vec<u8>> {
         vec![message.encode_to_vec()]
     }
-    let (deployment, id) = (name.to_owned(), format!("{name}-web-0"));
+    let deployment = name.to_owned();
+    let id = format!("{name}-web-0");
     let targets = [format!("{name}/web"), id.clone()];
     match path.trim_start_matches("/jaco.v1.") {
         "Builds/Build" => {
             let v1::ApplyRequest { jaco_yaml, .. } = project(name, [""; 3]);
-            let (service, compose_yaml) = ("web".into(), "services: {web: {build: .}}".into());
+            let service = "web".into();
+            let compose_yaml = "services: {web: {build: .}}".into();
             let start = v1::BuildStart { deployment, service, jaco_yaml, compose_yaml, ..Default::default() };
             one(v1::BuildRequest { message: Some(v1::build_request::Message::Start(start)) })
         }
@@ -194,7 +196,8 @@ async fn scene() -> Scene {
 #[tokio::test]
 async fn no_call_of_the_table_reaches_another_deployment() {
     let Scene { server, token, .. } = scene().await;
-    let (channel, unlimited) = (server.anonymous().await, server.operator("dev", Role::Deployer));
+    let channel = server.anonymous().await;
+    let unlimited = server.operator("dev", Role::Deployer);
     let before = server.store.view().index();
     for (path, _, limited) in CALLS {
         let of_all = call(&channel, &token, path, Vec::new()).await;
@@ -317,8 +320,8 @@ async fn open_streams_leave_out_the_changes_of_other_deployments() {
 #[tokio::test]
 async fn a_build_gets_the_hosts_network_only_from_an_identity_that_may_reach_the_host() {
     let Scene { server, token, .. } = Scene::start().await;
-    let (jaco_yaml, compose_yaml) =
-        ("deployment: shop".into(), "services: {web: {build: {context: ., network: host}}}".into());
+    let jaco_yaml = "deployment: shop".into();
+    let compose_yaml = "services: {web: {build: {context: ., network: host}}}".into();
     let start = v1::BuildStart {
         deployment: "shop".into(),
         service: "web".into(),

@@ -197,7 +197,8 @@ async fn a_preview_has_one_replica_a_limited_life_and_a_limited_number() {
     assert_eq!(answer.preview.unwrap().expires_at_ms, view.list::<Preview>().next().unwrap().expires_at_ms);
     let spec = scene.spec("shop--pr-1");
     assert_eq!((spec.services["web"].replicas, spec.preview.unwrap().ttl_ms), (1, 3_600_000));
-    let (change, replicas) = (v1::ServiceChange::Scale.into(), [("web".to_owned(), 2)].into());
+    let change = v1::ServiceChange::Scale.into();
+    let replicas = [("web".to_owned(), 2)].into();
     let scale = v1::ChangeServicesRequest { deployment: "shop--pr-1".into(), change, replicas, ..Default::default() };
     assert_eq!(client.change_services(scale, soon()).await.unwrap_err().code, ErrorCode::ValidationFailed);
     for ttl_ms in [0, 3_600_001] {
