@@ -12,7 +12,7 @@ use jaco_controlplane::{
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
 use jaco_state::{RequestId, View};
-use jaco_types::{ErrorCode, Preview, ServiceName, UserError};
+use jaco_types::{DeploymentSpec, ErrorCode, Preview, ServiceName, UserError};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
@@ -189,30 +189,37 @@ impl Deploy for Api {
 }
 
 impl Api {
-    async fn apply_manifest(&self, caller: &Identity, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
-        let view = self.current_view().await?;
+    /// Reads the texts of an apply, confines a preview, and checks that the caller may reach all that the spec names.
+    fn permit_apply(
+        &self,
+        view: &View,
+        caller: &Identity,
+        request: &v1::ApplyRequest,
+    ) -> Result<manifest::Resolved, UserError> {
         if request.pull && !view.cluster().is_some_and(jaco_types::ClusterMeta::pins_images) {
             let text = "a node does not know --pull: upgrade every node first, or use `jaco restart`";
-            return Err(to_status(&UserError::new(ErrorCode::VersionIncompatible, text)));
+            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
-        let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
+        let mut resolved = manifest::resolve(self.parts(), request)?;
         if request.is_preview {
-            caller.check_deployment(resolved.spec.name.as_str())?;
-            let losses =
-                confine_preview(&view, &mut resolved.spec, request.ttl_ms).map_err(|error| to_status(&error))?;
+            caller.deployments.check(&caller.name, resolved.spec.name.as_str())?;
+            let losses = confine_preview(view, &mut resolved.spec, request.ttl_ms)?;
             let note = |loss| UserError::new(ErrorCode::ValidationFailed, format!("in this preview, {loss}"));
             let remark = |loss| jaco_proto::remark_to_wire(v1::remark::Severity::Note, note(loss));
             resolved.remarks.extend(losses.into_iter().map(remark));
         }
-        resolved.remarks.extend(crate::compose_data::follow_fixed_names(
-            &view,
-            &mut resolved.spec,
-            &caller.deployments,
-        ));
+        resolved.remarks.extend(crate::compose_data::follow_fixed_names(view, &mut resolved.spec, &caller.deployments));
         // Each later step could tell something about what the spec names.
         let by = caller.requester();
-        judge_reach(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;
-        judge_image_names(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;
+        judge_reach(view, &resolved.spec, &by)?;
+        judge_image_names(view, &resolved.spec, &by)?;
+        Ok(resolved)
+    }
+
+    async fn apply_manifest(&self, caller: &Identity, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
+        let view = self.current_view().await?;
+        let mut resolved = self.permit_apply(&view, caller, &request).map_err(|error| to_status(&error))?;
+        let by = caller.requester();
         let known = view.limited_to(&caller.deployments);
         let of_paths =
             self.complete_spec(&view, caller, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
@@ -239,12 +246,7 @@ impl Api {
             self.pin_images(&view, &mut resolved.spec, pinning).await.map_err(|error| to_status(&error))?;
         judge_unpinned_images(&view, &resolved.spec, &by, &lookups).map_err(|error| to_status(&error))?;
         remarks.extend(of_pins);
-        remarks.extend(render::pool_remark(&view));
-        remarks.extend(render::certificate_remarks(&view, &resolved.spec));
-        remarks.extend(render::host_port_remarks(&resolved.spec));
-        remarks.extend(render::left_data_remarks(&known, &resolved.spec));
-        remarks.extend(render::unmounted_data_remarks(&known, &resolved.spec));
-        remarks.extend(render::shared_data_remarks(&known, &resolved.spec));
+        remarks.extend(remarks_on_spec(&view, &known, &resolved.spec));
         if !request.dry_run {
             self.replicate_images(&view, &resolved.spec).await.map_err(|error| to_status(&error))?;
         }
@@ -272,6 +274,18 @@ impl Api {
             ..self::applied(&view, &applied, remarks)
         })
     }
+}
+
+/// The remarks on a final spec. Those that may name other deployments are made from `known`, the view within the caller's limit.
+fn remarks_on_spec(view: &View, known: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    let mut remarks = Vec::new();
+    remarks.extend(render::pool_remark(view));
+    remarks.extend(render::certificate_remarks(view, spec));
+    remarks.extend(render::host_port_remarks(spec));
+    remarks.extend(render::left_data_remarks(known, spec));
+    remarks.extend(render::unmounted_data_remarks(known, spec));
+    remarks.extend(render::shared_data_remarks(known, spec));
+    remarks
 }
 
 fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {

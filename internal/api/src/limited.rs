@@ -1,7 +1,7 @@
 //! Helps handlers to keep a caller within the deployments that it is limited to.
 //!
-//! The table in [`crate::access::calls`] says for each call which of these its handler uses: [`Identity::check_deployment`] for a deployment that
-//! the request names, [`Api::view_for`] for a list or a search.
+//! The table in [`crate::access::calls`] says for each call which of these its handler uses: [`Identity::check_deployment`] for a
+//! deployment that the request names, [`Api::view_for`] for a list or a search.
 
 use jaco_proto::{to_status, v1};
 use jaco_state::View;

@@ -135,8 +135,11 @@ pub(crate) fn log_in(
     now_ms: u64,
 ) -> Result<Transaction, UserError> {
     let key = code.to_string();
-    let link = view.get::<DashboardLogin>(&key).filter(|link| link.is_link && now_ms < link.expires_at_ms);
-    let link = link.ok_or_else(no_such_link)?;
+    let link = view.get::<DashboardLogin>(&key).ok_or_else(no_such_link)?;
+    let has_expired = now_ms >= link.expires_at_ms;
+    if !link.is_link || has_expired {
+        return Err(no_such_link());
+    }
     token_of(view, link)?;
     let mut transaction = Transaction::new(link.identity.as_str());
     keep_domain(&mut transaction, view);

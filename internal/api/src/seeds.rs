@@ -52,14 +52,18 @@ impl Known {
             declined: existing.volumes.get(path).and_then(|known| known.declined_seed.clone()),
         };
         let is_written = newest.is_some() || existing.started.contains(path);
-        let known = Known { active, unpacked: newest.and_then(|copy| copy.seed.clone()), is_written };
-        Ok((is_written || seeded.is_some()).then_some(known))
+        if !is_written && seeded.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Known { active, unpacked: newest.and_then(|copy| copy.seed.clone()), is_written }))
     }
 
     /// The archive that the volume has, or gets at the next start.
     fn last_sent(&self) -> Option<&BlobId> {
-        let unpacked = self.unpacked.as_ref().filter(|_| self.active.choice != Some(SeedChoice::Merge));
-        unpacked.or(self.active.seed.as_ref())
+        if self.active.choice == Some(SeedChoice::Merge) {
+            return self.active.seed.as_ref();
+        }
+        self.unpacked.as_ref().or(self.active.seed.as_ref())
     }
 
     /// What becomes of the files that a client has sent; `None` when it must be asked.
@@ -69,7 +73,8 @@ impl Known {
         match choice {
             Some(SeedChoice::Keep) if self.may_still_merge() => Some(Reseed { choice, ..self.unchanged(sent) }),
             _ if self.last_sent() == Some(sent) => {
-                let choice = self.active.choice.filter(|_| self.active.seed == seed);
+                let is_active_seed = self.active.seed == seed;
+                let choice = if is_active_seed { self.active.choice } else { None };
                 Some(Reseed { seed, choice, declined: self.active.declined.clone() })
             }
             Some(SeedChoice::Merge) => Some(Reseed { seed, choice, declined: None }),
@@ -96,7 +101,7 @@ impl Known {
 
 /// The same for nodes below feature level 7. They merge any seed that they get, and would compute another hash of a spec with a choice.
 fn without_choice(reseed: Reseed) -> Reseed {
-    let seed = reseed.seed.filter(|_| reseed.choice != Some(SeedChoice::Keep));
+    let seed = if reseed.choice == Some(SeedChoice::Keep) { None } else { reseed.seed };
     Reseed { seed, choice: None, declined: reseed.declined }
 }
 
@@ -179,7 +184,10 @@ impl Api {
     /// `None` when the archives cannot be compared: that of a deleted deployment is gone after a day.
     async fn changed_files(&self, old: Option<&BlobId>, new: &BlobId) -> Option<Vec<String>> {
         let open = async |blob: &BlobId| {
-            let blobs = self.parts().blobs().ok().filter(|_| blob.bytes() <= COMPARED_BYTES)?;
+            if blob.bytes() > COMPARED_BYTES {
+                return None;
+            }
+            let blobs = self.parts().blobs().ok()?;
             blobs.open(blob).await.ok().map(BufReader::new)
         };
         let old = match old {

@@ -99,8 +99,12 @@ impl Site {
             request = request.header(header::ACCEPT, accepted);
         }
         let request = request.extension(LoginCookie(cookie)).extension(HasLogin).body(body);
-        let request = request.ok().filter(|request| jaco_web::serves(request.uri().path()));
-        let request = request.ok_or_else(|| UserError::new(ErrorCode::Usage, "this is no address of a page"))?;
+        let no_page = || UserError::new(ErrorCode::Usage, "this is no address of a page");
+        let request = request.map_err(|_| no_page())?;
+        // The cookie must open nothing but pages.
+        if !jaco_web::serves(request.uri().path()) {
+            return Err(no_page());
+        }
         let answer = self.pass_on(request, client).await;
         if answer.status() == StatusCode::UNAUTHORIZED {
             return Ok(login::refusal(&UserError::new(ErrorCode::TokenInvalid, "your login has ended")));

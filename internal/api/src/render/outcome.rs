@@ -147,7 +147,8 @@ impl<'a> Change<'a> {
         self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Judgement::Reached(notes))
     }
 
-    /// The judgement, once a time has passed. `since_ms` comes from another node's clock, which must not prolong the wait if it is far ahead.
+    /// The judgement, once a time has passed. `since_ms` comes from another node's clock, which must not prolong the wait if it is far
+    /// ahead.
     fn after(&self, since_ms: u64, length_ms: u64, judgement: Judgement) -> Judgement {
         if self.now_ms.abs_diff(since_ms) < length_ms {
             Judgement::WaitingUntil(since_ms + length_ms)

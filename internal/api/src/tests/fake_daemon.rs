@@ -272,6 +272,7 @@ impl jaco_problems::Sources for FakeDaemon {
     }
 
     fn cut_off_for(&self) -> Option<Duration> {
-        Some(self.since_majority()).filter(|silence| *silence > crate::CUT_OFF_AFTER)
+        let silence = self.since_majority();
+        (silence > crate::CUT_OFF_AFTER).then_some(silence)
     }
 }

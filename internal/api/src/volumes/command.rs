@@ -102,7 +102,8 @@ pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
         let text = format!("{identity} has the role {}, and this needs the role admin", by.rights.role);
         return Err(UserError::new(ErrorCode::PermissionDenied, text));
     }
-    // The name becomes a part of paths, so one that could leave their directory is refused. Volumes and replicas have the same rule for names.
+    // The name becomes a part of paths, so one that could leave their directory is refused. Volumes and replicas have the same
+    // rule for names.
     jaco_types::ReplicaId::new(volume)?;
     for spec in specs_with(view, volume) {
         judge_host_access(spec, &by, &AllowedBinds::default())?;
