@@ -165,72 +165,61 @@ fn tell_manager(reason: &str) {
 }
 
 fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    if let Some(Command::Guard(arguments)) = &arguments.command {
-        fencing::guard(arguments)?;
+    let Some(command) = &arguments.command else {
+        run_daemon(load_config(arguments)?)?;
         return Ok(ExitCode::SUCCESS);
-    }
-    if let Some(Command::FilesHelper) = &arguments.command {
-        jaco_archive::helper::serve(std::io::stdin().lock(), raw_output()?)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if let Some(Command::ResticHelper { connect }) = &arguments.command {
-        if *connect {
-            jaco_repository::helper::connect(std::io::stdin(), raw_output()?)?;
-        } else {
-            jaco_repository::helper::serve(std::io::stdin(), raw_output()?)?;
+    };
+    // The helpers in containers have no configuration, so only the commands that need it read it.
+    let config = || load_config(arguments);
+    let config_for_data = || {
+        let mut config = config()?;
+        config.override_data_dir();
+        anyhow::Ok(config)
+    };
+    match command {
+        Command::Config => return Ok(print(in_force(&config()?).trim_end())),
+        Command::Restore(arguments) => return Ok(finish(restore::run(arguments, &config_for_data()?), arguments.json)),
+        Command::RestoreRepository(arguments) => {
+            let config = config_for_data()?;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            return Ok(finish(runtime.block_on(Box::pin(restore_repository::run(arguments, &config))), arguments.json));
         }
-        return Ok(ExitCode::SUCCESS);
+        Command::Recover(arguments) => return Ok(finish(recover::run(arguments, &config_for_data()?), arguments.json)),
+        Command::VerifyBackup(arguments) => return Ok(finish(verify_backup::run(arguments), arguments.json)),
+        Command::CleanNetwork => network::commands::clean(&config()?)?,
+        Command::NetworkHelper => network::commands::helper(&config()?)?,
+        Command::Guard(arguments) => fencing::guard(arguments)?,
+        Command::FilesHelper => jaco_archive::helper::serve(std::io::stdin().lock(), raw_output()?)?,
+        Command::ResticHelper { connect: true } => jaco_repository::helper::connect(std::io::stdin(), raw_output()?)?,
+        Command::ResticHelper { connect: false } => jaco_repository::helper::serve(std::io::stdin(), raw_output()?)?,
+        Command::Freezer { socket } => run_freezer(socket)?,
+        Command::Manual { directory } => {
+            clap_mangen::generate_to(Arguments::command().disable_help_subcommand(true), directory)?;
+        }
     }
-    if let Some(Command::Freezer { socket }) = &arguments.command {
-        // `pkill jacod` must not end it before it has let the containers go on. It ends by itself when the daemon does.
-        SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
-        jaco_guard::freeze(socket, std::io::BufReader::new(std::io::stdin()), std::io::stdout())?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if let Some(Command::VerifyBackup(arguments)) = &arguments.command {
-        return Ok(finish(verify_backup::run(arguments), arguments.json));
-    }
-    if let Some(Command::Manual { directory }) = &arguments.command {
-        clap_mangen::generate_to(Arguments::command().disable_help_subcommand(true), directory)?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn load_config(arguments: &Arguments) -> anyhow::Result<Config> {
     let mut config = Config::load(&arguments.config, &surroundings()?)?;
     config.version = arguments.as_version.clone();
     config.feature_level = arguments.feature_level;
     config.certificate_validity = arguments.certificate_life.unwrap_or(config.certificate_validity);
-    match &arguments.command {
-        Some(Command::Config) => Ok(print(in_force(&config).trim_end())),
-        Some(Command::Restore(arguments)) => {
-            config.override_data_dir();
-            Ok(finish(restore::run(arguments, &config), arguments.json))
-        }
-        Some(Command::RestoreRepository(arguments)) => {
-            config.override_data_dir();
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            Ok(finish(runtime.block_on(Box::pin(restore_repository::run(arguments, &config))), arguments.json))
-        }
-        Some(Command::Recover(arguments)) => {
-            config.override_data_dir();
-            Ok(finish(recover::run(arguments, &config), arguments.json))
-        }
-        Some(Command::CleanNetwork) => network::commands::clean(&config).map(|()| ExitCode::SUCCESS),
-        Some(Command::NetworkHelper) => network::commands::helper(&config).map(|()| ExitCode::SUCCESS),
-        Some(
-            Command::Guard(_)
-            | Command::FilesHelper
-            | Command::ResticHelper { .. }
-            | Command::Freezer { .. }
-            | Command::VerifyBackup(_)
-            | Command::Manual { .. },
-        )
-        | None => {
-            allocator::limit_kept_memory();
-            let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;
-            let logging = runtime.block_on(async { Logging::start(&config) })?;
-            runtime.block_on(daemon::run(config, logging))?;
-            Ok(ExitCode::SUCCESS)
-        }
-    }
+    Ok(config)
+}
+
+fn run_daemon(config: Config) -> anyhow::Result<()> {
+    allocator::limit_kept_memory();
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;
+    let logging = runtime.block_on(async { Logging::start(&config) })?;
+    runtime.block_on(daemon::run(config, logging))
+}
+
+fn run_freezer(socket: &std::path::Path) -> anyhow::Result<()> {
+    // `pkill jacod` must not end it before it has let the containers go on. It ends by itself when the daemon does.
+    SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
+    jaco_guard::freeze(socket, std::io::BufReader::new(std::io::stdin()), std::io::stdout())?;
+    Ok(())
 }
 
 /// Standard output itself would look for line breaks in all data.
