@@ -6,8 +6,7 @@ use std::process::ExitCode;
 use jaco_types::UserError;
 use jaco_view::report::json_error;
 
-pub use crate::terminal::write_stderr;
-use crate::terminal::write_stderr_verbatim;
+use crate::terminal::{write_stderr, write_stderr_verbatim};
 use crate::text::one_line;
 
 /// How a command ends when it does not simply succeed.

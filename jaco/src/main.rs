@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         Err(cli::ParseEnd::Print(text)) => reporting(false).exit(&printer::print_plain(&text)),
         Err(cli::ParseEnd::Usage { error, help }) => {
             if let Some(help) = help {
-                failure::write_stderr(&help);
+                terminal::write_stderr(&help);
             }
             reporting(cli::asks_for_json(&arguments)).exit(&Err(Failure::from(error)))
         }

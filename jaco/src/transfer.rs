@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::blocking::in_thread;
 use crate::invocation::Invocation;
-pub use crate::progress::Meter;
+use crate::progress::Meter;
 use call::{Answer, Answers, Call, Input};
 use pipes::{PieceReader, PieceWriter};
 

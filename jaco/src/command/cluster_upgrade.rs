@@ -7,12 +7,11 @@ use std::time::Duration;
 use jaco_proto::v1::UpgradeOutcome;
 use jaco_types::UserError;
 use jaco_upgrade::ClusterUpgrade;
-pub(super) use jaco_upgrade::until_all_work;
 
 use super::self_upgrade::Source;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::Meter;
+use crate::progress::Meter;
 use crate::view::facts::{UpgradedNode, UpgradedNodes};
 use crate::view::simple::Listing;
 

@@ -3,7 +3,7 @@
 mod repository;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use clap::Args;
@@ -18,9 +18,6 @@ use crate::invocation::Invocation;
 use crate::printer::Printable;
 use crate::systemd;
 use crate::view::backup::Restored;
-
-/// The daemon's program.
-const JACOD: &str = "jacod";
 
 /// Arguments of `restore`.
 #[derive(Debug, Args)]
@@ -106,7 +103,7 @@ pub(super) async fn ask<T: DeserializeOwned>(words: Vec<OsString>) -> Result<T, 
 /// The same with a standard input.
 async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Option<&[u8]>) -> Result<T, UserError> {
     words.push("--json".into());
-    let program = program();
+    let program = crate::programs::daemon();
     let mut command = tokio::process::Command::new(&program);
     command.args(&words).stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() }).stdout(Stdio::piped());
     let cannot_start = |error| UserError::internal(format!("{} cannot be started", program.display()), error);
@@ -130,12 +127,6 @@ fn read<T: DeserializeOwned>(output: &[u8]) -> Option<Result<T, UserError>> {
             Some(Err(UserError { code, message, details }))
         }
     }
-}
-
-/// The path of `jacod`: beside this program if it is installed there, or else the one in the search path.
-pub fn program() -> PathBuf {
-    let beside = std::env::current_exe().ok().map(|own| own.with_file_name(JACOD));
-    beside.filter(|path| path.is_file()).unwrap_or_else(|| Path::new(JACOD).to_owned())
 }
 
 #[cfg(test)]

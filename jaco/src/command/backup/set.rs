@@ -19,7 +19,6 @@ use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, PUT_BACK_DETAIL, UserError};
 use sha2::{Digest, Sha256};
 
 use crate::command::NORMAL;
-use crate::command::cluster_upgrade::until_all_work;
 use crate::command::volume::backup::{Freeze, back_up, back_up_frozen};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -72,7 +71,7 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     check_owners(directory)?;
     let _lock = lock(directory)?;
     // A missed backup is made up for right after a boot. A node that stays away is reported below.
-    until_all_work(&client, NODES_RETURN).await.ok();
+    jaco_upgrade::until_all_work(&client, NODES_RETURN).await.ok();
     let partial = directory.join(PARTIAL);
     // A backup that was killed leaves this folder behind.
     fs::remove_dir_all(&partial).ok();
