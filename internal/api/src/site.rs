@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::Full;
-use jaco_identity::{LoginCode, PeerIdentity, TokenHash};
+use jaco_identity::{LoginCode, RemoteIdentity, TokenHash};
 use jaco_proto::DASHBOARD_PREFIX;
 use jaco_state::View;
 use jaco_types::{CLUSTER_KEY, DashboardLogin, DashboardSite, ErrorCode, UserError};
@@ -135,7 +135,7 @@ impl Site {
 }
 
 fn client_at(address: IpAddr) -> TlsClient {
-    TlsClient { identity: Arc::new(PeerIdentity::None), address, usage: None }
+    TlsClient { identity: Arc::new(RemoteIdentity::None), address, usage: None }
 }
 
 fn with_cookie(mut answer: Response<Body>, value: &str, seconds: u64) -> Response<Body> {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use hyper_util::rt::TokioIo;
-use jaco_identity::{Connector, ExpectedNode, PeerIdentity, TlsStream};
+use jaco_identity::{Connector, ExpectedNode, RemoteIdentity, TlsStream};
 use jaco_proto::{MAX_MESSAGE_BYTES, v1};
 use jaco_types::{ErrorCode, NodeId, UserError};
 use tokio::net::TcpStream;
@@ -343,8 +343,10 @@ impl Inner {
         stream.set_nodelay(true).map_err(OpenError::Tcp)?;
         let stream = self.connector.connect(stream, ExpectedNode::Only(node)).await?;
         let expected = self.keys.get().and_then(|keys| keys(node));
-        match (expected, stream.peer()) {
-            (Some(expected), PeerIdentity::Node { public_key, .. }) if !expected.contains(&public_key.to_string()) => {
+        match (expected, stream.remote()) {
+            (Some(expected), RemoteIdentity::Node { public_key, .. })
+                if !expected.contains(&public_key.to_string()) =>
+            {
                 Err(OpenError::OtherKey(node))
             }
             (Some(_) | None, _) => Ok(stream),

@@ -2,10 +2,10 @@
 //!
 //! Invariants:
 //! - No other crate makes a TLS configuration; `clippy.toml` and a policy test enforce that. Every configuration for the
-//!   cluster's own connections verifies the peer against the cluster's authority. The types named `Web…` are for the ingress and ACME.
+//!   cluster's own connections verifies the remote end against the cluster's authority. The types named `Web…` are for the ingress and ACME.
 //! - Private keys, tokens and data keys are wiped from memory when dropped, and no `Debug` or `Display` shows them. The
 //!   TLS and certificate libraries keep copies while they sign; those are not wiped.
-//! - This crate does not decide about membership or permission. A [`PeerIdentity`] only names the holder of a verified
+//! - This crate does not decide about membership or permission. A [`RemoteIdentity`] only names the holder of a verified
 //!   certificate: at every call, the caller compares node id, public key, incarnation and expiry with the store.
 //! - The clock is a parameter ([`WallClock`]); pure functions take `now_ms`, milliseconds since the Unix epoch.
 //!
@@ -56,7 +56,7 @@ pub use subject::{InvalidSubject, Subject};
 pub use tls::{
     AcceptError, Acceptor, ClientHello, ClientOptions, ConfigError, ConnectError, Connector, Credential,
     CredentialError, EXPIRED_NODE_GRACE, ExpectedNode, HelloReader, InvalidNodeName, LiveAuthorities, LiveCredential,
-    NodeName, PeerIdentity, Refusal, ServerOptions, SessionTickets, TlsStream, Trust, WebAcceptor, WebConnector,
+    NodeName, Refusal, RemoteIdentity, ServerOptions, SessionTickets, TlsStream, Trust, WebAcceptor, WebConnector,
     WebStream,
 };
 pub use token::{InvalidJoinToken, InvalidToken, JoinSecret, JoinToken, OperatorToken, TokenHash};

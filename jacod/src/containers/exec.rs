@@ -94,7 +94,7 @@ impl RunningCommand {
             Some(Err(error)) => (Err(to_status(&refused(&error))), None),
             None => match self.handle.exit_code().await {
                 Ok(code) => {
-                    self.hang_up.release();
+                    self.hang_up.cancel();
                     (answer(Event::ExitCode(i32::try_from(code).unwrap_or(-1))), None)
                 }
                 Err(error) => (Err(to_status(&refused(&error))), None),

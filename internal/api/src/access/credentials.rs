@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, header};
-use jaco_identity::{OperatorToken, PeerIdentity, TokenHash};
+use jaco_identity::{OperatorToken, RemoteIdentity, TokenHash};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::caller::{LoginCookie, SocketClient};
@@ -19,7 +19,7 @@ pub(crate) enum Credentials {
     /// The cookie of a browser at the dashboard's domain.
     Login(TokenHash),
     /// A certificate that the cluster's authority signed.
-    Certificate(Arc<PeerIdentity>),
+    Certificate(Arc<RemoteIdentity>),
     /// Neither a token nor a certificate.
     Nothing,
 }
@@ -38,7 +38,7 @@ impl Credentials {
         let Some(client) = request.extensions().get::<TlsClient>() else { return Ok(Credentials::Nothing) };
         match bearer(request.headers())? {
             Some(token) => Ok(Credentials::Bearer(token.hash())),
-            None if *client.identity == PeerIdentity::None => Ok(Credentials::Nothing),
+            None if *client.identity == RemoteIdentity::None => Ok(Credentials::Nothing),
             None => Ok(Credentials::Certificate(client.identity.clone())),
         }
     }
@@ -46,7 +46,7 @@ impl Credentials {
     /// Whether they are a node's certificate that has expired.
     pub(crate) fn are_of_expired_node(&self) -> bool {
         let Credentials::Certificate(identity) = self else { return false };
-        matches!(**identity, PeerIdentity::Node { expired: true, .. })
+        matches!(**identity, RemoteIdentity::Node { expired: true, .. })
     }
 }
 

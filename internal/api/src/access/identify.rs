@@ -1,7 +1,7 @@
 //! Finds the operator or the node that has some credentials, in a view of the store. Pure.
 
 use jaco_controlplane::{Standing, standing};
-use jaco_identity::{PeerIdentity, TokenHash};
+use jaco_identity::{RemoteIdentity, TokenHash};
 use jaco_state::View;
 use jaco_types::{DeploymentLimit, ErrorCode, NodeId, OperatorName, Role, Token, UserError};
 
@@ -59,14 +59,14 @@ fn by_token(view: &View, tokens: &TokenIndex, hash: &TokenHash) -> Result<Caller
     operator_of(token)
 }
 
-fn by_certificate(view: &View, certificate: &PeerIdentity, now_ms: u64) -> Result<Caller, UserError> {
+fn by_certificate(view: &View, certificate: &RemoteIdentity, now_ms: u64) -> Result<Caller, UserError> {
     match certificate {
-        PeerIdentity::None => Ok(Caller::Anonymous),
-        PeerIdentity::Node { node_id, public_key, incarnation, .. } => {
+        RemoteIdentity::None => Ok(Caller::Anonymous),
+        RemoteIdentity::Node { node_id, public_key, incarnation, .. } => {
             check_node(view, *node_id, &public_key.to_string(), *incarnation)?;
             Ok(Caller::Node(*node_id))
         }
-        PeerIdentity::Operator { identity, public_key, not_after_ms, .. } => {
+        RemoteIdentity::Operator { identity, public_key, not_after_ms, .. } => {
             if view.cluster().is_none() {
                 return Err(uninitialized());
             }

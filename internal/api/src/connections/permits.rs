@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use jaco_identity::PeerIdentity;
+use jaco_identity::RemoteIdentity;
 use jaco_types::{NodeId, client_network};
 use tokio_util::sync::CancellationToken;
 
@@ -26,11 +26,11 @@ pub(crate) enum Holder {
 
 impl Holder {
     /// The holder of a connection whose handshake succeeded.
-    pub(crate) fn of(identity: &PeerIdentity, address: IpAddr) -> Holder {
+    pub(crate) fn of(identity: &RemoteIdentity, address: IpAddr) -> Holder {
         match identity {
-            PeerIdentity::None => Holder::Address(client_network(address)),
-            PeerIdentity::Operator { identity, .. } => Holder::Operator(identity.as_str().into()),
-            PeerIdentity::Node { node_id, .. } => Holder::Node(*node_id),
+            RemoteIdentity::None => Holder::Address(client_network(address)),
+            RemoteIdentity::Operator { identity, .. } => Holder::Operator(identity.as_str().into()),
+            RemoteIdentity::Node { node_id, .. } => Holder::Node(*node_id),
         }
     }
 }
@@ -191,7 +191,7 @@ mod tests {
     const LIMITS: PermitLimits = PermitLimits { all: 4, uncertified: 3, per_address: 2, per_identity: 2 };
 
     fn address(text: &str) -> Holder {
-        Holder::of(&PeerIdentity::None, text.parse().unwrap())
+        Holder::of(&RemoteIdentity::None, text.parse().unwrap())
     }
 
     fn operator(name: &str) -> Holder {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use jaco_identity::{Acceptor, PeerIdentity, TlsStream};
+use jaco_identity::{Acceptor, RemoteIdentity, TlsStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -73,7 +73,7 @@ impl PortLimits {
 #[derive(Clone)]
 pub(crate) struct TlsClient {
     /// The identity in its certificate, if it has shown one.
-    pub(crate) identity: Arc<PeerIdentity>,
+    pub(crate) identity: Arc<RemoteIdentity>,
     /// The address that the connection comes from.
     pub(crate) address: IpAddr,
     /// Counts the connection's calls; absent in tests without a connection.
@@ -116,7 +116,7 @@ async fn accept(listener: TcpListener, reception: Reception, stop: CancellationT
         };
         match accepted {
             Ok((stream, from)) => {
-                let holder = Holder::of(&PeerIdentity::None, from.ip());
+                let holder = Holder::of(&RemoteIdentity::None, from.ip());
                 if let Some(handshake) = handshakes.take(holder, &reception.closed) {
                     under_way.spawn(reception.clone().receive(stream, from.ip(), handshake));
                 }
@@ -154,7 +154,7 @@ impl Reception {
                 return;
             }
         };
-        let identity = Arc::new(stream.peer().clone());
+        let identity = Arc::new(stream.remote().clone());
         let Some(permit) = self.permits.take(Holder::of(&identity, address), &self.closed) else {
             tracing::debug!(%address, "a connection over the limit was closed");
             return;

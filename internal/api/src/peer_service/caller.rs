@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use jaco_identity::PeerIdentity;
+use jaco_identity::RemoteIdentity;
 use jaco_proto::to_status;
 use jaco_state::View;
 use jaco_types::{ErrorCode, NodeId, UserError};
@@ -28,7 +28,7 @@ impl CallingNode {
         let refused =
             || to_status(&UserError::new(ErrorCode::PermissionDenied, "this port serves nodes of the cluster only"));
         let client = extensions.get::<TlsClient>().ok_or_else(refused)?;
-        let PeerIdentity::Node { node_id, public_key, incarnation, expired: false, .. } = &*client.identity else {
+        let RemoteIdentity::Node { node_id, public_key, incarnation, expired: false, .. } = &*client.identity else {
             return Err(refused());
         };
         Ok(CallingNode {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-use jaco_identity::{OperatorToken, PeerIdentity};
+use jaco_identity::{OperatorToken, RemoteIdentity};
 use jaco_state::Leadership;
 use jaco_types::{Node, OperatorName, Role, Token, Tombstone};
 
@@ -231,7 +231,7 @@ fn over_socket(path: &str) -> http::Request<()> {
     request
 }
 
-pub(super) fn over_tls(path: &str, identity: PeerIdentity, bearer: Option<&OperatorToken>) -> http::Request<()> {
+pub(super) fn over_tls(path: &str, identity: RemoteIdentity, bearer: Option<&OperatorToken>) -> http::Request<()> {
     let mut request = request(path);
     let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
     request.extensions_mut().insert(TlsClient { identity: Arc::new(identity), address, usage: None });
@@ -242,8 +242,8 @@ pub(super) fn over_tls(path: &str, identity: PeerIdentity, bearer: Option<&Opera
     request
 }
 
-fn operator(name: &str, digits: &str, not_after_ms: u64) -> PeerIdentity {
-    PeerIdentity::Operator {
+fn operator(name: &str, digits: &str, not_after_ms: u64) -> RemoteIdentity {
+    RemoteIdentity::Operator {
         identity: OperatorName::new(name).unwrap(),
         // The role in the certificate is ignored: only the record in the store counts.
         role: Role::Admin,
@@ -253,8 +253,8 @@ fn operator(name: &str, digits: &str, not_after_ms: u64) -> PeerIdentity {
     }
 }
 
-fn node(id: u64, digits: &str, expired: bool) -> PeerIdentity {
-    PeerIdentity::Node {
+fn node(id: u64, digits: &str, expired: bool) -> RemoteIdentity {
+    RemoteIdentity::Node {
         node_id: NodeId(id),
         public_key: key(digits).parse().unwrap(),
         incarnation: jaco_testkit::INCARNATION,
@@ -300,13 +300,13 @@ fn each_caller_may_make_only_the_calls_of_its_column() {
         check("socket", "socket", over_socket(&path));
         for role in Role::ALL {
             let column = role.as_str();
-            check(column, "bearer", over_tls(&path, PeerIdentity::None, Some(&tokens[role])));
+            check(column, "bearer", over_tls(&path, RemoteIdentity::None, Some(&tokens[role])));
             check(column, "certificate", over_tls(&path, operator(column, KEY, u64::MAX), None));
             // With a token, the certificate of the connection makes no difference.
             check(column, "bearer over a node's connection", over_tls(&path, node(1, KEY, false), Some(&tokens[role])));
         }
         check("node", "certificate", over_tls(&path, node(7, KEY, false), None));
-        let refused = check("stranger", "nothing", over_tls(&path, PeerIdentity::None, None));
+        let refused = check("stranger", "nothing", over_tls(&path, RemoteIdentity::None, None));
         let denied = [ErrorCode::TokenInvalid, ErrorCode::PermissionDenied];
         assert!(refused.is_none_or(|code| denied.contains(&code)), "{path}: {refused:?}");
     }
@@ -319,7 +319,7 @@ fn a_node_without_a_leader_answers_operators_reads_only() {
     store.set_leadership(Leadership::Follower { leader: None });
     let authorizer = authorizer(&store);
     for (path, columns) in table() {
-        let by_token = refusal(&authorizer, &over_tls(&path, PeerIdentity::None, Some(&tokens[&Role::Admin])));
+        let by_token = refusal(&authorizer, &over_tls(&path, RemoteIdentity::None, Some(&tokens[&Role::Admin])));
         assert_eq!(by_token.is_none(), columns["cut-off"], "{path}: {by_token:?}");
         let by_certificate = refusal(&authorizer, &over_tls(&path, operator("admin", KEY, u64::MAX), None));
         assert_eq!(by_certificate, by_token, "{path}");
@@ -330,7 +330,7 @@ fn a_node_without_a_leader_answers_operators_reads_only() {
     }
     store.set_leadership(Leadership::Follower { leader: Some(NodeId(9)) });
     let path = "/jaco.v1.Deploy/Apply";
-    assert_eq!(refusal(&authorizer, &over_tls(path, PeerIdentity::None, Some(&tokens[&Role::Admin]))), None);
+    assert_eq!(refusal(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&tokens[&Role::Admin]))), None);
 }
 
 /// A node that was cut off goes on naming the leader it last followed.
@@ -342,7 +342,7 @@ fn a_node_that_has_not_heard_of_a_majority_for_long_counts_as_one_without_a_lead
     store.set_leadership(Leadership::Follower { leader: Some(NodeId(9)) });
     let authorizer = Authorizer::with_clock(store.store.clone(), fake, store.clock);
     for (path, columns) in table() {
-        let by_token = refusal(&authorizer, &over_tls(&path, PeerIdentity::None, Some(&tokens[&Role::Admin])));
+        let by_token = refusal(&authorizer, &over_tls(&path, RemoteIdentity::None, Some(&tokens[&Role::Admin])));
         let may_be_new = path == "/jaco.v1.Cluster/Join";
         assert_eq!(by_token.is_none(), columns["cut-off"] && !may_be_new, "{path}: {by_token:?}");
         if columns["admin"] && by_token.is_some() {
@@ -439,7 +439,7 @@ fn each_fault_of_a_token_has_its_error_code() {
     let path = "/jaco.v1.Deploy/Status";
     let unknown = OperatorToken::generate().unwrap();
     assert_eq!(
-        refusal(&authorizer, &over_tls(path, PeerIdentity::None, Some(&unknown))),
+        refusal(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&unknown))),
         Some(ErrorCode::TokenInvalid)
     );
     for text in ["", "Bearer", "Bearer ", "Bearer xyz", "Basic YTpi", "bearer  00"] {
@@ -454,7 +454,7 @@ fn each_fault_of_a_token_has_its_error_code() {
             transaction.put(record);
         })
         .unwrap();
-    let by_token = over_tls(path, PeerIdentity::None, Some(&tokens[&Role::Viewer]));
+    let by_token = over_tls(path, RemoteIdentity::None, Some(&tokens[&Role::Viewer]));
     assert_eq!(refusal(&authorizer, &by_token), Some(ErrorCode::TokenRevoked));
     let by_certificate = over_tls(path, operator("viewer", KEY, u64::MAX), None);
     assert_eq!(refusal(&authorizer, &by_certificate), Some(ErrorCode::TokenRevoked));
@@ -509,11 +509,11 @@ fn handlers_receive_the_identity_of_the_caller() {
     let caller = |request| authorizer.authorize(&request).unwrap().caller;
     let Caller::Operator(local) = caller(over_socket("/jaco.v1.Deploy/Apply")) else { panic!("unknown") };
     assert!(&*local.name == "local" && local.local && local.allows_privileged);
-    let by_token = over_tls("/jaco.v1.Deploy/Apply", PeerIdentity::None, Some(&tokens[&Role::Deployer]));
+    let by_token = over_tls("/jaco.v1.Deploy/Apply", RemoteIdentity::None, Some(&tokens[&Role::Deployer]));
     let Caller::Operator(deployer) = caller(by_token) else { panic!("unknown") };
     assert_eq!((&*deployer.name, deployer.role, deployer.local), ("deployer", Role::Deployer, false));
     assert!(!deployer.allows_privileged);
-    assert_eq!(caller(over_tls("/jaco.v1.Cluster/Status", PeerIdentity::None, None)), Caller::Anonymous);
+    assert_eq!(caller(over_tls("/jaco.v1.Cluster/Status", RemoteIdentity::None, None)), Caller::Anonymous);
 }
 
 #[test]
@@ -523,10 +523,10 @@ fn without_a_cluster_operators_are_served_on_the_socket_only() {
     let path = "/jaco.v1.Deploy/Status";
     let token = OperatorToken::generate().unwrap();
     let uninitialized = Some(ErrorCode::ClusterUninitialized);
-    assert_eq!(refusal(&authorizer, &over_tls(path, PeerIdentity::None, Some(&token))), uninitialized);
+    assert_eq!(refusal(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&token))), uninitialized);
     assert_eq!(refusal(&authorizer, &over_tls(path, operator("admin", KEY, u64::MAX), None)), uninitialized);
     assert_eq!(refusal(&authorizer, &over_socket("/jaco.v1.Cluster/Init")), None);
-    assert_eq!(refusal(&authorizer, &over_tls("/jaco.v1.Cluster/Status", PeerIdentity::None, None)), None);
+    assert_eq!(refusal(&authorizer, &over_tls("/jaco.v1.Cluster/Status", RemoteIdentity::None, None)), None);
 }
 
 #[test]

@@ -13,8 +13,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::authorities::LiveAuthorities;
 use super::credential::{LiveCredential, Resolver};
-use super::peer::PeerIdentity;
 use super::refusal::Refusal;
+use super::remote::RemoteIdentity;
 use super::stream::TlsStream;
 use super::verify::{Admission, ClientVerifier};
 use super::{ALPN, ConfigError, Time, provider};
@@ -30,14 +30,14 @@ pub struct ServerOptions {
     pub credential: Arc<LiveCredential>,
     /// The clock by which certificates are checked.
     pub clock: Arc<dyn WallClock>,
-    /// A handshake that takes longer is given up, so that slow peers do not hold connections.
+    /// A handshake that takes longer is given up, so that slow remote ends do not hold connections.
     pub handshake_timeout: Duration,
 }
 
 /// Why a connection was not accepted. It is closed.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
-    /// The peer took too long.
+    /// The remote end took too long.
     #[error("the TLS handshake did not end within {after:?}")]
     Timeout {
         /// The limit.
@@ -46,10 +46,10 @@ pub enum AcceptError {
     /// The connection broke.
     #[error("the connection broke during the TLS handshake")]
     Io(#[source] io::Error),
-    /// The peer's certificate was refused.
+    /// The remote end's certificate was refused.
     #[error("the peer was refused: {0}")]
     Refused(Refusal),
-    /// The peer uses another protocol or another version of TLS, or sends garbage.
+    /// The remote end uses another protocol or another version of TLS, or sends garbage.
     #[error("the peer does not speak TLS 1.3 as expected: {reason}")]
     Protocol {
         /// The message of the TLS library.
@@ -67,7 +67,7 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// For the API port. A client certificate is optional; if there is one, it must belong to a node or an operator of this cluster. A
-    /// node's certificate may have expired up to [`super::EXPIRED_NODE_GRACE`] ago; the peer's identity then says that it has.
+    /// node's certificate may have expired up to [`super::EXPIRED_NODE_GRACE`] ago; the remote end's identity then says that it has.
     pub fn api(options: ServerOptions) -> Result<Acceptor, ConfigError> {
         Acceptor::new(options, Admission::Api)
     }
@@ -103,7 +103,7 @@ impl Acceptor {
         let (_, connection) = stream.get_ref();
         // The TLS library has refused clients that offer only other protocols than HTTP/2. Clients that offer none are accepted.
         let Some(der) = connection.peer_certificates().and_then(<[_]>::first) else {
-            return Ok(TlsStream::new(stream.into(), PeerIdentity::None, None));
+            return Ok(TlsStream::new(stream.into(), RemoteIdentity::None, None));
         };
         let unreadable = || AcceptError::Refused(Refusal::Unreadable { reason: "it names nobody".to_owned() });
         let leaf = Certificate::from_der(der).map_err(|_| unreadable())?;
@@ -113,9 +113,9 @@ impl Acceptor {
             // The handshake has just found the certificate valid. If it expired since, the connection must not count as expired.
             Admission::Nodes => now_ms.clamp(leaf.facts().not_before_ms, leaf.facts().not_after_ms),
         };
-        let peer = PeerIdentity::of(&leaf, checked_at).ok_or_else(unreadable)?;
+        let remote = RemoteIdentity::of(&leaf, checked_at).ok_or_else(unreadable)?;
         let signer = self.options.authorities.signer(&leaf).ok_or(AcceptError::Refused(Refusal::OtherAuthority))?;
-        Ok(TlsStream::new(stream.into(), peer, Some(signer)))
+        Ok(TlsStream::new(stream.into(), remote, Some(signer)))
     }
 }
 

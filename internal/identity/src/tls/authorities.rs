@@ -1,4 +1,4 @@
-//! Holds the authorities that peers are verified against. They can be replaced while connections are open.
+//! Holds the authorities that remote ends are verified against. They can be replaced while connections are open.
 
 use std::fmt;
 use std::sync::Arc;

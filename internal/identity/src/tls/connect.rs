@@ -15,8 +15,8 @@ use tokio_rustls::TlsConnector;
 
 use super::authorities::LiveAuthorities;
 use super::credential::{LiveCredential, Resolver};
-use super::peer::PeerIdentity;
 use super::refusal::Refusal;
+use super::remote::RemoteIdentity;
 use super::stream::TlsStream;
 use super::verify::{ClientRoot, ExpectedNode, ServerVerifier};
 use super::{ALPN, ConfigError, Time, provider};
@@ -54,7 +54,7 @@ pub struct ClientOptions {
 /// Why a connection was not made. Only messages of the handshake were sent.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The peer took too long.
+    /// The remote end took too long.
     #[error("the TLS handshake did not end within {after:?}")]
     Timeout {
         /// The limit.
@@ -172,9 +172,9 @@ impl Connector {
         let (leaf, rest) = chain.split_first().ok_or(ConnectError::Refused(Refusal::Missing))?;
         let unreadable = || ConnectError::Refused(Refusal::Unreadable { reason: "it names nobody".to_owned() });
         let leaf = Certificate::from_der(leaf).map_err(|_| unreadable())?;
-        let peer = PeerIdentity::of(&leaf, self.clock.now_ms()).ok_or_else(unreadable)?;
+        let remote = RemoteIdentity::of(&leaf, self.clock.now_ms()).ok_or_else(unreadable)?;
         let signer = self.root.signer(&leaf, rest).map_err(ConnectError::Refused)?;
-        Ok(TlsStream::new(stream.into(), peer, Some(signer)))
+        Ok(TlsStream::new(stream.into(), remote, Some(signer)))
     }
 }
 

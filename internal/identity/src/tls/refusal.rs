@@ -1,11 +1,11 @@
-//! Names the reasons for which a peer's certificate is refused.
+//! Names the reasons for which a remote end's certificate is refused.
 
 use jaco_types::NodeId;
 use rustls::{CertificateError as TlsCertificateError, Error, OtherError};
 
 use crate::hash::Fingerprint;
 
-/// Why a peer's certificate was refused.
+/// Why a remote end's certificate was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The chain does not contain the authority with the pinned fingerprint.

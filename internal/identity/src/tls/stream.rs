@@ -1,4 +1,4 @@
-//! Reads and writes a verified connection, until the authority of its peer is not trusted any more.
+//! Reads and writes a verified connection, until the authority of its remote end is not trusted any more.
 
 use std::io;
 use std::pin::Pin;
@@ -7,35 +7,39 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authorities::Root;
-use super::peer::PeerIdentity;
+use super::remote::RemoteIdentity;
 use crate::certificate::Certificate;
 
 /// A verified connection. Reads and writes are as cancel-safe as those of the underlying stream. Written bytes are sent by a flush.
 #[derive(Debug)]
 pub struct TlsStream<S> {
     stream: tokio_rustls::TlsStream<S>,
-    peer: PeerIdentity,
-    /// The authority that signed the peer's certificate, if it showed one.
+    remote: RemoteIdentity,
+    /// The authority that signed the remote end's certificate, if it showed one.
     signer: Option<Root>,
 }
 
 impl<S> TlsStream<S> {
-    pub(super) fn new(stream: tokio_rustls::TlsStream<S>, peer: PeerIdentity, signer: Option<Root>) -> TlsStream<S> {
-        TlsStream { stream, peer, signer }
+    pub(super) fn new(
+        stream: tokio_rustls::TlsStream<S>,
+        remote: RemoteIdentity,
+        signer: Option<Root>,
+    ) -> TlsStream<S> {
+        TlsStream { stream, remote, signer }
     }
 
-    /// The identity of the peer.
-    pub fn peer(&self) -> &PeerIdentity {
-        &self.peer
+    /// The identity of the remote end.
+    pub fn remote(&self) -> &RemoteIdentity {
+        &self.remote
     }
 
-    /// The authority that the peer was verified against; `None` for a client without a certificate. On a connection that
+    /// The authority that the remote end was verified against; `None` for a client without a certificate. On a connection that
     /// is pinned to a fingerprint, the server presented it, and a joining node stores it as `ca.crt`.
     pub fn authority(&self) -> Option<&Certificate> {
         self.signer.as_ref().map(|root| &root.certificate)
     }
 
-    /// Fails once the authority that the peer was verified against is not trusted any more.
+    /// Fails once the authority that the remote end was verified against is not trusted any more.
     fn check(&self) -> io::Result<()> {
         if self.signer.as_ref().is_none_or(Root::is_trusted) {
             return Ok(());

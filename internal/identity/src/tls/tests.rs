@@ -1,4 +1,4 @@
-//! Tests handshakes over a pipe in memory, between client and server and with hostile peers.
+//! Tests handshakes over a pipe in memory, between client and server and with hostile remote ends.
 
 mod handshake;
 mod hostile;

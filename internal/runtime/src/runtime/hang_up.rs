@@ -17,7 +17,7 @@ impl HangUp {
     }
 
     /// To be called when the command has ended, so that no signal is sent.
-    pub fn release(mut self) {
+    pub fn cancel(mut self) {
         self.process = None;
     }
 }

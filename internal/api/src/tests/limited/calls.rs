@@ -281,7 +281,7 @@ async fn commands_reach_no_foreign_service_or_volume_and_scrapers_no_page() {
     }
     let authorizer = crate::access::authorizer::Authorizer::new(server.store.store.clone(), server.fake.clone());
     for page in ["/metrics", "/discovery", "/metrics/replicas/blog-web-0"] {
-        let request = super::super::access::over_tls(page, jaco_identity::PeerIdentity::None, Some(&token));
+        let request = super::super::access::over_tls(page, jaco_identity::RemoteIdentity::None, Some(&token));
         assert_eq!(from_status(&authorizer.authorize(&request).unwrap_err()).code, ErrorCode::PermissionDenied);
     }
     server.end().await;

@@ -1,4 +1,4 @@
-//! Tests which peers are accepted on each port, and with which identity.
+//! Tests which remote ends are accepted on each port, and with which identity.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{Rig, TIMEOUT, connected, echo, handshake};
 use crate::fixture::{self, DAY_MS, INCARNATION, START_MS};
 use crate::tls::{
     AcceptError, Acceptor, ClientOptions, ConfigError, ConnectError, Connector, CredentialError, ExpectedNode,
-    LiveAuthorities, LiveCredential, PeerIdentity, Refusal, Trust,
+    LiveAuthorities, LiveCredential, Refusal, RemoteIdentity, Trust,
 };
 use crate::{Authority, Credential, Fingerprint, ServerOptions};
 
@@ -20,15 +20,15 @@ async fn each_side_knows_the_other_on_each_port() {
         let credential = rig.node(2, 30);
         let facts = credential.certificate().facts().clone();
         let (mut server, mut client) = connected(&acceptor, &rig.client(Some(credential))).await;
-        let expected = PeerIdentity::Node {
+        let expected = RemoteIdentity::Node {
             node_id: NodeId(2),
             public_key: facts.public_key,
             incarnation: INCARNATION,
             not_after_ms: START_MS + 30 * DAY_MS,
             expired: false,
         };
-        assert_eq!(server.peer(), &expected);
-        assert_eq!((client.peer().node_id(), server.peer().node_id()), (Some(NodeId(1)), Some(NodeId(2))));
+        assert_eq!(server.remote(), &expected);
+        assert_eq!((client.remote().node_id(), server.remote().node_id()), (Some(NodeId(1)), Some(NodeId(2))));
         assert_eq!(client.authority(), Some(rig.authority.certificate()));
         echo(&mut server, &mut client).await;
     }
@@ -40,16 +40,16 @@ async fn the_api_port_accepts_operators_and_clients_without_a_certificate() {
     let operator = rig.operator();
     let facts = operator.certificate().facts().clone();
     let (server, _client) = connected(&rig.api(), &rig.client(Some(operator))).await;
-    let expected = PeerIdentity::Operator {
+    let expected = RemoteIdentity::Operator {
         identity: OperatorName::new("ci").unwrap(),
         role: Role::Deployer,
         public_key: facts.public_key,
         serial: facts.serial,
         not_after_ms: facts.not_after_ms,
     };
-    assert_eq!(server.peer(), &expected);
+    assert_eq!(server.remote(), &expected);
     let (mut server, mut client) = connected(&rig.api(), &rig.client(None)).await;
-    assert_eq!(server.peer(), &PeerIdentity::None);
+    assert_eq!(server.remote(), &RemoteIdentity::None);
     echo(&mut server, &mut client).await;
 }
 
@@ -103,7 +103,7 @@ async fn only_the_expected_node_will_do() {
     let rig = Rig::new();
     let client = rig.client(Some(rig.node(2, 30)));
     let (_, right) = handshake(&rig.members(), &client, ExpectedNode::Only(NodeId(1))).await;
-    assert_eq!(right.unwrap().peer().node_id(), Some(NodeId(1)));
+    assert_eq!(right.unwrap().remote().node_id(), Some(NodeId(1)));
     let (server, wrong) = handshake(&rig.members(), &client, ExpectedNode::Only(NodeId(3))).await;
     let expected = Refusal::OtherNode { expected: NodeId(3), found: NodeId(1) };
     assert!(matches!(wrong, Err(ConnectError::Refused(found)) if found == expected));
@@ -123,15 +123,15 @@ async fn an_expired_node_is_accepted_on_the_api_port_only() {
     let rig = Rig::new();
     let end = START_MS + 30 * DAY_MS;
     let node = || Some(rig.node(2, 30));
-    let expired = |peer: &PeerIdentity| match peer {
-        PeerIdentity::Node { expired, .. } => *expired,
-        PeerIdentity::Operator { .. } | PeerIdentity::None => panic!("{peer:?}"),
+    let expired = |remote: &RemoteIdentity| match remote {
+        RemoteIdentity::Node { expired, .. } => *expired,
+        RemoteIdentity::Operator { .. } | RemoteIdentity::None => panic!("{remote:?}"),
     };
     for (now, is_expired) in [(end, false), (end + 1000, true), (end + 90 * DAY_MS, true)] {
         rig.clock.set(now);
         let (server, _client) = connected(&rig.api(), &rig.client(node())).await;
-        assert_eq!(expired(server.peer()), is_expired, "{now}");
-        assert_eq!(server.peer().node_id().is_none(), is_expired);
+        assert_eq!(expired(server.remote()), is_expired, "{now}");
+        assert_eq!(server.remote().node_id().is_none(), is_expired);
         if is_expired {
             assert_eq!(refused_by(&rig.members(), &rig.client(node())).await, Refusal::Expired);
         }
@@ -146,14 +146,14 @@ async fn an_expired_node_is_accepted_on_the_api_port_only() {
     assert_eq!(refused_by(&rig.api(), &rig.client(Some(foreign_node))).await, Refusal::OtherAuthority);
 }
 
-/// The handshake checks validity in whole seconds. The peer's identity holds for the whole connection, so it must do the same.
+/// The handshake checks validity in whole seconds. The remote end's identity holds for the whole connection, so it must do the same.
 #[tokio::test]
 async fn a_certificate_is_valid_throughout_its_last_second() {
     let rig = Rig::new();
     rig.clock.set(START_MS + 30 * DAY_MS + 999);
     for acceptor in [rig.api(), rig.members()] {
         let (server, _client) = connected(&acceptor, &rig.client(Some(rig.node(2, 30)))).await;
-        assert_eq!(server.peer().node_id(), Some(NodeId(2)));
+        assert_eq!(server.remote().node_id(), Some(NodeId(2)));
     }
 }
 
@@ -179,7 +179,7 @@ async fn a_pinned_client_takes_the_authority_from_the_server() {
     let client = rig.trusting(Trust::Pinned(rig.authority.fingerprint()), None);
     let (mut server, mut stream) = connected(&rig.api(), &client).await;
     assert_eq!(stream.authority(), Some(rig.authority.certificate()));
-    assert_eq!(stream.peer().node_id(), Some(NodeId(1)));
+    assert_eq!(stream.remote().node_id(), Some(NodeId(1)));
     echo(&mut server, &mut stream).await;
 }
 
@@ -231,18 +231,18 @@ async fn a_renewal_is_seen_by_the_next_handshake_and_by_no_open_connection() {
     .unwrap();
     let (mut server, mut client) = connected(&acceptor, &connector).await;
     echo(&mut server, &mut client).await;
-    let key = |peer: &PeerIdentity| match peer {
-        PeerIdentity::Node { public_key, .. } => *public_key,
-        PeerIdentity::Operator { .. } | PeerIdentity::None => panic!("{peer:?}"),
+    let key = |remote: &RemoteIdentity| match remote {
+        RemoteIdentity::Node { public_key, .. } => *public_key,
+        RemoteIdentity::Operator { .. } | RemoteIdentity::None => panic!("{remote:?}"),
     };
-    let before = (key(server.peer()), key(client.peer()));
+    let before = (key(server.remote()), key(client.remote()));
     live.replace(rig.node(2, 60));
     rig.server.replace(rig.node(1, 60));
     echo(&mut server, &mut client).await;
-    assert_eq!((key(server.peer()), key(client.peer())), before);
+    assert_eq!((key(server.remote()), key(client.remote())), before);
 
     let (mut new_server, mut new_client) = connected(&acceptor, &connector).await;
-    let after = (key(new_server.peer()), key(new_client.peer()));
+    let after = (key(new_server.remote()), key(new_client.remote()));
     assert_eq!(after.0, live.current().certificate().facts().public_key);
     assert_eq!(after.1, rig.server.current().certificate().facts().public_key);
     assert!(after.0 != before.0 && after.1 != before.1);
@@ -264,7 +264,7 @@ async fn certificates_and_keys_that_do_not_belong_together_are_refused() {
 
 /// Both authorities are trusted while a cluster replaces its authority. Connections of the old one end when it is dropped.
 #[tokio::test]
-async fn connections_end_when_the_authority_of_their_peer_is_replaced() {
+async fn connections_end_when_the_authority_of_their_remote_end_is_replaced() {
     let rig = Rig::new();
     let next = fixture::authority();
     let (old, new) = (rig.authority.certificate().clone(), next.certificate().clone());

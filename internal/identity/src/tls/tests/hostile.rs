@@ -1,4 +1,4 @@
-//! Tests peers that use another protocol, send too slowly, or send nothing.
+//! Tests remote ends that use another protocol, send too slowly, or send nothing.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -167,7 +167,7 @@ async fn another_protocol_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_peer_is_given_up() {
+async fn a_silent_client_is_given_up() {
     let rig = Rig::new();
     let (near, far) = tokio::io::duplex(1024);
     let accepted = rig.members().accept(far).await;

@@ -1,4 +1,4 @@
-//! Identifies the peer of a verified connection: a node, an operator, or a client without a certificate.
+//! Identifies the remote end of a verified connection: a node, an operator, or a client without a certificate.
 
 use jaco_types::{NodeId, OperatorName, Role};
 
@@ -9,7 +9,7 @@ use crate::subject::Subject;
 /// The holder of the certificate that was verified in the handshake. The node may have been removed, or the operator revoked: the caller
 /// must look that up in the store, and compare `not_after_ms` with the clock while the connection is open.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum PeerIdentity {
+pub enum RemoteIdentity {
     /// A node.
     Node {
         /// Its id.
@@ -36,26 +36,26 @@ pub enum PeerIdentity {
         /// End of its certificate, milliseconds since the Unix epoch.
         not_after_ms: u64,
     },
-    /// The peer showed no certificate.
+    /// The remote end showed no certificate.
     None,
 }
 
-impl PeerIdentity {
+impl RemoteIdentity {
     /// The holder of a verified certificate. `None` for an authority, which never makes connections.
-    pub(super) fn of(certificate: &Certificate, now_ms: u64) -> Option<PeerIdentity> {
+    pub(super) fn of(certificate: &Certificate, now_ms: u64) -> Option<RemoteIdentity> {
         let facts = certificate.facts();
         // In whole seconds, as in the handshake: the result holds for the whole connection and must not differ.
         let now = now_ms / 1000;
         match &facts.subject {
             Subject::Authority { .. } => None,
-            Subject::Node { node_id, incarnation, .. } => Some(PeerIdentity::Node {
+            Subject::Node { node_id, incarnation, .. } => Some(RemoteIdentity::Node {
                 node_id: *node_id,
                 public_key: facts.public_key,
                 incarnation: *incarnation,
                 not_after_ms: facts.not_after_ms,
                 expired: now > facts.not_after_ms / 1000 || now < facts.not_before_ms / 1000,
             }),
-            Subject::Operator { identity, role, .. } => Some(PeerIdentity::Operator {
+            Subject::Operator { identity, role, .. } => Some(RemoteIdentity::Operator {
                 identity: identity.clone(),
                 role: *role,
                 public_key: facts.public_key,
@@ -65,11 +65,11 @@ impl PeerIdentity {
         }
     }
 
-    /// The id of the peer, if it is a node whose certificate was valid at the handshake.
+    /// The id of the remote end, if it is a node whose certificate was valid at the handshake.
     pub fn node_id(&self) -> Option<NodeId> {
         match self {
-            PeerIdentity::Node { node_id, expired: false, .. } => Some(*node_id),
-            PeerIdentity::Node { expired: true, .. } | PeerIdentity::Operator { .. } | PeerIdentity::None => None,
+            RemoteIdentity::Node { node_id, expired: false, .. } => Some(*node_id),
+            RemoteIdentity::Node { expired: true, .. } | RemoteIdentity::Operator { .. } | RemoteIdentity::None => None,
         }
     }
 }
