@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -32,8 +32,8 @@ pub(crate) struct Installation<'a> {
 pub(crate) enum Installed {
     /// The daemon runs them, or is stopped.
     InUse,
-    /// Another version runs, or the daemon does not answer. An earlier upgrade may have been cut off before the end of its probation,
-    /// and its `.prev` files are then the way back.
+    /// Another version runs, or the daemon does not answer, or it has failed. An earlier upgrade may have been cut off before the end of
+    /// its probation, and its `.prev` files are then the way back.
     Unproven,
 }
 
@@ -63,7 +63,12 @@ impl<'a> Installation<'a> {
         installed: Installed,
         programs: &impl Programs,
     ) -> Result<(), InstallationError> {
+        if self.was_cut_off_between_renames() {
+            self.go_back().map_err(InstallationError::Preparation)?;
+        }
         let mut staged = self.stage(tarball).map_err(InstallationError::Preparation)?;
+        // The daemon's files tell a later upgrade how far this one has got.
+        staged.put_last("jacod");
         if let Err(cause) = ask(programs, &staged_path(&self.layout.daemon()), "config").await {
             return Err(InstallationError::Unfit { version: version.to_owned(), cause });
         }
@@ -75,12 +80,18 @@ impl<'a> Installation<'a> {
                 .try_for_each(|place| keep_previous(place))
                 .map_err(InstallationError::Preparation)?;
         }
-        // The daemon's version tells a later upgrade whether this one got to its end.
-        staged.put_last("jacod");
         if let Err(cause) = staged.put_in_place() {
             return Err(InstallationError::Replacement { cause, way_back: self.go_back() });
         }
         Ok(())
+    }
+
+    /// Whether files of two releases may be in place, which must not become the way back.
+    fn was_cut_off_between_renames(&self) -> bool {
+        let daemon = self.layout.daemon();
+        let awaits_rename = staged_path(&daemon).exists();
+        let way_back_is_whole = is_same_file(&daemon, &previous_path(&daemon));
+        awaits_rename && way_back_is_whole
     }
 
     fn stage(&self, tarball: &VerifiedFile) -> io::Result<Staged> {
@@ -128,6 +139,11 @@ async fn ask(programs: &impl Programs, daemon: &Path, argument: &str) -> io::Res
 
 fn previous_path(place: &Path) -> PathBuf {
     place.with_added_extension("prev")
+}
+
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let (Ok(one), Ok(other)) = (fs::metadata(one), fs::metadata(other)) else { return false };
+    one.dev() == other.dev() && one.ino() == other.ino()
 }
 
 /// The directory also has the units of other software.

@@ -37,8 +37,8 @@
 //!   is stopped or silent, if its cluster has no turns, with `--force` when the cluster cannot answer, or when a package has waited
 //!   in vain.
 //! - The previous programs and units stay as hard links with the ending `.prev`, so going back copies nothing to a disk that may be
-//!   full. While the daemon is silent, or runs another version than the installed one, existing `.prev` files stay. Otherwise the way
-//!   back would lead to untried programs.
+//!   full. While the daemon is silent, has failed, or runs another version than the installed one, existing `.prev` files stay.
+//!   Otherwise the way back would lead to untried programs.
 //! - From the first written file on, Ctrl-C, SIGTERM and a lost terminal are ignored. Otherwise untried programs would stay.
 //!
 //! # If the process is killed, or the power fails
@@ -46,7 +46,7 @@
 //! | when | what is left | the next upgrade to that release |
 //! |---|---|---|
 //! | before the first rename | the old programs, and perhaps `.new` files | overwrites the `.new` files |
-//! | between two renames | some new files, and the old `jacod`, which is renamed last | installs again; the mixed files become the way back |
+//! | between two renames | some new files, and the old `jacod`, which is renamed last | brings the `.prev` files back, and installs again |
 //! | before the restart | new programs; without a reboot the old daemon runs on | keeps the `.prev` files, installs again, and restarts |
 //! | in the probation | new programs; nothing goes back by itself | does nothing if the new daemon answers; else as in the row above |
 //!

@@ -118,6 +118,8 @@ struct Upgrader<'a, M> {
 enum Before {
     /// systemd does not run it.
     Stopped,
+    /// It has ended with a fault, and systemd has given it up.
+    Failed,
     /// systemd runs it, or tries to, but it does not answer.
     Silent,
     Answering(DaemonStatus),
@@ -126,8 +128,10 @@ enum Before {
 impl Before {
     async fn find(machine: &impl Machine) -> Before {
         // A question to a stopped daemon would start it.
-        if !matches!(machine.unit_property("ActiveState").await.as_str(), "active" | "activating") {
-            return Before::Stopped;
+        match machine.unit_property("ActiveState").await.as_str() {
+            "active" | "activating" => {}
+            "failed" => return Before::Failed,
+            _ => return Before::Stopped,
         }
         match DaemonStatus::ask_patiently(machine).await {
             Ok(daemon) => Before::Answering(daemon),
@@ -142,12 +146,12 @@ impl Before {
     fn status(&self) -> Option<&DaemonStatus> {
         match self {
             Before::Answering(daemon) => Some(daemon),
-            Before::Stopped | Before::Silent => None,
+            Before::Stopped | Before::Failed | Before::Silent => None,
         }
     }
 
     fn is_stopped(&self) -> bool {
-        matches!(self, Before::Stopped)
+        matches!(self, Before::Stopped | Before::Failed)
     }
 
     fn feature_level(&self) -> Option<u32> {
@@ -166,7 +170,7 @@ impl Before {
         match self {
             Before::Stopped => Installed::InUse,
             Before::Answering(daemon) if daemon.version == installed_version => Installed::InUse,
-            Before::Answering(_) | Before::Silent => Installed::Unproven,
+            Before::Answering(_) | Before::Failed | Before::Silent => Installed::Unproven,
         }
     }
 }

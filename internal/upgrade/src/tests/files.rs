@@ -144,6 +144,30 @@ async fn an_upgrade_that_was_cut_off_before_its_restart_keeps_its_way_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_upgrade_that_was_cut_off_between_two_renames_keeps_its_way_back() {
+    let node = Node::new();
+    for file in ["bin/jacod", "bin/jaco", "units/jaco.service"] {
+        fs::hard_link(node.path(file), node.path(&format!("{file}.prev"))).unwrap();
+    }
+    fs::remove_file(node.path("bin/jaco")).unwrap();
+    node.write("bin/jaco", NEW);
+    node.write("bin/jacod.new", "0.2.1 fails");
+
+    let error = node.install(&PLAIN, &Server::with_daemon("fails")).await.unwrap_err();
+    assert_eq!(error.details["rolled_back"], "true");
+    assert_eq!([node.read("bin/jaco"), node.read("bin/jacod")], [OLD, "0.2.0 works"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn programs_whose_unit_has_failed_do_not_replace_the_way_back() {
+    let node = Node::with_daemon("exits");
+    tokio::time::advance(std::time::Duration::from_secs(10)).await;
+    node.write("bin/jacod.prev", "0.1.0 works");
+    assert_eq!(node.install(&PLAIN, &Server::good()).await, not_restarted(OLD, NEW));
+    assert_eq!(node.read("bin/jacod.prev"), "0.1.0 works");
+}
+
+#[tokio::test(start_paused = true)]
 async fn programs_whose_daemon_is_silent_become_the_way_back_only_if_there_is_no_other() {
     let node = Node::with_daemon("mute");
     assert_eq!(node.install(&PLAIN, &Server::good()).await, restarted(OLD, NEW));
