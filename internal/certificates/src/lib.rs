@@ -29,11 +29,13 @@
 //! 5. *Failed.* The record gets the reason, and the time of the next attempt. The certificate in use stays.
 //!
 //! At Let's Encrypt a new name goes through these steps on staging first, where a mistake in DNS uses up no limit of production. That
-//! certificate is thrown away. Staging also ends with the third failed validation, or with any fault of staging itself.
+//! certificate is thrown away. Wildcards skip staging, as all names do with `acme_skip_staging`.
+//! Staging also ends with the third failed validation, or with any fault of staging itself.
 //!
 //! The pause after a failure grows from 15 minutes to an hour, and after 24 failures on to a day. It is at most a twelfth of the life
 //! of a certificate that is still valid. New settings and `jaco certificate retry` end the pause, but not a wait that the CA has asked
-//! for. Such a wait counts for a week at most if it is a rate limit, and otherwise for an hour.
+//! for. Such a wait counts for a week at most if it is a rate limit, and otherwise for an hour. On staging the pause is 5 minutes.
+//! For the first five failures a busy CA may name the pause, from 5 s to an hour.
 //!
 //! # Invariants
 //!

@@ -1,7 +1,8 @@
 //! Keeps the mesh: the WireGuard tunnels between all nodes, which end in the device `jaco0`, and the routes into it.
 //!
-//! Packets between containers on different nodes travel through it, and so do those from an ingress to another node's replicas. Raft
-//! and the API do not, so a broken mesh never keeps the cluster from deciding or from reporting. Each node has a tunnel to each peer;
+//! Packets between containers on different nodes travel through it, and so do those from an ingress to another node's replicas, and
+//! the connections to another node's sandboxes. Raft and the API do not,
+//! so a broken mesh never keeps the cluster from deciding or from reporting. Each node has a tunnel to each peer;
 //! no node relays for another.
 //!
 //! ```text
@@ -34,6 +35,7 @@
 //!
 //! - A packet for another node leaves encrypted or not at all. Behind the routes into the device lie `unreachable` routes for all
 //!   ranges of the cluster, which are set also when the device fails. Without them the packet would follow the default route in clear.
+//!   The exception is a range that the host routes elsewhere, see below.
 //! - The device is set up only while the firewall is in force, and is deleted when the table cannot be written. Otherwise containers of
 //!   any scope on another node could reach those of this node.
 //! - A range belongs to one peer: a block is taken by a transaction that fails if another node was faster. With two owners, a node
@@ -42,6 +44,7 @@
 //!   that part are not routed into the device. Otherwise the node would lose a part of its LAN.
 //! - The private key stays in its file on the node. The store and its backups have only the public half.
 //! - Setting up waits for neither the leader nor the engine. So a node that starts without a majority still reaches its peers.
+//!   But jacod first checks the node's disk: a node that was put back must catch up, and one with a new address needs an answer.
 //! - Known peers keep their tunnels when the configuration changes. Otherwise every join would interrupt all traffic for a handshake.
 //!   Only a tun device begins anew, when the first peer with an IPv6 address comes or the last one goes.
 //!

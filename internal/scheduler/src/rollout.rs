@@ -12,7 +12,7 @@
 //!
 //! 1. **The scheduler** on the leader sets the pace. It gives a batch of `parallelism` serving replicas the new spec, a new
 //!    generation and a [`Trial`](jaco_types::Trial). The next batch follows when no trial is open and `delay` has passed. A replica
-//!    that does not serve is replaced at once, as that takes nothing away.
+//!    that does not serve is replaced at once, as that takes nothing away. Neither happens during a pause or a migration.
 //! 2. **The runtime** of the replica's node judges the trial (`plan/trial.rs` of `jaco-runtime`). The new container must become healthy,
 //!    serve for `monitor` and, without a health check, accept connections on the ports of its routes. Until then the replica's
 //!    observation says that the trial is open or has failed. With `start-first` the old container serves until the trial has passed.
@@ -33,12 +33,13 @@
 //! ```
 //!
 //! - A *failure* is a share of failed trials above `max_failure_ratio`, a new port that no node can open, or a route above its
-//!   `max_5xx`. `failure_action` chooses between abort, pause and going on. A failed `pre_deploy` job aborts too, and so does a changed
-//!   dependency that cannot start, for the rollouts with `rollback` that wait.
+//!   `max_5xx`. `failure_action` chooses between abort, pause and going on. A failed `pre_deploy` job aborts whatever
+//!   `failure_action` says. A changed dependency that cannot start aborts the waiting rollouts that have `rollback`.
 //! - With `rollback` a failure aborts only if the service worked before, and there is a baseline other than the active revision.
 //!   Otherwise the rollout stays in progress: the failed replicas go on trying, and no further batch begins.
 //! - An operator can pause and resume. An abort that is due but not allowed, or whose routes, ports or names another deployment has
-//!   taken, becomes a pause. During a pause a replica that must move keeps its spec, and a new one without data gets the baseline's.
+//!   taken, becomes a pause. After a failed `pre_deploy` job nothing is paused: the changed services go on waiting.
+//! - During a pause a replica that must move keeps its spec, and a new one without data gets the baseline's.
 //! - A rollout *holds* while a replica is down for another reason, such as a lost node that it cannot leave.
 //! - An apply begins open rollouts anew. A command that leaves a service's containers as they are carries its rollout over. An abort
 //!   returns the whole deployment, so it also undoes a `jaco scale` that came during the changeover.
@@ -63,13 +64,14 @@
 //!
 //! ## Crashes
 //!
-//! - *The leader.* Each pass decides from the view alone, and even the beginning of a `delay` is in the record. So the next leader goes on
+//! - *The leader.* All progress is in the store, even the beginning of a `delay`. So the next leader goes on
 //!   where this one was. Each transaction checks the term and the deployment's record, so a step that was planned before a pause, an
 //!   abort or an apply cannot be committed after it. Of a pass that needs several transactions only some may be committed; such a pass
 //!   never moves the baseline, and the next one does the rest.
 //! - *The daemon of a node.* It finds the old and the new container by their names and labels, and takes the failures so far from the
 //!   committed observation. The trial is in the desired replica, so it is judged again.
-//! - *A whole node.* Its replicas start elsewhere if they may, with the new spec unless the rollout is paused. For the others it holds.
+//! - *A whole node.* Its replicas start elsewhere if they may, with the new spec unless the rollout is paused or waits for a
+//!   migration. For the others it holds.
 //!
 //! ## Files
 //!

@@ -10,8 +10,9 @@
 //!   a volume on one node. It is *valid* or *older*, may be *written*, and names the replicas whose data it is. The
 //!   scheduler places a replica at its valid copy. The runtime checks the record again before each start, because a
 //!   move may have overtaken the scheduler's plan.
-//! - The **ledger** is the runtime's file beside a volume. It says what is on this disk, also when the node's view of
-//!   the store is old. It names the project files that were unpacked there, and has one of four phases:
+//! - The **ledger** is a file that the runtime keeps for each volume. It says what is on this disk, also when the
+//!   node's view of the store is old.
+//!   It names the project files that were unpacked there, and has one of four phases:
 //!
 //!   ```text
 //!   New        no container has run on it, so its content may be replaced
@@ -58,14 +59,17 @@
 //! - The commit comes after the new node has everything on its disk. Otherwise a power cut there would lose data.
 //! - The hold lasts from before the last round until it is certain whether the commit has happened. A write to the old
 //!   copy in that time would be lost. So step 7 goes on when the client has gone, unlike the steps before it.
-//! - One command at a time has a volume open, so no restore or removal comes between the steps.
+//! - One command at a time has a volume open. So no restore or removal comes between the steps on the old node, or
+//!   before the end of step 6 on the new one.
 //!
 //! # When a move is cut off
 //!
 //! - Before step 7, by the client, the network or the death of either daemon: the old copy is still the valid one. The
-//!   hold ends, and the services go on with that copy. The next move empties what has arrived on the new node.
+//!   hold ends, and the services go on with that copy. The new node's runtime empties a volume that is still
+//!   `Receiving`. One that has its ledger from step 6 stays until the next move or a removal.
 //! - In step 7, without an answer to the commit: the transaction may still arrive. The old node keeps the hold, and
-//!   proposes a second transaction that excludes the first. It returns when the store has one of the two.
+//!   proposes a second transaction that excludes the first. It returns when the store has one of the two. If its store
+//!   stops or the node is removed first, it returns without knowing, and the phase `Moved` guards the old copy.
 //! - In step 6 or 7, by the death of the old daemon: the hold is gone, and the next daemon's view may lack the commit.
 //!   The phase `Moved` makes it ask a leader before it starts a container on the old copy.
 //!
