@@ -5,7 +5,6 @@ bucket=(https://s3.example.com "http://${outside:?}:8333")
 
 a_database_with_backups() {
     cp "${repository:?}/tests/backups/s3.env" .
-    page docs/guides/backup.md
     soon curl -sS "http://$outside:8333"
     echo DB_PASSWORD=sesame >.env
     page docs/guides/database.md
@@ -16,10 +15,10 @@ volumes: {db: {}, cache: {}}' >compose.yaml
 
     page docs/guides/backup.md
     follow 'jaco backup init' "${bucket[@]}"
-    follow 'for the whole cluster'
-    says 'Europe/Berlin' jaco backup status
+    # A scheduled backup would refuse those of the guides, or save the database without its table.
+    jaco backup set --off --verify off
     page docs/guides/database.md
-    follow 'jaco backup now shop'
+    follow 'jaco backup now shop' '--every 15m' --off
 }
 
 a_table_was_dropped() {
@@ -71,6 +70,10 @@ one_server_is_lost() {
     follow 'jaco cluster rotate-key'
     follow 'lists what ends' 'remove host3' "remove --force $1" 'jaco cluster rotate-ca  ' "refuses --yes jaco cluster rotate-ca"
     lacks "$1" jaco node list
+
+    page docs/guides/backup.md
+    follow 'for the whole cluster'
+    says 'Europe/Berlin*/15' jaco backup status
 }
 
 what_other_suites_run() {

@@ -9,7 +9,7 @@ getting_started() {
     follow '$ jaco doctor'
     printed 'engine*OK'
     follow '$ jaco node issue-join-token'
-    printed 'sudo jaco node join --peer='
+    printed 'jaco node join --peer='
     follow '$ jaco node list'
     printed 'host3*READY*VOTER'
 

@@ -49,10 +49,13 @@ changing_a_password() {
 ci_and_previews() {
     local fingerprint
     write_the_shop
+    # The lab has no registry, and a limited token may run the own images of nodes only once an admin has applied them.
+    sed -i 's/^    image: .*/&\n    pull_policy: never/' compose.yaml
     fingerprint=$(openssl x509 -in /var/lib/jaco/node/ca.crt -outform der | sha256sum | cut -c 1-64)
     as_job() { export JACO_SERVER=${node2:?}:7000 JACO_CA_FINGERPRINT=$fingerprint JACO_TOKEN=$1; }
     as_operator() { unset JACO_SERVER JACO_CA_FINGERPRINT JACO_TOKEN; }
 
+    apply
     page docs/guides/deploying-from-ci.md
     follow 'jaco token issue'
     as_job "$(grep -E '^[0-9a-f]{64}$' "${said:?}")"

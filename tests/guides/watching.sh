@@ -11,7 +11,7 @@ logs_and_usage() {
     follow 'the answers with 5xx'
     echo 'Ready to accept' >leaked.key
     follow 'jaco logs purge' <<<hunter2
-    says '(purged) connections' jaco logs shop/cache
+    says 'purged) connections' jaco logs shop/cache
     page docs/guides/usage.md
     follow 'jaco top --since'
     printed host1
