@@ -130,6 +130,8 @@ fn a_sandbox_reaches_its_egress_and_nothing_that_is_closed() {
 fn a_sandbox_cannot_fill_the_table_of_connections() {
     let open = egress(true, &[]);
     let Some(mut scene) = Scene::new("a_sandbox_cannot_fill_the_table_of_connections", &open, &[&open]) else { return };
+    // In an emulator a flood takes about as long as the kernel keeps its entries.
+    scene.node.shell("echo 3600 >/proc/sys/net/netfilter/nf_conntrack_udp_timeout");
     // A flow whose first packets wait for the neighbours' addresses could be lost.
     assert_eq!(scene.reached(&["203.0.113.9:80"]).len(), 1);
     let entries = scene.entries_after_flood(OWN, 1..=10_000);
