@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jaco_e2e::{Case, Shared, cases, eventually, skip};
+use jaco_lab::JacodOptions;
 
 use crate::projects;
 use crate::support::cluster::options;
@@ -197,18 +198,25 @@ fn ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lin
     let (lab, folder) = (&fixture.0.lab, fixture.0.folder("watched"));
     let (server, folder) = (lab.host(1).address(), folder.display());
     let steps = |steps: &str| fixture.0.script(1, "watched", &format!("server={server}; . ./steps.sh; {steps}"));
-    let restart = |options| {
-        lab.host(1).jacod().kill9().and_then(|()| lab.host(1).start_jacod(&options)).and_then(|_| fixture.0.settled())
+    let restart = |number: usize, options: &JacodOptions| {
+        lab.host(number).jacod().kill9()?;
+        lab.host(number).start_jacod(options)?;
+        fixture.0.settled()
     };
     fixture.0.script(1, "watched", &format!("cp -r '{SOURCES}/watched/.' ."))?;
     let _servers = lab.host(1).spawn(&["sh", "-ec", &format!("cd '{folder}'; exec ./serve {server} {WATCHERS}")])?;
     let url = format!("https://{server}:9428/insert/opentelemetry/v1/logs");
-    restart(options().set(
+    let exporting = options().set(
         "log_export",
         &format!("{{url: '{url}', headers_file: /etc/jaco/log-headers, ca_file: /etc/jaco/log-ca.pem}}"),
-    ))?;
+    );
+    restart(1, &exporting)?;
     let watched = || {
-        steps("add_targets; deploy_and_serve; logs_wait_for_the_right_password; the_history_has_everything")?;
+        steps("add_targets; deploy")?;
+        // A daemon that has measured the volumes of earlier cases pauses 500 times as long as that took. A new one has no pause.
+        restart(3, &options())?;
+        restart(1, &exporting)?;
+        steps("serve_a_request; logs_wait_for_the_right_password; the_history_has_everything")?;
         lab.host(3).kill()?;
         let told = steps("the_death_is_told_once");
         fixture.0.boot(3)?;
@@ -216,6 +224,6 @@ fn ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lin
     };
     let watched = watched();
     steps("for target in $(jaco alert list -q); do jaco alert remove $target; done")?;
-    restart(options())?;
+    restart(1, &options())?;
     watched
 }

@@ -37,8 +37,11 @@ add_targets() {
     lacks word jaco alert list -o json
 }
 
-deploy_and_serve() {
+deploy() {
     for release in 1 2; do apply -e "RELEASE=$release" --quiet; done
+}
+
+serve_a_request() {
     says 'Autoscaling:*watched/web has 1 replica (autoscale 1 to 1, cpu 70 %)' jaco status watched
     says 'Its service has 1 replica' jaco explain watched/web
     curl -fsS -o /dev/null -H 'Host: watched.test' 'http://127.0.0.1/?first-request'
