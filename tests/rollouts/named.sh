@@ -12,11 +12,11 @@ while kill -0 $! 2>/dev/null; do visit >/dev/null; sleep 0.05; done
 wait $!
 soon says port8081 visit
 
-# The route stays with the old service while a renamed one fails.
+# The route stays with the old service while a renamed one runs without listening, and then fails.
 web ''
 settings "$route"
 apply
-echo "services: {app: {$image, command: ['false']}}" >compose.yml
+echo "services: {app: {$image, command: [sh, -c, 'sleep 2; false'], deploy: {update_config: {monitor: 20s}}}}" >compose.yml
 settings "${route/service: web/service: app}"
 exits 9 'active again' apply &
 while kill -0 $! 2>/dev/null; do visit >/dev/null; sleep 0.05; done

@@ -37,6 +37,8 @@ struct Candidate {
     remote: Option<NodeId>,
     /// Whether the leader does not hear its node.
     is_doubtful: bool,
+    /// Whether it is a new container that has not passed its trial.
+    is_on_trial: bool,
     /// The revision that it runs.
     revision: u64,
 }
@@ -48,6 +50,20 @@ struct Destination<'a> {
     port: u16,
     /// The revisions whose containers listen on another port, each with that port.
     other_ports: BTreeMap<u64, u16>,
+}
+
+/// Who gets the requests of a route, or the connections of a published port.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Recipients<'a> {
+    destination: Destination<'a>,
+    /// The service that had them in the baseline, as long as it shares them with the destination.
+    predecessor: Option<Destination<'a>>,
+}
+
+impl<'a> From<Destination<'a>> for Recipients<'a> {
+    fn from(destination: Destination<'a>) -> Self {
+        Recipients { destination, predecessor: None }
+    }
 }
 
 /// Builds the table of the node `own`. The upstreams of a service are its [serving](ReplicaObserved::serving) containers, on this node
@@ -63,12 +79,16 @@ pub fn render(view: &View, own: NodeId) -> Table {
         .collect();
     table.dashboard = view.dashboard_domain().map(ToString::to_string);
     let mut positions = BTreeMap::new();
-    let mut backend = |table: &mut Table, destination| -> usize {
-        *positions.entry(destination).or_insert_with_key(|destination: &Destination<'_>| {
-            let Destination { key, port, .. } = *destination;
+    let mut backend = |table: &mut Table, recipients| -> usize {
+        *positions.entry(recipients).or_insert_with_key(|recipients: &Recipients<'_>| {
+            let Destination { key, port, .. } = recipients.destination;
             let may_sleep = may_sleep(view, key);
             let protocol = protocol_of(view.active_spec(key.0), key.1, port).unwrap_or_default();
-            let endpoints = candidates.get(&key).map(|found| endpoints(view, found, destination, protocol));
+            let destinations = [&recipients.destination].into_iter().chain(&recipients.predecessor);
+            let endpoints = destinations.flat_map(|destination| {
+                let found = candidates.get(&destination.key).map(Vec::as_slice).unwrap_or_default();
+                endpoints(view, found, destination, protocol)
+            });
             table.backends.push(Backend {
                 deployment: key.0.clone(),
                 service: key.1.clone(),
@@ -77,7 +97,7 @@ pub fn render(view: &View, own: NodeId) -> Table {
                 may_sleep,
                 is_gateway: view.active_spec(key.0).is_some_and(|spec| spec.is_sandbox_template(key.1)),
                 is_starting: (may_sleep || starting.contains(&key)) && !candidates.contains_key(&key),
-                endpoints: endpoints.unwrap_or_default(),
+                endpoints: endpoints.collect(),
             });
             table.backends.len() - 1
         })
@@ -85,13 +105,13 @@ pub fn render(view: &View, own: NodeId) -> Table {
     for route in view.list::<Route>() {
         let auth_backend = route.options.forward_auth.as_ref().map(|auth| {
             let key = (&route.deployment, &auth.service);
-            backend(&mut table, Destination { key, port: auth.port, other_ports: BTreeMap::new() })
+            backend(&mut table, Destination { key, port: auth.port, other_ports: BTreeMap::new() }.into())
         });
-        let destination = destination(view, &candidates, (&route.deployment, &route.service), route.port, |spec| {
+        let recipients = recipients(view, &candidates, (&route.deployment, &route.service), route.port, |spec| {
             let same = spec.routes.iter().find(|old| (&old.domain, &old.path) == (&route.domain, &route.path))?;
             Some((&same.service, same.port))
         });
-        let backend = backend(&mut table, destination);
+        let backend = backend(&mut table, recipients);
         table.routes.push(RouteRule {
             domain: route.domain.as_str().to_owned(),
             path: route.path.clone(),
@@ -104,14 +124,14 @@ pub fn render(view: &View, own: NodeId) -> Table {
         });
     }
     for port in view.list::<PortRoute>() {
-        let destination = destination(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
+        let recipients = recipients(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
             let mut published =
                 spec.services.iter().flat_map(|(name, service)| service.ports.iter().map(move |old| (name, old)));
             let (name, same) =
                 published.find(|(_, old)| (old.protocol, old.host_port) == (port.protocol, port.host_port))?;
             Some((name, same.target))
         });
-        let backend = backend(&mut table, destination);
+        let backend = backend(&mut table, recipients);
         table.ports.push(PortRule { protocol: port.protocol, host_port: port.host_port, backend });
     }
     table
@@ -144,6 +164,7 @@ fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidat
                 address: first.address,
                 remote,
                 is_doubtful: state == Some(NodeState::Unreachable),
+                is_on_trial: is_current && observed.trial.is_some(),
                 revision: if is_current {
                     desired.revision
                 } else {
@@ -155,31 +176,37 @@ fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidat
     found
 }
 
-/// The destination of a route or a published port that leads to `key` and `port` in the active revision. `target_in` finds its service
+/// The recipients of a route or a published port that leads to `key` and `port` in the active revision. `target_in` finds its service
 /// and port in another revision.
 ///
-/// A service that hands a route or a published port to another keeps it until that one runs.
-fn destination<'a>(
+/// A service that hands a route or a published port to another keeps it until that one runs. Then both share it until a container of the
+/// successor has passed its trial, so that the predecessor takes over the requests which the successor refuses.
+fn recipients<'a>(
     view: &'a View,
     candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,
     key: ServiceKey<'a>,
     port: u16,
     target_in: impl Fn(&'a DeploymentSpec) -> Option<(&'a ServiceName, u16)>,
-) -> Destination<'a> {
-    let target_of = |revision: u64| target_in(view.spec(key.0, revision)?);
-    let baseline = view.get::<Deployment>(key.0.as_str()).and_then(|deployment| deployment.outcomes.baseline);
-    let (key, port) = match baseline.and_then(target_of) {
-        Some((before, port)) if !candidates.contains_key(&key) && candidates.contains_key(&(key.0, before)) => {
-            ((key.0, before), port)
-        }
-        Some(_) | None => (key, port),
+) -> Recipients<'a> {
+    let (deployment, service) = key;
+    let target_of = |revision: u64| target_in(view.spec(deployment, revision)?);
+    let containers_of =
+        |service: &'a ServiceName| candidates.get(&(deployment, service)).map(Vec::as_slice).unwrap_or_default();
+    let destination = |service: &'a ServiceName, port: u16| {
+        let other_ports = containers_of(service).iter().filter_map(|candidate| {
+            let (target, other) = target_of(candidate.revision)?;
+            (target == service && other != port).then_some((candidate.revision, other))
+        });
+        Destination { key: (deployment, service), port, other_ports: other_ports.collect() }
     };
-    let revisions = candidates.get(&key).into_iter().flatten().map(|candidate| candidate.revision);
-    let other_ports = revisions.filter_map(|revision| {
-        let (service, other) = target_of(revision)?;
-        (service == key.1 && other != port).then_some((revision, other))
-    });
-    Destination { key, port, other_ports: other_ports.collect() }
+    let baseline = view.get::<Deployment>(deployment.as_str()).and_then(|record| record.outcomes.baseline);
+    let before = baseline.and_then(target_of).filter(|(old, _)| *old != service && !containers_of(old).is_empty());
+    let Some((old, old_port)) = before else { return destination(service, port).into() };
+    if containers_of(service).is_empty() {
+        return destination(old, old_port).into();
+    }
+    let is_unproven = containers_of(service).iter().all(|candidate| candidate.is_on_trial);
+    Recipients { destination: destination(service, port), predecessor: is_unproven.then(|| destination(old, old_port)) }
 }
 
 /// Whether the service scales to zero, and its first replica does not fail.

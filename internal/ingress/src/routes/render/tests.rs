@@ -7,6 +7,7 @@ use jaco_testkit::{
 };
 use jaco_types::{
     Endpoint, NetworkName, NodeId, Outgoing, PortRoute, Protocol, ReplicaDesired, ReplicaObserved, ReplicaState, Route,
+    RouteSpec, TrialState,
 };
 
 use super::{MeshPeer, NodeState, NodeStatus, render};
@@ -97,6 +98,44 @@ fn the_outgoing_container_serves_until_its_replacement_runs() {
     };
     assert_eq!(containers(&outgoing(ReplicaState::Pending)), ["old"]);
     assert_eq!(containers(&outgoing(ReplicaState::Running)), ["c0g2"]);
+}
+
+/// The table while revision 2 hands the route from `web`, which listens on port 80, to `app`.
+fn renamed(state: ReplicaState, trial: Option<TrialState>) -> Table {
+    let Route { domain, path, service: web, tls, strip_path, options, .. } = route("");
+    let mut before = shop();
+    let routes = &mut Arc::make_mut(&mut before.revision.spec).routes;
+    routes.push(RouteSpec { domain, path, service: web, port: 80, tls, strip_path, options });
+    let mut after = deployed(deployment_spec("shop", [("app", service("app:1", 1))]));
+    after.revision.revision = 2;
+    after.deployment.active_revision = 2;
+    after.deployment.outcomes.baseline = Some(1);
+    let app = replica_desired(&after.revision, "app", 0, &ready_node(1, "one").node);
+    let seen = ReplicaObserved {
+        container_id: Some("app".to_owned()),
+        endpoints: vec![endpoint("back", "10.1.0.7")],
+        trial,
+        ..replica_observed(&app, state)
+    };
+    table_of(|transaction| {
+        after.put_into(transaction);
+        transaction.put(before.revision).put(Route { service: service_name("app"), ..route("") });
+        transaction.put(desired(0, 1)).put(observed(0, 1, ReplicaState::Running)).put(app).put(seen);
+    })
+}
+
+#[test]
+fn a_service_that_hands_over_its_route_serves_until_its_successor_has_passed_its_trial() {
+    let addresses = |state, trial| {
+        let table = renamed(state, trial);
+        Vec::from_iter(table.backends[0].endpoints.iter().map(|endpoint| endpoint.address.to_string()))
+    };
+    let [old, new] = ["10.1.0.0:80", "10.1.0.7:8080"];
+    assert_eq!(addresses(ReplicaState::Pending, Some(TrialState::Open)), [old]);
+    // A container runs before its program listens, and a moment before it crashes.
+    assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Open)), [new, old]);
+    assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Failed)), [new, old]);
+    assert_eq!(addresses(ReplicaState::Running, None), [new]);
 }
 
 #[test]
