@@ -41,6 +41,7 @@
 //! 6  its ledger: Moved     -- Data, LedgerEnd -->   stores the same ledger: Moved
 //!                          <- LedgerOnDisk ------
 //! 7  checks the plan, commits, and drops the hold
+//! 8  ends the call         ---------------------->  closes its volume
 //! ```
 //!
 //! The scheduler's [`jaco_scheduler::intent::VolumeMove`] is the plan of step 1: the services on the volume, their
@@ -59,8 +60,7 @@
 //! - The commit comes after the new node has everything on its disk. Otherwise a power cut there would lose data.
 //! - The hold lasts from before the last round until it is certain whether the commit has happened. A write to the old
 //!   copy in that time would be lost. So step 7 goes on when the client has gone, unlike the steps before it.
-//! - One command at a time has a volume open. So no restore or removal comes between the steps on the old node, or
-//!   before the end of step 6 on the new one.
+//! - One command at a time has a volume open. So no restore or removal comes between the steps, on either node.
 //!
 //! # When a move is cut off
 //!
@@ -70,6 +70,8 @@
 //! - In step 7, without an answer to the commit: the transaction may still arrive. The old node keeps the hold, and
 //!   proposes a second transaction that excludes the first. It returns when the store has one of the two. If its store
 //!   stops or the node is removed first, it returns without knowing, and the phase `Moved` guards the old copy.
+//! - In step 7, by a cut between the nodes: the new node closes its volume, and the commit may still arrive. A removal
+//!   or a restore there acts as if it had come just after the move. The old copy stays as the older one.
 //! - In step 6 or 7, by the death of the old daemon: the hold is gone, and the next daemon's view may lack the commit.
 //!   The phase `Moved` makes it ask a leader before it starts a container on the old copy.
 //!
@@ -166,7 +168,9 @@ impl Volumes {
         let (output, confirmations) = Output::new();
         let volumes = self.clone();
         self.tasks.spawn(async move {
-            output.end(output.while_wanted(receiver::receive(&volumes, messages, &output)).await).await;
+            if let Err(error) = output.while_wanted(receiver::receive(&volumes, messages, &output)).await {
+                output.end(Err(error)).await;
+            }
         });
         confirmations
     }
@@ -217,7 +221,9 @@ impl Volumes {
                 let copied = output.while_wanted(sender::copy(self, name, to, output)).await?;
                 output.progress("committing the move", 0);
                 // `copied` has the hold, which must last until the commit is decided. So this goes on without the client.
-                commit::commit(&*self.store, &copied.decision, &command.identity).await
+                let committed = commit::commit(&*self.store, &copied.decision, &command.identity).await;
+                copied.end().await;
+                committed
             }
         }
     }

@@ -21,12 +21,12 @@ fn confirmation(step: Step) -> v1::ReceiveVolumeResponse {
     v1::ReceiveVolumeResponse { step: step.into() }
 }
 
-/// Returns the last confirmation.
+/// Returns when the old node has ended the call, which it does once the move is decided.
 pub(crate) async fn receive(
     volumes: &Volumes,
     mut messages: Messages,
     output: &Output<v1::ReceiveVolumeResponse>,
-) -> Result<v1::ReceiveVolumeResponse, UserError> {
+) -> Result<(), UserError> {
     let Some(Message::Start(Start { engine_name, needed_bytes })) =
         messages.next().await.and_then(|first| first.message)
     else {
@@ -62,8 +62,12 @@ pub(crate) async fn receive(
             return Err(ReceiveError::LedgerTooLong.into());
         }
     }
+    drop(pieces);
     volume.take_over(&ledger).await?;
-    Ok(confirmation(Step::LedgerOnDisk))
+    output.send(confirmation(Step::LedgerOnDisk)).await;
+    // The volume stays open: a removal or a restore would change what the commit makes valid.
+    messages.next().await;
+    Ok(())
 }
 
 fn check_room(used_bytes: u64, free_bytes: u64) -> Result<(), ReceiveError> {

@@ -22,12 +22,27 @@ use crate::rounds::LiveRounds;
 const LEDGER_PIECE: usize = 256 * 1024;
 /// Messages that wait for the network.
 const QUEUED: usize = 4;
+/// How long a decided move waits for the new node to close its volumes. Its result does not depend on that.
+const CLOSING_LIMIT: Duration = Duration::from_secs(5);
 
 /// A move whose data is on the new node. Until this is dropped, no container runs on the old volumes and no other command has them.
 pub(crate) struct Copied {
     pub(crate) decision: Decision,
-    _hold: Hold,
-    _transfers: Vec<Transfer>,
+    hold: Hold,
+    transfers: Vec<Transfer>,
+}
+
+impl Copied {
+    /// Ends the hold and the calls. It waits for the new node, so that the operator's next command finds the volumes free there.
+    pub(crate) async fn end(self) {
+        drop(self.hold);
+        // Dropping the rest of a transfer ends its messages.
+        let answers = Vec::from_iter(self.transfers.into_iter().map(|transfer| transfer.receiver.answers));
+        let closed = stream::iter(answers).flatten().count();
+        if tokio::time::timeout(CLOSING_LIMIT, closed).await.is_err() {
+            tracing::debug!("the new node of a move has not ended its calls");
+        }
+    }
 }
 
 /// One volume on its way.
@@ -72,7 +87,7 @@ pub(crate) async fn copy(
         let pieces: Vec<_> = ledger.chunks(LEDGER_PIECE).map(|piece| Ok(piece.to_vec().into())).collect();
         receiver.send(stream::iter(pieces).boxed(), Message::LedgerEnd(v1::DataEnd {}), Step::LedgerOnDisk).await?;
     }
-    Ok(Copied { decision, _hold: hold, _transfers: transfers })
+    Ok(Copied { decision, hold, transfers })
 }
 
 /// Opens the volumes on both nodes. The new node has checked its room for all of them before the first byte is sent.

@@ -74,6 +74,25 @@ async fn a_commit_without_an_answer_keeps_the_services_stopped_until_it_is_decid
     }
 }
 
+/// A removal or a restore there would change what the commit makes valid.
+#[tokio::test(start_paused = true)]
+async fn no_other_command_gets_the_new_copy_until_its_move_is_decided() {
+    for (commit, node) in [(Commit::ArrivesAfter(8), NEW), (Commit::ArrivesAfter(600), OLD)] {
+        let rig = Rig::new();
+        *rig.commit.lock().unwrap() = commit;
+        let events = rig.start(a_move(), []);
+        while matches!(*rig.commit.lock().unwrap(), Commit::ArrivesAfter(_)) {
+            sleep(Duration::from_millis(1)).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(rig.disk(NEW).lock().open, NAMES);
+
+        assert_eq!(ended(events).await.is_ok(), node == NEW);
+        assert!(rig.disk(NEW).lock().open.is_empty(), "the operator's next command would be refused");
+        rig.assert_whole_on(node).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_new_node_without_room_for_all_volumes_gets_no_byte_and_nothing_stops() {
     let rig = Rig::new();

@@ -40,6 +40,8 @@ pub(super) struct DiskState {
     pub(super) job_ends_in: Duration,
     /// Volumes that a move has begun and not completed.
     incomplete: Vec<String>,
+    /// Volumes that a command has.
+    pub(super) open: Vec<String>,
 }
 
 #[derive(Clone, Default)]
@@ -51,6 +53,7 @@ impl MemoryDisk {
     }
 
     fn volume(&self, name: &str) -> Call<'static, Box<dyn OpenVolume>> {
+        self.lock().open.push(name.to_owned());
         done(Box::new(MemoryVolume { disk: self.clone(), name: name.to_owned(), sent: 0 }))
     }
 }
@@ -199,6 +202,12 @@ struct MemoryVolume {
     name: String,
     /// The database only appends, so the changes are the bytes from here on.
     sent: usize,
+}
+
+impl Drop for MemoryVolume {
+    fn drop(&mut self) {
+        self.disk.lock().open.retain(|name| *name != self.name);
+    }
 }
 
 impl OpenVolume for MemoryVolume {
