@@ -72,7 +72,7 @@ pub(crate) fn failure(visitor: Option<&Visitor>, error: &UserError) -> Markup {
     let heading = Heading { title: title_of(error).to_owned(), section: "", is_live: false };
     match visitor {
         Some(visitor) => document(visitor, &heading, &explained(error)),
-        None => with_head(&heading.title, &html! { main { (explained(error)) } }),
+        None => with_head(&heading.title, &html! { main.login { (explained(error)) } }),
     }
 }
 
@@ -81,6 +81,9 @@ pub(crate) fn explained(error: &UserError) -> Markup {
         h1 { (title_of(error)) }
         section.card.padded {
             p { (prose(&error.message)) }
+            @if matches!(error.code, ErrorCode::TokenInvalid | ErrorCode::TokenRevoked) {
+                p { "Run " code { "jaco ui" } " again, with a login that is valid." }
+            }
             p.faint { "Error code: " code { (error.code) } }
         }
     }

@@ -114,7 +114,7 @@ pub(crate) fn section(title: &str, content: &Markup) -> Markup {
 
 /// Says that there is nothing, and how that changes.
 pub(crate) fn empty(sentence: &str, command: &str) -> Markup {
-    html! { div.empty { p { (sentence) } @if !command.is_empty() { pre.command { (command) } } } }
+    html! { div.empty { p { (prose(sentence)) } @if !command.is_empty() { pre.command { (command) } } } }
 }
 
 /// Says how many of a long list are not shown.

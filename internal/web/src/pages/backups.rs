@@ -57,7 +57,7 @@ pub(super) fn volumes(volumes: &[backup_status::Volume], now_ms: u64) -> Markup 
         [text(&volume.name), text(&volume.host), backup, size]
     };
     html! {
-        (table(["Volume", "Node", "Last backup", "Its size"], volumes.iter().take(MOST_ROWS).map(row)))
+        (table(["Volume", "Node", "Last backup", "Backup size"], volumes.iter().take(MOST_ROWS).map(row)))
         (left_out(volumes.len(), MOST_ROWS, "jaco backup status"))
     }
 }

@@ -44,8 +44,10 @@ fn render(visitor: &Visitor, status: &v1::StatusResponse, changes: &[v1::AuditEv
         header class={ "headline " (tone.class()) } {
             h1 { (headline) }
             p.faint {
-                (counted(status.deployments.len(), "deployment")) " · " (tally) " replicas running · "
-                (ready) " of " (counted(all_nodes.len(), "node")) " ready"
+                @if !status.deployments.is_empty() {
+                    span { (counted(status.deployments.len(), "deployment")) " ·" } " " span { (tally) " replicas running ·" } " "
+                }
+                span { (ready) " of " (counted(all_nodes.len(), "node")) " ready" }
                 @if visitor.cut_off_for.is_some() { ", when this node last had a majority" }
             }
         }

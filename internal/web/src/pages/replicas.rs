@@ -104,10 +104,11 @@ fn remark(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Mark
         );
     }
     let ending = replica.last_ending.as_ref()?;
+    let at = when(ending.at_ms, now_ms);
     let how = match ending.exit_code {
-        _ if ending.out_of_memory => "was killed for memory".to_owned(),
-        Some(code) => format!("ended with exit code {code}"),
-        None => "failed its health check".to_owned(),
+        _ if ending.out_of_memory => html! { "It was killed for memory " (at) "." },
+        Some(code) => html! { "It ended " (at) ", with exit code " (code) "." },
+        None => html! { "It failed its health check " (at) "." },
     };
-    Some(html! { p.faint { "It " (how) " " (when(ending.at_ms, now_ms)) "." } })
+    Some(html! { p.faint { (how) } })
 }

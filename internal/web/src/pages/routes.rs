@@ -70,7 +70,7 @@ pub(super) fn list(routes: &[v1::Route]) -> Markup {
 
 fn certificates(all: &[v1::Certificate], now_ms: u64) -> Markup {
     if all.is_empty() {
-        return empty("There are none yet. A route gets its certificate by itself, unless it has tls: off.", "");
+        return empty("There are none yet. A route gets its certificate by itself, unless it has `tls: off`.", "");
     }
     let row = |certificate: &v1::Certificate| {
         let tone = match certificate.last_result.as_str() {

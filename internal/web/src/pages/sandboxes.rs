@@ -7,7 +7,7 @@ use jaco_view::sandbox::state_word;
 use maud::{Markup, html};
 
 use crate::address;
-use crate::parts::{Row, Tone, empty, left_out, prose, section, state, table, text, when};
+use crate::parts::{Row, Tone, empty, left_out, nothing, prose, section, state, table, text, when};
 use crate::visit::{Visit, deadline};
 
 const MOST_ROWS: usize = 200;
@@ -23,7 +23,7 @@ fn render(listed: &v1::SandboxList, now_ms: u64) -> Markup {
         h1 { "Sandboxes" }
         div.card {
             @if listed.templates.is_empty() && listed.sandboxes.is_empty() {
-                (empty("A sandbox is a short-lived container for one user. Declare a template in jaco.yaml, and apply it:", "sandboxes: {templates: {base: {image: python:3.13}}}"))
+                (empty("A sandbox is a short-lived container for one user. Declare a template in `jaco.yaml`, and apply it:", "sandboxes: {templates: {base: {image: python:3.13}}}"))
             } @else if listed.sandboxes.is_empty() {
                 (empty("No sandbox runs. Start one:", "jaco sandbox create"))
             } @else {
@@ -49,7 +49,7 @@ fn sandbox(sandbox: &v1::Sandbox, now_ms: u64) -> Row<6> {
         html! { a href=(address::logs(&sandbox.deployment, &sandbox.template)) { (sandbox.deployment) "/" (sandbox.template) } },
         html! { span.long { (sandbox.owner) } },
         text(&sandbox.host),
-        if sandbox.reason.is_empty() { when(sandbox.expires_at_ms, now_ms) } else { text("-") },
+        if sandbox.reason.is_empty() { when(sandbox.expires_at_ms, now_ms) } else { nothing() },
     ];
     Row { cells, remark: (!sandbox.reason.is_empty()).then(|| prose(&sandbox.reason)) }
 }
