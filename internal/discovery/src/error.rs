@@ -8,6 +8,7 @@ use jaco_runtime::NetworkError;
 use jaco_runtime::engine::EngineError;
 use jaco_types::{ErrorCode, Scope, UserError};
 use tokio::task::JoinError;
+use tokio::time::error::Elapsed;
 
 use crate::firewall::FirewallError;
 
@@ -107,6 +108,46 @@ pub(crate) enum HelperError {
     /// The reason as the helper has sent it.
     #[error("{0}")]
     Failed(String),
+}
+
+/// Why a pass has not set the routes or the redirects of every container.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ContainerError {
+    #[error(transparent)]
+    Helper(HelperError),
+    #[error(transparent)]
+    TimedOut(Elapsed),
+}
+
+/// Why a pass of a loop has failed, and is repeated soon. The texts go to the log, and some to the node's status.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LoopError {
+    /// An [`IsolationError`] with its code, which the log shows.
+    #[error(transparent)]
+    Isolation(UserError),
+    /// The reason as the node's status has it.
+    #[error("{0}")]
+    Mesh(String),
+    #[error("the engine's rules may drop the traffic between nodes: {0}")]
+    AcceptRules(HelperError),
+    #[error(transparent)]
+    Bridges(NetworkError),
+    #[error("the engine has not finished all changes of networks yet")]
+    BridgesUnfinished,
+    #[error("a container with several networks may not reach other nodes: {0}")]
+    ContainerRoutes(ContainerError),
+    #[error("a container may keep dialling a replaced one: {0}")]
+    Redirects(ContainerError),
+    #[error(transparent)]
+    Probe(io::Error),
+    #[error("a node does not answer through the mesh")]
+    SilentPeer,
+}
+
+impl From<IsolationError> for LoopError {
+    fn from(error: IsolationError) -> Self {
+        LoopError::Isolation(error.into())
+    }
 }
 
 impl From<AddressError> for UserError {

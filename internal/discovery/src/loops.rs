@@ -6,6 +6,7 @@
 mod accept_rules;
 mod bridges;
 mod container_routes;
+mod in_containers;
 mod paths;
 mod records;
 mod redirects;
@@ -18,10 +19,11 @@ use std::time::Duration;
 use jaco_runtime::NetworkProblem;
 use jaco_state::WatchFrom;
 use jaco_task::{Backoff, LoopBody, LoopSpec, Supervisor, Wake};
-use jaco_types::{Part, UserError};
+use jaco_types::Part;
 use tokio::sync::watch;
 
 use crate::bridges::Bridges;
+use crate::error::{IsolationError, LoopError};
 use crate::firewall;
 use crate::host::Host;
 use crate::interfaces::MESH;
@@ -77,7 +79,7 @@ pub(crate) fn spawn(
             on_change(parts.shared.status.subscribe(), &wake)
         );
     });
-    let body = redirects::Pass { shared: Arc::clone(shared), redirector: Arc::clone(redirector), has_failed: false };
+    let body = redirects::Pass::new(Arc::clone(shared), Arc::clone(redirector));
     parts.spawn(supervisor, quick("network-redirects"), body, async |parts, wake| {
         let answers = on_change(parts.shared.answers.held.subscribe(), &wake);
         let reconnections = on_change(parts.shared.status.subscribe(), &wake);
@@ -109,11 +111,19 @@ impl Parts {
         supervisor.spawn_woken_loop(spec, body, move |wake| waker(parts.clone(), wake));
     }
 
+    async fn sync(self) -> Result<(), LoopError> {
+        let synced = self.host.sync().await;
+        self.conclude(synced)
+    }
+
     /// A problem of the mesh counts as a failure too, so that the pass is repeated soon.
-    async fn sync(self) -> Result<(), String> {
-        self.host.sync().await.map_err(|error| UserError::from(error).to_string())?;
+    fn conclude(&self, synced: Result<(), IsolationError>) -> Result<(), LoopError> {
+        synced?;
         let status = self.shared.status.borrow();
-        status.as_ref().and_then(|status| status.problems.get(&NetworkProblem::Mesh).cloned()).map_or(Ok(()), Err)
+        match status.as_ref().and_then(|status| status.problems.get(&NetworkProblem::Mesh)) {
+            Some(reason) => Err(LoopError::Mesh(reason.clone())),
+            None => Ok(()),
+        }
     }
 
     async fn wake_host(self, wake: Wake) {

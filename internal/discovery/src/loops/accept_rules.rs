@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use jaco_runtime::NetworkProblem;
+use jaco_runtime::{NetworkProblem, NetworkStatus};
 use jaco_task::{LoopBody, TaskContext};
 
+use crate::error::{HelperError, LoopError};
 use crate::helper::Request;
 use crate::host::Host;
 use crate::shared::Shared;
@@ -17,28 +18,42 @@ pub(super) struct Pass {
     pub(super) host: Arc<Host>,
 }
 
-impl LoopBody for Pass {
-    type Error = String;
-
-    async fn run(&mut self, _context: &TaskContext) -> Result<(), String> {
-        // The rules rely on our table.
-        let is_isolated = self
-            .shared
-            .status
-            .borrow()
-            .as_ref()
-            .is_some_and(|status| !status.problems.contains_key(&NetworkProblem::Isolation));
-        if !is_isolated {
-            return Ok(());
-        }
-        let mut failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();
+impl Pass {
+    /// Reports how the attempt to write the rules has ended.
+    async fn conclude(&self, mut failure: Option<HelperError>) -> Result<(), LoopError> {
+        // An engine that uses nftables has no chains in iptables that would need the rules.
         if failure.is_some() && self.shared.options.engine.uses_nftables().await == Ok(true) {
             failure = None;
         }
-        let failure = failure.map(|reason| format!("the engine's rules may drop the traffic between nodes: {reason}"));
+        let failure = failure.map(LoopError::AcceptRules);
         let has_peers = !self.host.peers.borrow().is_empty();
-        let firewalld = (has_peers && self.host.has_firewalld()).then_some(FIREWALLD);
-        self.shared.report(NetworkProblem::HostFirewall, failure.as_deref().or(firewalld));
+        let firewalld_may_drop = has_peers && self.host.has_firewalld();
+        self.shared.report(NetworkProblem::HostFirewall, problem(failure.as_ref(), firewalld_may_drop).as_deref());
         failure.map_or(Ok(()), Err)
     }
+}
+
+impl LoopBody for Pass {
+    type Error = LoopError;
+
+    async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
+        // The rules rely on our table.
+        if !is_isolated(self.shared.status.borrow().as_ref()) {
+            return Ok(());
+        }
+        let failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();
+        self.conclude(failure).await
+    }
+}
+
+fn is_isolated(status: Option<&NetworkStatus>) -> bool {
+    status.is_some_and(|status| !status.problems.contains_key(&NetworkProblem::Isolation))
+}
+
+/// The status has room for one reason. A failure comes first, because firewalld may already let the traffic pass.
+fn problem(failure: Option<&LoopError>, firewalld_may_drop: bool) -> Option<String> {
+    if let Some(failure) = failure {
+        return Some(failure.to_string());
+    }
+    firewalld_may_drop.then(|| FIREWALLD.to_owned())
 }

@@ -9,8 +9,10 @@ use jaco_runtime::NetworkError;
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::{MeshPeer, NetworkSpec, Scope, Subnet};
 use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 
 use crate::bridges::{Bridges, needed};
+use crate::error::LoopError;
 use crate::shared::Shared;
 
 /// A longer pass would count as hanging. The next one continues its work.
@@ -68,20 +70,25 @@ impl Pass {
         }
         Ok(())
     }
+
+    fn conclude(&self, ended: Result<Result<(), NetworkError>, Elapsed>) -> Result<(), LoopError> {
+        match ended {
+            Ok(repaired) => repaired.map_err(LoopError::Bridges),
+            Err(_elapsed) => {
+                // The pass may have ended between disconnecting and connecting a container.
+                self.bridges.announce_reconnection();
+                Err(LoopError::BridgesUnfinished)
+            }
+        }
+    }
 }
 
 impl LoopBody for Pass {
-    type Error = String;
+    type Error = LoopError;
 
-    async fn run(&mut self, context: &TaskContext) -> Result<(), String> {
-        match context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_LIMIT, self.repair())).await {
-            None => Ok(()),
-            Some(Ok(repaired)) => repaired.map_err(|error| error.to_string()),
-            Some(Err(_elapsed)) => {
-                // The pass may have ended between disconnecting and connecting a container.
-                self.bridges.announce_reconnection();
-                Err("the engine has not finished all changes of networks yet".to_owned())
-            }
-        }
+    async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
+        let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_LIMIT, self.repair())).await;
+        let Some(ended) = ended else { return Ok(()) };
+        self.conclude(ended)
     }
 }

@@ -2,33 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use jaco_runtime::NetworkProblem;
 use jaco_task::{LoopBody, TaskContext};
 
-use crate::error::HelperError;
+use super::in_containers::{Failures, limited};
+use crate::error::{HelperError, LoopError};
 use crate::helper::{ContainerRoutes, Request, Task};
 use crate::host::Host;
 use crate::local::Run;
 use crate::shared::Shared;
 
-/// Containers whose routes are set at a time, and the time limit of a pass.
+/// Containers whose routes are set at a time.
 const AT_ONCE: usize = 8;
-const PASS_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
     in_force: BTreeMap<Run, ContainerRoutes>,
     reconnections: u64,
-    has_failed: bool,
+    failures: Failures,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        Pass { shared, host, in_force: BTreeMap::new(), reconnections: 0, has_failed: false }
+        let failures = Failures::new(NetworkProblem::ContainerRoutes);
+        Pass { shared, host, in_force: BTreeMap::new(), reconnections: 0, failures }
     }
 
     async fn set_all(
@@ -60,25 +60,17 @@ impl Pass {
 }
 
 impl LoopBody for Pass {
-    type Error = String;
+    type Error = LoopError;
 
-    async fn run(&mut self, context: &TaskContext) -> Result<(), String> {
+    async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
         let wanted = self.host.container_routes.borrow().clone();
         let runs = wanted.keys().cloned().collect();
-        let work = tokio::time::timeout(PASS_LIMIT, self.set_all(&cluster.cluster_id, wanted));
-        let Some(result) = context.shutdown.run_until_cancelled(work).await else { return Ok(()) };
-        let result = match result {
-            Ok(finished) => finished.map_err(|error| error.to_string()),
-            Err(elapsed) => Err(elapsed.to_string()),
-        };
-        let result =
-            result.map_err(|reason| format!("a container with several networks may not reach other nodes: {reason}"));
+        let ended = limited(context, self.set_all(&cluster.cluster_id, wanted)).await;
+        let Some(result) = ended else { return Ok(()) };
+        let result = result.map_err(LoopError::ContainerRoutes);
         self.shared.set_local(|local| &mut local.routes_attempted, runs);
-        // One failure is not reported: the container may have ended just then.
-        let has_failed_before = std::mem::replace(&mut self.has_failed, result.is_err());
-        let problem = if has_failed_before { result.as_ref().err() } else { None };
-        self.shared.report(NetworkProblem::ContainerRoutes, problem.map(String::as_str));
+        self.failures.note(&self.shared, &result);
         result
     }
 }

@@ -1,6 +1,7 @@
 //! Measures the MTU of the way to each node, and reports nodes that the leader hears but the mesh does not reach.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +10,10 @@ use jaco_task::{LoopBody, TaskContext};
 use jaco_types::{Node, NodeId, NodeStatus};
 use tokio::time::Instant;
 
+use crate::error::LoopError;
 use crate::host::Host;
 use crate::mesh::config::Peer;
-use crate::probe;
+use crate::probe::{self, Path};
 use crate::shared::Shared;
 
 /// Silence after which a node is reported. By then the leader has noticed a node that is away altogether.
@@ -28,6 +30,14 @@ pub(super) struct Pass {
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
         Pass { shared, host, silent_since: BTreeMap::new() }
+    }
+
+    /// Takes note of the ways that were measured. Fails while a node is silent, so that it is measured again soon.
+    fn conclude(&mut self, peers: &[Peer], paths: &BTreeMap<Ipv4Addr, Path>) -> Result<(), LoopError> {
+        let mtus = peers.iter().map(|peer| (peer.node, paths.get(&peer.address).map_or(peer.mtu, |path| path.mtu)));
+        self.shared.set_local(|local| &mut local.mtus, mtus.collect());
+        self.report(&peers.iter().filter(|peer| !paths.contains_key(&peer.address)).collect::<Vec<_>>());
+        if self.silent_since.is_empty() { Ok(()) } else { Err(LoopError::SilentPeer) }
     }
 
     fn report(&mut self, unanswered: &[&Peer]) {
@@ -51,18 +61,14 @@ impl Pass {
 }
 
 impl LoopBody for Pass {
-    type Error = String;
+    type Error = LoopError;
 
-    /// Fails while a node is silent, so that it is measured again soon.
-    async fn run(&mut self, context: &TaskContext) -> Result<(), String> {
+    async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
         let peers = self.host.peers.borrow().clone();
         let measured = peers.clone();
         let measuring = tokio::task::spawn_blocking(move || probe::measure(&measured));
         let Some(paths) = context.shutdown.run_until_cancelled(measuring).await else { return Ok(()) };
-        let paths = paths.unwrap_or_else(|error| Err(error.into())).map_err(|error| error.to_string())?;
-        let mtus = peers.iter().map(|peer| (peer.node, paths.get(&peer.address).map_or(peer.mtu, |path| path.mtu)));
-        self.shared.set_local(|local| &mut local.mtus, mtus.collect());
-        self.report(&peers.iter().filter(|peer| !paths.contains_key(&peer.address)).collect::<Vec<_>>());
-        if self.silent_since.is_empty() { Ok(()) } else { Err("a node does not answer through the mesh".to_owned()) }
+        let paths = paths.unwrap_or_else(|error| Err(error.into())).map_err(LoopError::Probe)?;
+        self.conclude(&peers, &paths)
     }
 }

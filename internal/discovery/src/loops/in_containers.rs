@@ -1,0 +1,43 @@
+//! Limits the passes that work inside containers, and reports their failures.
+
+use std::time::Duration;
+
+use jaco_runtime::NetworkProblem;
+use jaco_task::TaskContext;
+
+use crate::error::{ContainerError, HelperError, LoopError};
+use crate::shared::Shared;
+
+/// A longer pass would count as hanging. The next one continues its work.
+const PASS_LIMIT: Duration = Duration::from_secs(20);
+
+/// Does the work of one pass within its time limit; `None` when the daemon stops first.
+pub(super) async fn limited(
+    context: &TaskContext,
+    work: impl Future<Output = Result<(), HelperError>>,
+) -> Option<Result<(), ContainerError>> {
+    let ended = context.shutdown.run_until_cancelled(tokio::time::timeout(PASS_LIMIT, work)).await?;
+    Some(match ended {
+        Ok(finished) => finished.map_err(ContainerError::Helper),
+        Err(elapsed) => Err(ContainerError::TimedOut(elapsed)),
+    })
+}
+
+/// Reports a problem while passes fail in a row. One failure is not reported: the container may have ended just then.
+pub(super) struct Failures {
+    problem: NetworkProblem,
+    has_failed: bool,
+}
+
+impl Failures {
+    pub(super) fn new(problem: NetworkProblem) -> Self {
+        Failures { problem, has_failed: false }
+    }
+
+    /// Takes note of the result of a pass.
+    pub(super) fn note(&mut self, shared: &Shared, result: &Result<(), LoopError>) {
+        let has_failed_before = std::mem::replace(&mut self.has_failed, result.is_err());
+        let repeated = if has_failed_before { result.as_ref().err() } else { None };
+        shared.report(self.problem, repeated.map(ToString::to_string).as_deref());
+    }
+}
