@@ -2,6 +2,7 @@
 
 mod authority_change;
 mod backup;
+mod demand;
 mod deployments;
 mod enrolment;
 mod error;
@@ -34,6 +35,7 @@ pub use backup::{
     BACKUP_SCHEMA, Backup, BackupMeta, BackupOrigin, BackupSummary, BlobPiece, ReadBackupError, Reader,
     blobs_to_back_up, images_to_back_up, read_backup, write_backup,
 };
+pub use demand::{MeasuredDemand, RouteCounters};
 pub use deployments::{Applied, ApplyCommand, Deployments, ServiceChange, ServicesCommand};
 pub use enrolment::{Enrolment, JoinRequest, Joined};
 pub use follow::wake_on_changes;

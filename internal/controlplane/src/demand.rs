@@ -1,0 +1,171 @@
+//! Keeps what a node measures for the leader's autoscaler and rebalancer, and makes the demand in its heartbeats. Pure.
+//!
+//! A node without autoscaled services and without pressure only counts the answers of its routes. `scaling` adds up the
+//! demand of all nodes.
+
+mod rates;
+mod route_answers;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{DeploymentName, NodeId, ReplicaDesired, ReplicaId, Route, ServiceName, Stored, service_key};
+
+use self::rates::{Counted, RequestRates};
+use self::route_answers::{AnswerCounter, Counts, Reading};
+
+/// From this pressure on all containers are measured. It is below the pressure at which the rebalancer acts.
+const BUSY: f64 = 0.7;
+/// Maximum number of services, and of replicas, in a heartbeat.
+const MAX_ENTRIES: usize = 2_000;
+
+/// The requests of one route at this node's ingress.
+#[derive(Debug, Clone, Copy)]
+pub struct RouteCounters {
+    /// Requests that were answered since the ingress has the route.
+    pub answers: u64,
+    /// Those of them with 5xx.
+    pub errors: u64,
+    /// Requests that are open.
+    pub in_flight: u64,
+}
+
+/// The measurements of one node.
+///
+/// Its methods ask `counters` for a route by the route's key, and only when they need that route.
+#[derive(Default)]
+pub struct MeasuredDemand {
+    is_busy: bool,
+    /// Of the routes of autoscaled services.
+    rates: RequestRates,
+    replicas: BTreeMap<String, v1::ReplicaDemand>,
+    answers: AnswerCounter,
+}
+
+fn is_autoscaled(view: &View, deployment: &DeploymentName, service: &ServiceName) -> bool {
+    view.active_spec(deployment).and_then(|spec| spec.services.get(service)?.autoscaling()).is_some()
+}
+
+impl MeasuredDemand {
+    /// Takes the node's pressure, from 0 to 1.
+    pub fn note_pressure(&mut self, pressure: f64) {
+        self.is_busy = pressure >= BUSY;
+    }
+
+    /// Whether the leader needs to know what the containers of this node use.
+    pub fn needs_usage(&self, view: &View, node: NodeId) -> bool {
+        self.is_busy
+            || view
+                .on_node::<ReplicaDesired>(node)
+                .any(|replica| is_autoscaled(view, &replica.deployment, &replica.service))
+    }
+
+    /// Replaces what the replicas of this node use.
+    pub fn note_usage(&mut self, replicas: impl Iterator<Item = (ReplicaId, v1::ReplicaDemand)>) {
+        self.replicas = replicas.take(MAX_ENTRIES).map(|(id, used)| (id.into(), used)).collect();
+    }
+
+    /// Finds the rates of the autoscaled services since the previous call.
+    pub fn count_requests(&mut self, view: &View, counters: impl Fn(&str) -> Option<RouteCounters>, now: Instant) {
+        let routes = view.list::<Route>().filter(|route| is_autoscaled(view, &route.deployment, &route.service));
+        let counts = routes.take(MAX_ENTRIES).map(|route| Counted {
+            route: route.key(),
+            service: service_key(&route.deployment, &route.service),
+            requests: counters(&route.key()).map_or(0, |counted| counted.answers),
+        });
+        self.rates.follow(counts, now);
+    }
+
+    /// The last measurement; `None` if there is nothing to report. Requests in flight are counted at this call, because they may be
+    /// waiting for a sleeping service.
+    pub fn report(
+        &mut self,
+        view: &View,
+        counters: impl Fn(&str) -> Option<RouteCounters>,
+        now: Instant,
+    ) -> Option<v1::Demand> {
+        if view.count::<Route>() == 0 && self.replicas.is_empty() {
+            return None;
+        }
+        let readings = view.list::<Route>().take(MAX_ENTRIES).filter_map(|route| {
+            let RouteCounters { answers, errors, .. } = counters(&route.key())?;
+            Some((route.key(), Reading::of(view, &route.deployment, Counts { answers, errors })?))
+        });
+        let routes = self.answers.follow(readings, now);
+        let services = self.rates.by_service(|route| counters(route).map_or(0, |counted| counted.in_flight));
+        let demand = v1::Demand { services, replicas: self.replicas.clone(), routes };
+        (demand != v1::Demand::default()).then_some(demand)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use jaco_state::Store;
+    use jaco_testkit::{cluster_store, deployed, deployment_spec, ready_node, replica_desired, route, service};
+    use jaco_types::{Autoscale, ServiceSpec};
+
+    use super::*;
+
+    /// A cluster of two nodes. The shop has a route, and a replica on node 1.
+    fn view_with(autoscale: Option<Autoscale>) -> View {
+        let cluster = cluster_store(&["a", "b"]);
+        let shop = deployed(deployment_spec("shop", [("web", ServiceSpec { autoscale, ..service("web:1", 1) })]));
+        let written = cluster.write(|transaction| {
+            shop.put_into(transaction);
+            transaction.put(replica_desired(&shop.revision, "web", 0, &ready_node(1, "a").node));
+            transaction.put(route("shop.test", "shop", "web", 80));
+        });
+        written.unwrap();
+        cluster.store.view()
+    }
+
+    fn counters(answers: u64, in_flight: u64) -> impl Fn(&str) -> Option<RouteCounters> {
+        move |_: &str| Some(RouteCounters { answers, errors: 0, in_flight })
+    }
+
+    #[test]
+    fn containers_are_measured_only_under_pressure_or_beside_an_autoscaled_replica() {
+        let fixed = view_with(None);
+        let autoscaled = view_with(Some(Autoscale::default()));
+        let mut measured = MeasuredDemand::default();
+        measured.note_pressure(0.69);
+        assert!(!measured.needs_usage(&fixed, NodeId(1)));
+        assert!(measured.needs_usage(&autoscaled, NodeId(1)));
+        assert!(!measured.needs_usage(&autoscaled, NodeId(2)));
+        measured.note_pressure(0.7);
+        assert!(measured.needs_usage(&fixed, NodeId(1)));
+    }
+
+    #[test]
+    fn only_an_autoscaled_service_is_reported_with_its_last_rate_and_its_present_requests() {
+        let services_in = |view: &View| {
+            let begun = Instant::now();
+            let at = |second| begun + Duration::from_secs(second);
+            let mut measured = MeasuredDemand::default();
+            measured.count_requests(view, counters(100, 1), at(0));
+            measured.count_requests(view, counters(130, 2), at(3));
+            measured.report(view, counters(900, 7), at(4)).map(|demand| demand.services)
+        };
+        let web = v1::ServiceDemand { per_second: 10.0, in_flight: 7 };
+        assert_eq!(
+            services_in(&view_with(Some(Autoscale::default()))),
+            Some(BTreeMap::from([("shop/web".to_owned(), web)]))
+        );
+        assert_eq!(services_in(&view_with(None)), None);
+    }
+
+    #[test]
+    fn a_heartbeat_has_a_bounded_number_of_replicas() {
+        let view = view_with(None);
+        let mut measured = MeasuredDemand::default();
+        let replica = |number| (ReplicaId::new(format!("shop-web-{number}")).unwrap(), v1::ReplicaDemand::default());
+        measured.note_usage((0..=MAX_ENTRIES).map(replica));
+        assert_eq!(measured.report(&view, counters(0, 0), Instant::now()).unwrap().replicas.len(), MAX_ENTRIES);
+        measured.note_usage(std::iter::empty());
+        assert_eq!(measured.report(&view, counters(0, 0), Instant::now()), None);
+    }
+}
