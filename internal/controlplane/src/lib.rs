@@ -29,6 +29,7 @@ mod signing;
 #[cfg(test)]
 mod testing;
 mod upgrades;
+mod withdrawal;
 
 pub use authority_change::{EndsWithAuthority, reported_authorities};
 pub use backup::{
@@ -75,3 +76,4 @@ pub use signing::{
     sign_operator,
 };
 pub use upgrades::{UPGRADES, UpgradeStep, spawn_upgrade_loop};
+pub use withdrawal::PeerRouting;

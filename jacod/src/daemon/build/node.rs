@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jaco_blobs::{BlobDisk, Blobs};
-use jaco_controlplane::{BootClock, Deployments, Scheduling, Sealing, SessionTable, SessionTableOptions};
+use jaco_controlplane::{BootClock, Deployments, PeerRouting, Scheduling, Sealing, SessionTable, SessionTableOptions};
 use jaco_history::History;
 use jaco_runtime::LeaseHandle;
 use jaco_scheduler::LeaseTerms;
@@ -38,9 +38,11 @@ pub(super) fn build(
     let traffic = ClusterTraffic {
         ingress: Arc::clone(&entrance.ingress),
         discovery: Arc::new(discovery),
-        store: Arc::clone(&base.store),
-        node: base.node,
-        client: membership.map(|membership| membership.dialer.clone()),
+        peers: PeerRouting {
+            store: Arc::clone(&base.store),
+            node: base.node,
+            client: membership.map(|membership| membership.dialer.clone()),
+        },
     };
     let data = data(&base, sealing);
     let workload = workload(&base, sealing, &data, traffic)?;

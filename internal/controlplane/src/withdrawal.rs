@@ -1,0 +1,92 @@
+//! Takes a container of this node out of routing on the other nodes, before it is stopped.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jaco_client::NodeClient;
+use jaco_state::{Store, View, WatchFrom};
+use jaco_types::{Node, NodeId, NodeStatus};
+
+/// The routing of the other nodes to the containers of this one.
+pub struct PeerRouting {
+    /// Tells which nodes there are, and which of them the leader hears.
+    pub store: Arc<dyn Store>,
+    /// This node.
+    pub node: NodeId,
+    /// Absent until this node belongs to a cluster.
+    pub client: Option<NodeClient>,
+}
+
+impl PeerRouting {
+    /// Asks all nodes that reach the container at once. It ends when each has answered or is silent, or when `limit` is over.
+    pub async fn withdraw(&self, container_id: &str, limit: Duration) {
+        let view = self.store.view();
+        let others = routing_nodes(&view, self.node).into_iter();
+        let withdrawals = join_all(others.map(|node| self.withdraw_on(node, container_id, limit)));
+        withdrawals.await;
+    }
+
+    /// Waits for the ingress and the names of another node, as long as the leader hears that node.
+    async fn withdraw_on(&self, node: &Node, container_id: &str, limit: Duration) {
+        let Some(client) = &self.client else { return };
+        let mut watcher = self.store.watch(WatchFrom::Now);
+        let until_silent = async { while is_heard(&self.store.view(), node.id) && watcher.next().await.is_some() {} };
+        let limit_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
+        let question = jaco_proto::v1::WithdrawRequest { container_id: container_id.to_owned(), limit_ms };
+        tokio::select! {
+            biased;
+            () = until_silent => {}
+            answer = client.ask(node.id, &node.cluster_address, question, limit) => if let Err(error) = answer {
+                tracing::debug!(node = %node.hostname, %error, "a node has not confirmed the withdrawal of a container");
+            }
+        }
+    }
+}
+
+/// The other nodes that may send requests to a container of this node. Without a mesh none reaches it.
+fn routing_nodes(view: &View, own: NodeId) -> Vec<&Node> {
+    if !view.cluster().is_some_and(|cluster| cluster.has_mesh()) {
+        return Vec::new();
+    }
+    view.list::<Node>().filter(|node| node.id != own).collect()
+}
+
+fn is_heard(view: &View, node: NodeId) -> bool {
+    view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| !status.is_silent())
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_testkit::{cluster_meta, cluster_store, ready_node};
+    use jaco_types::{ClusterMeta, NodeState};
+
+    use super::*;
+
+    #[test]
+    fn every_other_node_is_asked_once_the_cluster_has_a_mesh() {
+        let cluster = cluster_store(&["a", "b", "c"]);
+        let asked = || Vec::from_iter(routing_nodes(&cluster.store.view(), NodeId(2)).iter().map(|node| node.id.0));
+        assert_eq!(asked(), [0; 0]);
+        let written = cluster.write(|transaction| {
+            transaction.put(ClusterMeta { feature_level: ClusterMeta::MESH_LEVEL, ..cluster_meta() });
+        });
+        written.unwrap();
+        assert_eq!(asked(), [1, 3]);
+    }
+
+    #[test]
+    fn a_node_is_waited_for_until_it_is_silent_or_gone() {
+        let cluster = cluster_store(&["a"]);
+        let is_heard_in = |state| {
+            let written = cluster.write(|transaction| {
+                transaction.put(NodeStatus { state, ..ready_node(1, "a").status });
+            });
+            written.unwrap();
+            is_heard(&cluster.store.view(), NodeId(1))
+        };
+        let states = [NodeState::Ready, NodeState::Draining, NodeState::Unreachable, NodeState::Down];
+        assert_eq!(states.map(is_heard_in), [true, true, false, false]);
+        assert!(!is_heard(&cluster.store.view(), NodeId(2)));
+    }
+}
