@@ -1,16 +1,13 @@
 //! Stores the requests that the ingress has answered with a status of 500 or more, among the logs of their services.
 
-mod line;
-
 use std::sync::Arc;
 
-use jaco_ingress::FailedRequest;
-use jaco_logs::Logs;
+use jaco_ingress::{FailedRequest, FailureLine, failure_line};
+use jaco_logs::{Logs, Subject};
 use jaco_state::Store;
 use jaco_task::{Backoff, OnExit, Supervisor, TaskContext};
 use tokio::sync::{Mutex, mpsc};
 
-use self::line::line_of;
 use crate::stop_order::FAILED_REQUESTS;
 
 const QUEUED: usize = 256;
@@ -30,7 +27,8 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, logs: &Logs
         async move {
             let mut queue = queue.lock().await;
             while let Some(Some(failed)) = context.shutdown.run_until_cancelled(queue.recv()).await {
-                let (subject, line) = line_of(&store.view(), failed);
+                let FailureLine { replica, revision, line } = failure_line(&store.view(), &failed);
+                let subject = Subject { deployment: failed.deployment, service: failed.service, replica, revision };
                 if let Err(error) = logs.record(subject, vec![line]).await {
                     tracing::debug!(%error, "a failed request is not stored");
                 }

@@ -2,11 +2,22 @@
 
 use std::time::UNIX_EPOCH;
 
-use jaco_ingress::FailedRequest;
-use jaco_logs::Subject;
 use jaco_state::View;
 use jaco_types::{Deployment, LogLine, LogStream, ReplicaDesired, ReplicaId, ReplicaObserved};
 use serde::Serialize;
+
+use crate::failed_requests::FailedRequest;
+
+/// A failed request as it is stored among the lines of its service.
+#[derive(Debug)]
+pub struct FailureLine {
+    /// The replica under whose id it is stored; `None` if no container was tried, or if the view does not know that one.
+    pub replica: Option<ReplicaId>,
+    /// The revision of that replica's container, or 0 if that is not known. Without a replica it is the active revision.
+    pub revision: u64,
+    /// Its text is a JSON object.
+    pub line: LogLine,
+}
 
 /// Users search by these keys.
 #[derive(Serialize)]
@@ -22,7 +33,8 @@ struct Fields<'a> {
     omitted_before: Option<u64>,
 }
 
-pub(super) fn line_of(view: &View, failed: FailedRequest) -> (Subject, LogLine) {
+/// Makes the line for a failed request.
+pub fn failure_line(view: &View, failed: &FailedRequest) -> FailureLine {
     let (replica, revision) = failed.container.as_deref().and_then(|container| replica_of(view, container)).unzip();
     let active =
         || view.get::<Deployment>(failed.deployment.as_str()).map_or(0, |deployment| deployment.active_revision);
@@ -41,7 +53,7 @@ pub(super) fn line_of(view: &View, failed: FailedRequest) -> (Subject, LogLine) 
         failed.time.duration_since(UNIX_EPOCH).map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
     let line =
         LogLine { time_ns, stream: LogStream::Ingress, text: serde_json::to_string(&fields).unwrap_or_default() };
-    (Subject { deployment: failed.deployment, service: failed.service, replica, revision }, line)
+    FailureLine { replica, revision, line }
 }
 
 /// The replica under whose id a container's lines are stored, and the revision that it serves; 0 if that is not known.
@@ -116,8 +128,8 @@ mod tests {
     }
 
     fn subject(view: &View, container: &str) -> (Option<ReplicaId>, u64) {
-        let (subject, _) = line_of(view, failed(Some(container)));
-        (subject.replica, subject.revision)
+        let FailureLine { replica, revision, .. } = failure_line(view, &failed(Some(container)));
+        (replica, revision)
     }
 
     #[test]
@@ -146,13 +158,13 @@ mod tests {
         let (desired, observed) = replica();
         let view = view_with(&[&desired], &observed);
         let request = r#"{"status":502,"method":"GET","path":"/cart","route":"shop.example.org/""#;
-        let (_, line) = line_of(&view, failed(Some("new")));
+        let line = failure_line(&view, &failed(Some("new"))).line;
         assert_eq!((line.time_ns, line.stream), (7_000_000_000, LogStream::Ingress));
         assert_eq!(
             line.text,
             format!(r#"{request},"replica":"{}","answered_by":"replica","duration_ms":12}}"#, desired.id)
         );
-        let (_, line) = line_of(&view, FailedRequest { omitted: 3, ..failed(None) });
+        let line = failure_line(&view, &FailedRequest { omitted: 3, ..failed(None) }).line;
         assert_eq!(
             line.text,
             format!(r#"{request},"replica":null,"answered_by":"ingress","duration_ms":12,"omitted_before":3}}"#)
