@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jaco_history::{Answers, History, SAMPLE_MS, Sample, Used};
 use jaco_ingress::{Finished, Ingress, RouteStats};
-use jaco_problems::RecentAnswers;
+use jaco_problems::{DiskWatches, RecentAnswers};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage, UsagePeriod};
 use jaco_state::{Clock, Store};
@@ -17,7 +17,7 @@ use jaco_types::{NodeId, ReplicaObserved, Route, Stored, VolumeCopy};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::disks::{DiskWatches, Disks};
+use crate::disks::{measure_disks, own_curves};
 
 pub(crate) const USAGE_HISTORY: &str = "usage-history";
 /// With less free the history is not written, so that it takes no room that the store needs.
@@ -78,7 +78,7 @@ impl Sampler {
             let (then, before) = std::mem::replace(&mut counted, (Instant::now(), self.ingress.stats().routes));
             let usage = self.runtime.usage_in(&mut period).await;
             let (data_dir, engine_folder) = (self.data_dir.clone(), engine_folder.borrow().clone());
-            let disks = tokio::task::spawn_blocking(move || Disks::measure(&data_dir, engine_folder.as_deref()));
+            let disks = tokio::task::spawn_blocking(move || measure_disks(&data_dir, engine_folder.as_deref()));
             let Some((machine, disks)) = usage.machine.zip(disks.await.ok().flatten()) else { continue };
 
             let used_bytes = (disks.data.used_bytes, disks.engine.as_ref().map(|disk| disk.used_bytes));
@@ -92,7 +92,7 @@ impl Sampler {
             let history = Arc::clone(&self.history);
             let recorded = tokio::task::spawn_blocking(move || {
                 history.record(sample, disks.data.free_bytes >= LEAST_FREE_BYTES);
-                (disk_watches.report(disks, &history, end_ms), disk_watches)
+                (disk_watches.report(disks, |request| own_curves(&history, request, end_ms), end_ms), disk_watches)
             });
             let disks;
             (disks, disk_watches) = recorded.await.unwrap_or_default();

@@ -12,6 +12,7 @@ mod alert_targets;
 mod backups;
 mod certificates;
 mod deployments;
+mod disks;
 mod lookout;
 mod nodes;
 mod problem;
@@ -28,6 +29,7 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{AlertState, CLUSTER_KEY, Deployment, NodeId};
 
+pub use disks::{Disk, DiskWatches, Disks};
 pub use lookout::{Findings, Lookout, Sources};
 pub use problem::{Kind, Problem};
 pub use vitals::{DiskWatch, RecentAnswers};

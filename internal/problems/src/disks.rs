@@ -1,0 +1,111 @@
+//! Foresees from their history when the disks of this node will be full. Pure.
+
+use jaco_proto::v1;
+
+use crate::vitals::DiskWatch;
+
+/// How often the pace of the disks is found anew.
+const LEARNING_MS: u64 = 5 * 60_000;
+
+/// The room on a disk.
+#[derive(Debug)]
+pub struct Disk {
+    /// The folder at which it was measured.
+    pub folder: String,
+    /// Bytes in use.
+    pub used_bytes: u64,
+    /// Bytes that a process without privileges can still write.
+    pub free_bytes: u64,
+}
+
+/// The disks of this node.
+#[derive(Debug)]
+pub struct Disks {
+    /// The disk of the data directory.
+    pub data: Disk,
+    /// `None` if it is the disk of the data directory, or cannot be measured.
+    pub engine: Option<Disk>,
+}
+
+/// Follows both disks.
+#[derive(Debug, Default)]
+pub struct DiskWatches {
+    data: DiskWatch,
+    engine: DiskWatch,
+    learnt_at_ms: u64,
+}
+
+impl DiskWatches {
+    /// The disks for the node's vitals. `history` gives the node's own curves, and is asked every five minutes.
+    pub fn report(
+        &mut self,
+        disks: Disks,
+        history: impl Fn(&v1::UsageHistoryRequest) -> Vec<v1::Curve>,
+        now_ms: u64,
+    ) -> Vec<v1::vitals::Disk> {
+        if now_ms.abs_diff(self.learnt_at_ms) >= LEARNING_MS {
+            self.learnt_at_ms = now_ms;
+            let periods = DiskWatch::PERIODS_MS.map(|period_ms| {
+                let since_ms = now_ms.saturating_sub(period_ms);
+                history(&v1::UsageHistoryRequest { since_ms, points: DiskWatch::POINTS, ..Default::default() })
+            });
+            for (watch, quantity) in [(&mut self.data, "disk_bytes"), (&mut self.engine, "engine_disk_bytes")] {
+                let curves = periods.each_ref().map(|curves| curves.iter().find(|curve| curve.quantity == quantity));
+                watch.learn(curves.map(|curve| curve.map_or(&[][..], |curve| &curve.means)));
+            }
+        }
+        let report = |(watch, disk): (&mut DiskWatch, Option<Disk>)| {
+            let Disk { folder, used_bytes, free_bytes } = disk?;
+            Some(watch.report(folder, free_bytes, used_bytes.saturating_add(free_bytes), now_ms))
+        };
+        [(&mut self.data, Some(disks.data)), (&mut self.engine, disks.engine)].into_iter().filter_map(report).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+    const NOW_MS: u64 = 100 * HOUR_MS;
+
+    fn disk(folder: &str) -> Disk {
+        Disk { folder: folder.to_owned(), used_bytes: 500, free_bytes: 1_000 }
+    }
+
+    #[test]
+    fn each_disk_has_the_pace_of_its_own_curve() {
+        // Over an hour this is one byte a millisecond.
+        let history = |_: &v1::UsageHistoryRequest| {
+            let means = (0..12_u8).map(|point| f32::from(point) * 300_000.0).collect();
+            vec![v1::Curve { quantity: "engine_disk_bytes".to_owned(), means, ..Default::default() }]
+        };
+        let disks = Disks { data: disk("/data"), engine: Some(disk("/engine")) };
+        let reports = DiskWatches::default().report(disks, history, NOW_MS);
+        assert_eq!(
+            Vec::from_iter(reports.iter().map(|disk| (disk.folder.as_str(), disk.size_bytes, disk.full_in_ms))),
+            [("/data", 1_500, None), ("/engine", 1_500, Some(1_000))]
+        );
+    }
+
+    #[test]
+    fn the_history_is_read_every_five_minutes_and_after_the_clock_went_back() {
+        let mut watches = DiskWatches::default();
+        let mut periods_read_at = |now_ms: u64| {
+            let periods_ms = RefCell::new(Vec::new());
+            let history = |request: &v1::UsageHistoryRequest| {
+                periods_ms.borrow_mut().push(now_ms - request.since_ms);
+                Vec::new()
+            };
+            assert_eq!(watches.report(Disks { data: disk("/data"), engine: None }, history, now_ms).len(), 1);
+            periods_ms.into_inner()
+        };
+        let both = [HOUR_MS, 6 * HOUR_MS];
+        assert_eq!(periods_read_at(NOW_MS), both);
+        assert!(periods_read_at(NOW_MS + LEARNING_MS - 1).is_empty());
+        assert_eq!(periods_read_at(NOW_MS + LEARNING_MS), both);
+        assert_eq!(periods_read_at(NOW_MS - HOUR_MS), both);
+    }
+}
