@@ -1,0 +1,91 @@
+//! Tests when the node reports itself as ready, also around an engine that is away.
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_engine_is_reported_and_the_node_recovers_without_help() {
+    let fixture = Fixture::new();
+    fixture.want("image", 1);
+    fixture.running().await;
+    let status = || fixture.bench.store.view().get::<NodeStatus>(&NODE.to_string()).cloned().unwrap();
+    assert_eq!(status().state, NodeState::Ready);
+    for stop_all in [true, false] {
+        fixture.engine.go_down(stop_all);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        assert_eq!(status().state, NodeState::Joining);
+        assert!(status().details["docker"].contains("cannot be reached"), "{:?}", status());
+        fixture.engine.come_back();
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        assert_eq!((status().state, status().details.len()), (NodeState::Ready, 0));
+        fixture.running().await;
+        assert_eq!(fixture.bench.observed("shop-web-0").unwrap().failures, 0);
+    }
+    assert_eq!(fixture.engine.state().containers.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_away_is_not_ready_while_it_starts_a_replica_that_has_moved() {
+    let fixture = Fixture::new();
+    fixture.want("image", 1);
+    fixture.running().await;
+    let status = || fixture.bench.store.view().get::<NodeStatus>(&NODE.to_string()).cloned().unwrap();
+    fixture.engine.state().start_waits = Duration::from_secs(20);
+    fixture.engine.go_down(true);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    fixture.engine.come_back();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    // The start is under way when the node learns what has happened without it.
+    fixture.bench.drop_replica("shop-web-0");
+    let mut back = jaco_state::Transaction::new("test");
+    back.put(NodeStatus { state: NodeState::Joining, ..status() });
+    fixture.bench.store.commit(back).unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(status().state, NodeState::Joining);
+
+    tokio::time::sleep(SOON).await;
+    assert_eq!((status().state, fixture.engine.state().containers.len()), (NodeState::Ready, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_container_that_the_engine_cannot_describe_does_not_keep_others_from_being_started() {
+    let fixture = Fixture::new();
+    let (web, other) = (testing::service("image"), testing::service("image"));
+    let replicas = vec![testing::desired("shop", "web", &web), testing::desired("shop", "other", &other)];
+    fixture.bench.want(testing::deployment("shop", [("web", web), ("other", other)]), 1, replicas);
+    fixture.running().await;
+    fixture
+        .bench
+        .until("shop-other-0", SOON, |seen| seen.is_some_and(|seen| seen.state == ReplicaState::Running))
+        .await;
+    fixture.engine.state().unreadable.push("shop-other-0".to_owned());
+    fixture.engine.go_down(true);
+    fixture.engine.come_back();
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    fixture.running().await;
+    let state = fixture.engine.state();
+    assert!(state.containers.values().any(|container| container.name == "shop-web-0" && container.is_up()));
+}
+
+fn status_after(state: NodeState, engine: Result<(), &str>, clean: bool) -> Option<NodeState> {
+    let store = MemoryStore::new(TokioClock::start());
+    let mut transaction = jaco_state::Transaction::new("test");
+    transaction.put(NodeStatus { id: NODE, state, details: Default::default(), short_silences: Default::default() });
+    store.commit(transaction).unwrap();
+    let change = report::node_status(&store.view(), NODE, engine, &Default::default(), clean)?;
+    store.commit(change).unwrap();
+    store.view().get::<NodeStatus>(&NODE.to_string()).map(|status| status.state)
+}
+
+#[tokio::test]
+async fn a_node_makes_itself_ready_only_when_the_leader_has_made_it_joining_and_nothing_unwanted_runs() {
+    use NodeState::{Down, Draining, IsolationUnavailable, Joining, Ready, Unreachable};
+    for state in [Down, Unreachable, Draining] {
+        assert!(status_after(state, Ok(()), true).is_none_or(|now| now == state), "{state}");
+    }
+    assert_eq!(status_after(IsolationUnavailable, Ok(()), true), Some(Ready));
+    assert_eq!(status_after(Joining, Ok(()), false), Some(Joining));
+    assert_eq!(status_after(Joining, Ok(()), true), Some(Ready));
+    assert_eq!(status_after(Ready, Ok(()), false), Some(Ready), "a scale-in is no reason to leave");
+    assert_eq!(status_after(Ready, Err("away"), true), Some(Joining));
+}
