@@ -80,6 +80,12 @@ impl Bridges {
         }
     }
 
+    /// Leaves the bridges of the machine alone.
+    #[cfg(test)]
+    pub(crate) fn with_fake_engine(shared: Arc<Shared>) -> Self {
+        Bridges { has_hosts_engine: false, ..Bridges::new(shared) }
+    }
+
     fn engine(&self) -> &dyn Engine {
         self.shared.options.engine.as_ref()
     }

@@ -10,6 +10,8 @@ mod in_containers;
 mod paths;
 mod records;
 mod redirects;
+#[cfg(test)]
+mod testing;
 
 use std::io;
 use std::sync::Arc;
@@ -184,5 +186,26 @@ async fn on_events(subscribe: fn() -> io::Result<Events>, matters: fn(u16, Recei
         let Err(error): io::Result<std::convert::Infallible> = follow.await;
         tracing::debug!(%error, "the kernel announces no changes; they are found at the next tick");
         tokio::time::sleep(TICK).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::testing::{TestNode, failure};
+    use super::*;
+
+    #[test]
+    fn the_main_loop_fails_without_isolation_or_mesh_and_for_no_other_problem() {
+        let node = TestNode::isolated();
+        let parts = Parts { shared: Arc::clone(&node.shared), host: Arc::clone(&node.host) };
+        node.shared.report(NetworkProblem::MeshPeers, Some("no answer"));
+        assert_eq!(failure(parts.conclude(Ok(()))), None);
+
+        node.shared.report(NetworkProblem::Mesh, Some("no device"));
+        assert_eq!(failure(parts.conclude(Ok(()))).as_deref(), Some("no device"));
+        assert_eq!(
+            failure(parts.conclude(Err(IsolationError::Routes(io::Error::other("refused"))))).as_deref(),
+            Some("isolation_unavailable: the routes of the host cannot be read: refused")
+        );
     }
 }

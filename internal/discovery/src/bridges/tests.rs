@@ -29,7 +29,7 @@ impl Fixture {
         cluster.want(deployment_spec("shop", [("web", service(1, "{}"))]));
         let engine = FakeEngine::new(Arc::new(SystemClock::new()));
         let shared = Shared::new(Options { engine: engine.clone(), ..cluster.options(1, folder.path()) });
-        let bridges = Bridges { has_hosts_engine: false, ..Bridges::new(Arc::new(shared)) };
+        let bridges = Bridges::with_fake_engine(Arc::new(shared));
         Fixture { cluster, engine, bridges, _folder: folder }
     }
 

@@ -57,3 +57,58 @@ fn problem(failure: Option<&LoopError>, firewalld_may_drop: bool) -> Option<Stri
     }
     firewalld_may_drop.then(|| FIREWALLD.to_owned())
 }
+
+// These tests make no whole pass, which would run the `iptables` of the host.
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::loops::testing::{TestNode, failure};
+
+    const REFUSED: &str = "the engine's rules may drop the traffic between nodes: no chain";
+
+    fn pass(node: &TestNode) -> Pass {
+        Pass { shared: Arc::clone(&node.shared), host: Arc::clone(&node.host) }
+    }
+
+    fn refusal() -> HelperError {
+        HelperError::Failed("no chain".to_owned())
+    }
+
+    #[test]
+    fn the_rules_wait_for_the_firewall_and_for_nothing_else() {
+        let with = |problem: NetworkProblem| NetworkStatus {
+            problems: [(problem, "broken".to_owned())].into(),
+            reconnections: 0,
+        };
+        assert!(!is_isolated(None));
+        assert!(!is_isolated(Some(&with(NetworkProblem::Isolation))));
+        assert!(is_isolated(Some(&with(NetworkProblem::Mesh))));
+    }
+
+    #[tokio::test]
+    async fn a_failure_is_reported_until_the_rules_are_written() {
+        let node = TestNode::isolated();
+        let pass = pass(&node);
+        assert_eq!(failure(pass.conclude(Some(refusal())).await).as_deref(), Some(REFUSED));
+        assert_eq!(node.reported(NetworkProblem::HostFirewall).as_deref(), Some(REFUSED));
+        assert_eq!(failure(pass.conclude(None).await), None);
+        assert_eq!(node.reported(NetworkProblem::HostFirewall), None);
+    }
+
+    #[tokio::test]
+    async fn a_failure_does_not_count_when_the_engine_says_that_it_uses_nftables() {
+        let node = TestNode::isolated();
+        let pass = pass(&node);
+        node.engine.state().uses_nftables = true;
+        assert_eq!(failure(pass.conclude(Some(refusal())).await), None);
+        assert_eq!(node.reported(NetworkProblem::HostFirewall), None);
+        node.engine.go_down(false);
+        assert_eq!(failure(pass.conclude(Some(refusal())).await).as_deref(), Some(REFUSED));
+    }
+
+    #[test]
+    fn firewalld_is_named_only_while_nothing_has_failed() {
+        assert_eq!(problem(None, true).as_deref(), Some(FIREWALLD));
+        assert_eq!(problem(Some(&LoopError::AcceptRules(refusal())), true).as_deref(), Some(REFUSED));
+    }
+}

@@ -92,3 +92,125 @@ impl LoopBody for Pass {
         self.conclude(ended)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use jaco_testkit::deployment_spec;
+    use jaco_types::{ClusterMeta, ReplicaDesired};
+
+    use super::*;
+    use crate::local::LocalContainer;
+    use crate::loops::TICK;
+    use crate::loops::testing::{TestNode, failure, failure_of, run_of, stopping};
+    use crate::testing::{scope, service};
+
+    const NO_ENGINE: &str = "the container engine at fake cannot be reached: it is down";
+    const REPLICA: &str = "shop-web-0";
+
+    fn pass(node: &TestNode) -> Pass {
+        let bridges = Bridges::with_fake_engine(Arc::clone(&node.shared));
+        Pass::new(Arc::clone(&node.shared), Arc::new(bridges), TICK)
+    }
+
+    fn list(node: &TestNode, containers: Vec<LocalContainer>) {
+        node.shared.set_local(|local| &mut local.containers, Some(containers));
+    }
+
+    /// Makes one repair, and takes the engine down. From then on, a pass fails if it asks the engine.
+    async fn repaired_once(node: &TestNode) -> Pass {
+        let mut pass = pass(node);
+        list(node, Vec::new());
+        assert_eq!(failure_of(&mut pass).await, None);
+        node.engine.go_down(false);
+        pass
+    }
+
+    #[tokio::test]
+    async fn no_subnet_is_freed_before_the_engine_has_listed_its_containers() {
+        let node = TestNode::isolated();
+        node.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+        let mut pass = pass(&node);
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert_eq!(node.cluster.view().count::<Subnet>(), 1);
+        list(&node, Vec::new());
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert_eq!(node.cluster.view().count::<Subnet>(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_first_repair_needs_a_store_that_has_caught_up() {
+        let node = TestNode::isolated();
+        let mut caught_up = repaired_once(&node).await;
+        let mut first = pass(&node);
+        node.cluster.0.stop();
+        for _ in 0..2 {
+            assert_eq!(
+                failure_of(&mut first).await.as_deref(),
+                Some("unreachable: this node is stopping; try again, or another node")
+            );
+        }
+        tokio::time::advance(TICK).await;
+        assert_eq!(failure_of(&mut caught_up).await.as_deref(), Some(NO_ENGINE));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn with_the_same_inputs_the_engine_is_asked_at_the_tick() {
+        let node = TestNode::isolated();
+        let mut pass = repaired_once(&node).await;
+        node.cluster.take(2, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+        tokio::time::advance(TICK - Duration::from_millis(1)).await;
+        assert_eq!(failure_of(&mut pass).await, None);
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert_eq!(failure_of(&mut pass).await.as_deref(), Some(NO_ENGINE));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_of_any_input_leads_to_a_repair() {
+        // In the order of the fields of `Inputs`.
+        let changes: [fn(&TestNode); 6] = [
+            |node| node.cluster.write(|transaction| transaction.delete::<ReplicaDesired>(REPLICA)),
+            |node| drop(node.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap()),
+            |node| {
+                let addresses = [("jaco_blog__default".to_owned(), None)].into();
+                list(node, vec![LocalContainer { addresses, ..LocalContainer::default() }]);
+            },
+            |node| list(node, vec![LocalContainer { run: Some(run_of("web", 1)), ..node.cluster.container(REPLICA) }]),
+            |node| node.cluster.join_mesh(2, [2; 32], &["10.244.0.0/24"]),
+            |node| node.cluster.put(ClusterMeta { feature_level: 2, ..jaco_testkit::cluster_meta() }),
+        ];
+        for (position, change) in changes.into_iter().enumerate() {
+            let node = TestNode::isolated();
+            node.cluster.want(deployment_spec("shop", [("web", service(1, "{}"))]));
+            let mut pass = repaired_once(&node).await;
+            change(&node);
+            assert_eq!(failure_of(&mut pass).await.as_deref(), Some(NO_ENGINE), "change {position}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_repair_is_repeated_even_when_its_cause_is_gone() {
+        let node = TestNode::isolated();
+        let mut pass = repaired_once(&node).await;
+        node.cluster.join_mesh(2, [2; 32], &["10.244.0.0/24"]);
+        assert_eq!(failure_of(&mut pass).await.as_deref(), Some(NO_ENGINE));
+        node.cluster.join_mesh(2, [2; 32], &[]);
+        assert_eq!(failure_of(&mut pass).await.as_deref(), Some(NO_ENGINE));
+        assert_eq!(failure(pass.run(&stopping()).await), None, "but not while the daemon stops");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pass_that_runs_out_of_time_has_the_containers_inspected_again() {
+        let node = TestNode::isolated();
+        let pass = pass(&node);
+        let reconnections = || node.shared.status.borrow().as_ref().unwrap().reconnections;
+        assert_eq!(failure(pass.conclude(Ok(Ok(())))), None);
+        assert_eq!(reconnections(), 0);
+
+        let ended = tokio::time::timeout(PASS_LIMIT, std::future::pending::<Result<(), NetworkError>>()).await;
+        assert_eq!(
+            failure(pass.conclude(ended)).as_deref(),
+            Some("the engine has not finished all changes of networks yet")
+        );
+        assert_eq!(reconnections(), 1);
+    }
+}

@@ -74,3 +74,90 @@ impl LoopBody for Pass {
         result
     }
 }
+
+// No container runs in the fake engine, so a request enters no namespace. It succeeds unless the engine fails.
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use jaco_runtime::engine::EngineContainers;
+
+    use super::*;
+    use crate::loops::testing::{NO_ENGINE_NO_HELPER, TestNode, failure, failure_of, run_of, stopping};
+
+    fn pass(node: &TestNode) -> Pass {
+        Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))
+    }
+
+    /// Wants routes for these runs, to this subnet of another node.
+    fn want(node: &TestNode, runs: &[Run], subnet: &str) {
+        let routes: ContainerRoutes = vec![(Ipv4Addr::new(10, 244, 0, 1), vec![subnet.parse().unwrap()])];
+        node.host.container_routes.send_replace(runs.iter().map(|run| (run.clone(), routes.clone())).collect());
+    }
+
+    fn attempted(node: &TestNode) -> Vec<Run> {
+        node.shared.local.borrow().routes_attempted.iter().cloned().collect()
+    }
+
+    #[tokio::test]
+    async fn routes_are_set_again_only_for_another_run_other_subnets_or_a_reconnection() {
+        let changes: [fn(&TestNode); 3] = [
+            |node| want(node, &[run_of("web", 2)], "10.244.1.0/26"),
+            |node| want(node, &[run_of("web", 1)], "10.244.2.0/26"),
+            |node| node.shared.status.send_modify(|status| status.as_mut().unwrap().reconnections += 1),
+        ];
+        for (position, change) in changes.into_iter().enumerate() {
+            let node = TestNode::isolated();
+            let mut pass = pass(&node);
+            want(&node, &[run_of("web", 1)], "10.244.1.0/26");
+            assert_eq!(failure_of(&mut pass).await, None);
+            node.engine.go_down(false);
+            assert_eq!(failure_of(&mut pass).await, None, "the engine is not asked");
+
+            change(&node);
+            assert!(failure_of(&mut pass).await.is_some(), "change {position}");
+            node.engine.come_back();
+            assert_eq!(failure_of(&mut pass).await, None);
+            node.engine.go_down(false);
+            assert_eq!(failure_of(&mut pass).await, None, "change {position} is in force");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_container_that_fails_holds_up_neither_the_others_nor_its_own_names() {
+        let node = TestNode::isolated();
+        node.engine.state().images.push(String::new());
+        node.engine.create_container("broken", None, Default::default()).await.unwrap();
+        node.engine.state().unreadable.push("broken".to_owned());
+        let runs = [run_of("broken", 1), run_of("web", 1)];
+        want(&node, &runs, "10.244.1.0/26");
+        let mut pass = pass(&node);
+        assert!(failure_of(&mut pass).await.is_some());
+        assert_eq!(pass.in_force.into_keys().collect::<Vec<_>>(), [run_of("web", 1)]);
+        assert_eq!(attempted(&node), runs);
+    }
+
+    #[tokio::test]
+    async fn missing_routes_are_reported_from_the_second_failure_until_they_are_set() {
+        let node = TestNode::isolated();
+        let mut pass = pass(&node);
+        want(&node, &[run_of("web", 1)], "10.244.1.0/26");
+        node.engine.go_down(false);
+        let text = format!("a container with several networks may not reach other nodes: {NO_ENGINE_NO_HELPER}");
+        assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
+        assert_eq!(node.reported(NetworkProblem::ContainerRoutes), None);
+        assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
+        assert_eq!(node.reported(NetworkProblem::ContainerRoutes), Some(text));
+        node.engine.come_back();
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert_eq!(node.reported(NetworkProblem::ContainerRoutes), None);
+    }
+
+    #[tokio::test]
+    async fn a_pass_that_a_stop_ends_is_no_attempt() {
+        let node = TestNode::isolated();
+        want(&node, &[run_of("web", 1)], "10.244.1.0/26");
+        assert_eq!(failure(pass(&node).run(&stopping()).await), None);
+        assert!(attempted(&node).is_empty());
+    }
+}

@@ -41,3 +41,37 @@ impl Failures {
         shared.report(self.problem, repeated.map(ToString::to_string).as_deref());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::loops::testing::{TestNode, failure, stopping};
+
+    async fn endless() -> Result<(), HelperError> {
+        std::future::pending().await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_ends_at_its_time_limit_or_when_the_daemon_stops() {
+        let began = Instant::now();
+        assert!(limited(&stopping(), endless()).await.is_none());
+        let ended = limited(&TaskContext::standalone("network"), endless()).await.unwrap();
+        assert_eq!(failure(ended).as_deref(), Some("deadline has elapsed"));
+        assert_eq!(began.elapsed().as_secs(), 20);
+    }
+
+    #[test]
+    fn only_failures_in_a_row_are_reported() {
+        let node = TestNode::isolated();
+        let mut failures = Failures::new(NetworkProblem::Redirects);
+        let reported = [true, false, true, true, true, false, true].map(|has_failed| {
+            let error = LoopError::Redirects(ContainerError::Helper(HelperError::Failed("refused".to_owned())));
+            let result = if has_failed { Err(error) } else { Ok(()) };
+            failures.note(&node.shared, &result);
+            node.reported(NetworkProblem::Redirects).is_some()
+        });
+        assert_eq!(reported, [false, false, false, true, true, false, false]);
+    }
+}

@@ -72,3 +72,101 @@ impl LoopBody for Pass {
         self.conclude(&peers, &paths)
     }
 }
+
+// These tests make no whole pass, which would send echoes.
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::net::SocketAddr;
+
+    use jaco_types::NodeState;
+
+    use super::*;
+    use crate::loops::testing::{TestNode, failure};
+
+    const SILENT: &str = "a node does not answer through the mesh";
+
+    fn pass(node: &TestNode) -> Pass {
+        Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))
+    }
+
+    fn peer(number: u8) -> Peer {
+        Peer {
+            node: NodeId(u64::from(number)),
+            key: [number; 32],
+            endpoint: SocketAddr::from((Ipv4Addr::new(192, 0, 2, number), 51820)),
+            address: Ipv4Addr::new(10, 245, 0, number),
+            ranges: BTreeSet::new(),
+            mtu: 1400,
+        }
+    }
+
+    fn answer_of(number: u8) -> BTreeMap<Ipv4Addr, Path> {
+        BTreeMap::from([(peer(number).address, Path { mtu: 1280, round_trip: Duration::ZERO })])
+    }
+
+    fn report_about(names: &str) -> String {
+        format!(
+            "no answer through the mesh from {names}; open that port between the nodes, and run `jaco doctor` there"
+        )
+    }
+
+    #[test]
+    fn a_peer_gets_the_measured_mtu_and_keeps_its_own_without_an_answer() {
+        let node = TestNode::isolated();
+        assert_eq!(failure(pass(&node).conclude(&[peer(2), peer(3)], &answer_of(2))), None);
+        let mtus = node.shared.local.borrow().mtus.clone();
+        assert_eq!(mtus, BTreeMap::from([(NodeId(2), 1280), (NodeId(3), 1400)]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_peer_is_measured_again_at_once_and_reported_after_a_while() {
+        let node = TestNode::isolated();
+        node.cluster.set_state(2, NodeState::Ready);
+        let mut pass = pass(&node);
+        // The second time shows that an answer restarts the wait.
+        for _ in 0..2 {
+            for wait in [Duration::ZERO, PATIENCE - Duration::from_millis(1)] {
+                tokio::time::advance(wait).await;
+                assert_eq!(failure(pass.conclude(&[peer(2)], &BTreeMap::new())).as_deref(), Some(SILENT));
+                assert_eq!(node.reported(NetworkProblem::MeshPeers), None);
+            }
+            tokio::time::advance(Duration::from_millis(1)).await;
+            assert_eq!(failure(pass.conclude(&[peer(2)], &BTreeMap::new())).as_deref(), Some(SILENT));
+            assert_eq!(node.reported(NetworkProblem::MeshPeers), Some(report_about("n2 (UDP 192.0.2.2:51820)")));
+
+            assert_eq!(failure(pass.conclude(&[peer(2)], &answer_of(2))), None);
+            assert_eq!(node.reported(NetworkProblem::MeshPeers), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_that_the_leader_does_not_hear_either_is_no_problem_of_the_mesh() {
+        for state in [NodeState::Unreachable, NodeState::Down] {
+            let node = TestNode::isolated();
+            let mut pass = pass(&node);
+            node.cluster.set_state(2, NodeState::Ready);
+            assert_eq!(failure(pass.conclude(&[peer(2)], &BTreeMap::new())).as_deref(), Some(SILENT));
+            node.cluster.set_state(2, state);
+            tokio::time::advance(PATIENCE).await;
+            assert_eq!(failure(pass.conclude(&[peer(2)], &BTreeMap::new())), None);
+            assert_eq!(node.reported(NetworkProblem::MeshPeers), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_report_names_five_peers_at_most() {
+        let node = TestNode::isolated();
+        let peers = [2, 3, 4, 5, 6, 7].map(peer);
+        for silent in &peers {
+            node.cluster.set_state(silent.node.0, NodeState::Ready);
+        }
+        let mut pass = pass(&node);
+        for wait in [Duration::ZERO, PATIENCE] {
+            tokio::time::advance(wait).await;
+            assert_eq!(failure(pass.conclude(&peers, &BTreeMap::new())).as_deref(), Some(SILENT));
+        }
+        let names = [2, 3, 4, 5, 6].map(|number| format!("n{number} (UDP 192.0.2.{number}:51820)"));
+        assert_eq!(node.reported(NetworkProblem::MeshPeers), Some(report_about(&names.join(", "))));
+    }
+}

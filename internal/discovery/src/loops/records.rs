@@ -74,3 +74,111 @@ impl LoopBody for Pass {
         context.shutdown.run_until_cancelled(self.write()).await.unwrap_or(Ok(()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use ipnet::Ipv4Net;
+    use jaco_state::ProposeError;
+    use jaco_types::{MeshPeer, NodeId};
+
+    use super::*;
+    use crate::loops::testing::{TestNode, failure, failure_of, stopping};
+
+    fn pass(node: &TestNode) -> Pass {
+        Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))
+    }
+
+    fn own_record(node: &TestNode) -> Option<MeshPeer> {
+        node.cluster.view().on_node::<MeshPeer>(NodeId(1)).next().cloned()
+    }
+
+    #[tokio::test]
+    async fn the_mesh_record_has_the_key_of_the_file_and_is_written_only_with_news() {
+        let node = TestNode::isolated();
+        let mut pass = pass(&node);
+        assert_eq!(failure_of(&mut pass).await, None);
+        let first = MeshPeer {
+            address: Ipv4Addr::new(10, 245, 0, 1),
+            node: NodeId(1),
+            public_key: key::encode(&PrivateKey::load(&node.shared.key_file()).unwrap().public()),
+            port: 51820,
+            host_routes: Vec::new(),
+        };
+        assert_eq!(own_record(&node).as_ref(), Some(&first));
+
+        let index = node.cluster.view().index();
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert_eq!(node.cluster.view().index(), index);
+
+        let host_routes: Vec<Ipv4Net> = vec!["10.244.7.0/24".parse().unwrap()];
+        node.shared.set_local(|local| &mut local.host_routes, host_routes.clone());
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert_eq!(own_record(&node), Some(MeshPeer { host_routes, ..first }));
+    }
+
+    #[tokio::test]
+    async fn a_node_makes_no_key_and_no_record_before_its_first_pass_after_its_removal_or_without_the_mesh() {
+        let removed = TestNode::isolated();
+        removed.cluster.write(|transaction| transaction.delete::<Node>(NodeId(1).to_string()));
+        let without_mesh = TestNode::isolated();
+        without_mesh.cluster.put(ClusterMeta { feature_level: 2, ..jaco_testkit::cluster_meta() });
+        for (case, node) in [("starting", TestNode::starting()), ("removed", removed), ("no mesh", without_mesh)] {
+            assert_eq!(failure_of(&mut pass(&node)).await, None, "{case}");
+            assert_eq!(own_record(&node), None, "{case}");
+            assert!(!node.shared.key_file().exists(), "{case}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_key_that_cannot_be_kept_is_not_published() {
+        let node = TestNode::isolated();
+        let mut pass = pass(&node);
+        let data_dir = &node.shared.options.data_dir;
+        std::fs::write(data_dir, "a file in the place of the folder").unwrap();
+        assert_eq!(
+            failure_of(&mut pass).await.as_deref(),
+            Some("internal: the mesh key cannot be kept: Not a directory (os error 20)")
+        );
+        assert_eq!(own_record(&node), None);
+
+        std::fs::remove_file(data_dir).unwrap();
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert!(own_record(&node).is_some());
+    }
+
+    #[tokio::test]
+    async fn repairs_of_the_table_are_audited_once_as_soon_as_the_store_takes_the_event() {
+        let node = TestNode::isolated();
+        let mut pass = pass(&node);
+        assert_eq!(failure_of(&mut pass).await, None);
+        node.host.repairs.send_replace(2);
+        assert_eq!(failure(pass.run(&stopping()).await), None);
+        node.cluster.0.fail_next(ProposeError::NoLeader);
+        assert_eq!(failure_of(&mut pass).await, Some(ProposeError::NoLeader.user_error().to_string()));
+        assert_eq!(node.cluster.view().audit().count(), 0);
+
+        for _ in 0..2 {
+            assert_eq!(failure_of(&mut pass).await, None);
+        }
+        let view = node.cluster.view();
+        let events: Vec<String> = view
+            .audit()
+            .map(|record| format!("{} {} {}", record.identity, record.event, record.payload["node"]))
+            .collect();
+        assert_eq!(events, ["runtime isolation_ruleset_reconciled n1"]);
+    }
+
+    #[tokio::test]
+    async fn the_warning_about_the_pool_lasts_while_the_pool_is_nearly_full() {
+        let node = TestNode::isolated();
+        let mut pass = pass(&node);
+        node.cluster.join_mesh(2, [2; 32], &["10.244.0.0/17", "10.244.128.0/18"]);
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert!(pass.pool_warning.as_ref().unwrap().starts_with("75 % or more of the address pool 10.244.0.0/16"));
+        node.cluster.join_mesh(2, [2; 32], &["10.244.0.0/17"]);
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert_eq!(pass.pool_warning, None);
+    }
+}

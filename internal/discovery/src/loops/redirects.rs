@@ -32,3 +32,45 @@ impl LoopBody for Pass {
         result
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::dns::table::{Client, NameTable};
+    use crate::loops::testing::{NO_ENGINE_NO_HELPER, TestNode, failure, failure_of, run_of, stopping};
+
+    /// The names of a node with one container. The fake engine does not have it, so a request enters no namespace.
+    fn names() -> NameTable {
+        let client = Client {
+            container: "web".to_owned(),
+            way_to_resolver: Some((Ipv4Addr::new(10, 244, 0, 2), Ipv4Addr::new(10, 244, 0, 1))),
+            ..Client::default()
+        };
+        NameTable {
+            containers: Some(["web".to_owned()].into()),
+            running: vec![(run_of("web", 1), Arc::new(client))],
+            ..NameTable::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn missing_redirects_are_reported_from_the_second_failure_until_they_are_set() {
+        let node = TestNode::isolated();
+        node.host.names.send_replace(Arc::new(names()));
+        let redirector = Redirector::new(Arc::clone(&node.shared), node.host.names.subscribe());
+        let mut pass = Pass::new(Arc::clone(&node.shared), Arc::new(redirector));
+        node.engine.go_down(false);
+        assert_eq!(failure(pass.run(&stopping()).await), None, "a stop is no failure");
+
+        let text = format!("a container may keep dialling a replaced one: {NO_ENGINE_NO_HELPER}");
+        assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
+        assert_eq!(node.reported(NetworkProblem::Redirects), None);
+        assert_eq!(failure_of(&mut pass).await.as_ref(), Some(&text));
+        assert_eq!(node.reported(NetworkProblem::Redirects), Some(text));
+        node.engine.come_back();
+        assert_eq!(failure_of(&mut pass).await, None);
+        assert_eq!(node.reported(NetworkProblem::Redirects), None);
+    }
+}

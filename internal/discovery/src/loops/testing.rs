@@ -1,0 +1,74 @@
+//! Builds a node for the tests of the loops. It has a store in memory and a fake engine, and leaves the network of the host alone.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use jaco_runtime::NetworkProblem;
+use jaco_runtime::engine::fake::FakeEngine;
+use jaco_state::SystemClock;
+use jaco_task::{LoopBody, TaskContext};
+
+use crate::host::Host;
+use crate::local::Run;
+use crate::shared::{Options, Shared};
+use crate::testing::TestCluster;
+
+/// Why work in a container fails while the engine is down. The tests have no network helper.
+pub(super) const NO_ENGINE_NO_HELPER: &str = "the container engine at fake cannot be reached: it is down, \
+    and the network helper does not answer (No such file or directory (os error 2)): \
+    systemctl start jaco-network.socket";
+
+/// Node 1 of a cluster of seven.
+pub(super) struct TestNode {
+    pub(super) cluster: TestCluster,
+    pub(super) engine: Arc<FakeEngine>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) host: Arc<Host>,
+    _folder: tempfile::TempDir,
+}
+
+impl TestNode {
+    /// Before the first pass of the main loop.
+    pub(super) fn starting() -> Self {
+        let cluster = TestCluster::new(7, "10.244.0.0/16");
+        let folder = tempfile::tempdir().unwrap();
+        let engine = FakeEngine::new(Arc::new(SystemClock::new()));
+        let shared = Arc::new(Shared::new(Options { engine: engine.clone(), ..cluster.options(1, folder.path()) }));
+        let host = Arc::new(Host::new(Arc::clone(&shared)));
+        TestNode { cluster, engine, shared, host, _folder: folder }
+    }
+
+    /// After the main loop has put the firewall in force.
+    pub(super) fn isolated() -> Self {
+        let node = TestNode::starting();
+        node.shared.report(NetworkProblem::Isolation, None);
+        node
+    }
+
+    /// The reason that the node's status gives for a problem.
+    pub(super) fn reported(&self, problem: NetworkProblem) -> Option<String> {
+        self.shared.status.borrow().as_ref().unwrap().problems.get(&problem).cloned()
+    }
+}
+
+pub(super) fn run_of(container: &str, started_at_ms: u64) -> Run {
+    Run { container: container.to_owned(), started_at_ms }
+}
+
+/// The text that the supervisor would log for this result.
+pub(super) fn failure<E: Display>(result: Result<(), E>) -> Option<String> {
+    result.err().map(|error| error.to_string())
+}
+
+/// Makes one pass, and returns the text of its failure.
+pub(super) async fn failure_of<B: LoopBody>(pass: &mut B) -> Option<String> {
+    let context = TaskContext::standalone("network");
+    failure(pass.run(&context).await)
+}
+
+/// The context of a pass while the daemon stops.
+pub(super) fn stopping() -> TaskContext {
+    let context = TaskContext::standalone("network");
+    context.shutdown.cancel();
+    context
+}
