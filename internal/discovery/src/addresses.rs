@@ -79,35 +79,40 @@ impl<'a> Addresses<'a> {
         avoid: &[Ipv4Net],
     ) -> Result<Option<Transaction>, AddressError> {
         let known = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node));
-        let kept = known.map(|known| known.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
-        let usable = kept.filter(|cidr| self.may_use(*cidr) && !avoid.iter().any(|range| overlap(*range, *cidr)));
-        let Some(cidr) = spec.fixed.map(|fixed| fixed.subnet).or(usable).or_else(|| self.lowest_free(avoid)) else {
-            // The pool is full, so the recorded subnet stays despite its conflict.
-            return if kept.is_some() { Ok(None) } else { Err(self.exhausted(scope)) };
+        let known_in_pool = known.map(|known| known.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
+        let Some(cidr) = self.choose_range(spec, known_in_pool, avoid) else {
+            if known_in_pool.is_some() {
+                // The pool is full, so the recorded subnet stays despite its conflict.
+                return Ok(None);
+            }
+            return Err(self.exhausted(scope));
         };
         let fixed_gateway = spec.fixed.map(|fixed| fixed.gateway);
-        let subnet = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
+        let wanted = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
+        let block = AddressBlock { cidr: AddressBlock::around(cidr), node: self.node };
+
         let needs_block = self.cluster.has_mesh() && spec.fixed.is_none();
-        let block = needs_block.then(|| AddressBlock::around(cidr));
-        if known == Some(&subnet) && block.is_none_or(|block| self.owner_of(block) == Some(self.node)) {
+        let needs_claim = !self.cluster.has_mesh() && known_in_pool != Some(cidr);
+        let lacks_block = needs_block && self.owner_of(block.cidr) != Some(self.node);
+        if known == Some(&wanted) && !lacks_block {
             return Ok(None);
         }
+
         let mut transaction = Transaction::new(Actor::Runtime);
-        if let Some(known) = known.filter(|known| block != Some(AddressBlock::around(known.cidr))) {
-            self.leave_block(&mut transaction, known);
+        if let Some(known) = known {
+            let stays_in_block = needs_block && AddressBlock::around(known.cidr) == block.cidr;
+            if !stays_in_block {
+                self.leave_block(&mut transaction, known);
+            }
         }
-        let needs_claim = !self.cluster.has_mesh() && kept != Some(cidr);
-        if let Some(cidr) = block {
-            self.replace(&mut transaction, AddressBlock { cidr, node: self.node });
-        } else if needs_claim && let Some(owner) = scope.deployment.clone() {
-            // Nodes of an older version know no blocks, and make a range unique by a claim.
-            self.replace(
-                &mut transaction,
-                Claim { kind: ClaimKind::Subnet, key: cidr.to_string(), owner, detail: String::new() },
-            );
+        if needs_block {
+            self.replace(&mut transaction, block);
+        }
+        if needs_claim {
+            self.claim_range(&mut transaction, &wanted);
         }
         self.check(&mut transaction, self.cluster);
-        self.replace(&mut transaction, subnet);
+        self.replace(&mut transaction, wanted);
         Ok(Some(transaction))
     }
 
@@ -122,6 +127,27 @@ impl<'a> Addresses<'a> {
         }
         self.leave_block(&mut transaction, subnet);
         Some(transaction)
+    }
+
+    /// The range that the compose file fixes, or else the known one while it may be used, or else a free one; `None` when the pool is full.
+    fn choose_range(&self, spec: &NetworkSpec, known: Option<Ipv4Net>, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
+        if let Some(fixed) = spec.fixed {
+            return Some(fixed.subnet);
+        }
+        if let Some(known) = known
+            && self.may_use(known)
+            && !overlaps_any(known, avoid)
+        {
+            return Some(known);
+        }
+        self.lowest_free(avoid)
+    }
+
+    /// Nodes of an older version know no blocks, and make a range unique by a claim. Only a deployment can own one.
+    fn claim_range(&self, transaction: &mut Transaction, subnet: &Subnet) {
+        let Some(owner) = subnet.scope.deployment.clone() else { return };
+        let claim = Claim { kind: ClaimKind::Subnet, key: subnet.cidr.to_string(), owner, detail: String::new() };
+        self.replace(transaction, claim);
     }
 
     /// Frees the block of a subnet, unless another subnet is in it.
@@ -146,9 +172,7 @@ impl<'a> Addresses<'a> {
         let own = self.view.on_node::<AddressBlock>(self.node).map(|block| block.cidr);
         let mut candidates =
             own.chain([self.cluster.ipam_pool]).filter_map(|range| range.subnets(Subnet::PREFIX).ok()).flatten();
-        candidates.find(|cidr| {
-            !used.contains(cidr) && !avoid.iter().any(|range| overlap(*range, *cidr)) && self.may_use(*cidr)
-        })
+        candidates.find(|cidr| !used.contains(cidr) && !overlaps_any(*cidr, avoid) && self.may_use(*cidr))
     }
 
     /// Whether a range of the pool is in a block that this node has or can take, and no host routes it elsewhere.
@@ -190,6 +214,10 @@ impl<'a> Addresses<'a> {
         let host_routes = self.host_routes.iter().copied().collect();
         AddressError::PoolExhausted { pool: self.cluster.ipam_pool, scope: scope.clone(), host_routes }
     }
+}
+
+fn overlaps_any(cidr: Ipv4Net, ranges: &[Ipv4Net]) -> bool {
+    ranges.iter().any(|range| overlap(*range, cidr))
 }
 
 /// Free addresses of a subnet for a container; of a large fixed subnet only some. They begin at a random place: clients may still hold an
