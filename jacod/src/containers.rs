@@ -1,18 +1,16 @@
 //! Gives the API the containers of this node: their progress and usage, and commands in them.
 
-mod actions;
 mod exec;
 
 use std::sync::Arc;
 
-use jaco_api::{AnswerStream, Containers, ExecMessages, PermittedExec, Subject};
+use jaco_api::{AnswerStream, Containers, ExecMessages, PermittedExec};
 use jaco_controlplane::HostSampler;
 use jaco_proto::v1;
 use jaco_runtime::{ReplicaProgress, Runtime, Usage};
 use jaco_state::BoxFuture;
 use jaco_types::{ImageInfo, ReplicaId, UserError};
 
-#[derive(Clone)]
 pub(crate) struct OwnContainers {
     pub(crate) runtime: Arc<Runtime>,
 }
@@ -62,12 +60,7 @@ impl Containers for OwnContainers {
         command: PermittedExec,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
-        Box::pin(async move {
-            if let (Subject::Container(container), None) = (&command.subject, &command.start.action) {
-                return exec::start(&self.runtime, container, command.start, messages).await;
-            }
-            Ok(self.clone().start_action(command, messages))
-        })
+        Box::pin(exec::start(&self.runtime, command, messages))
     }
 }
 

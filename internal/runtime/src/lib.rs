@@ -23,6 +23,7 @@ mod error;
 mod files;
 mod hooks;
 mod images;
+pub mod interactive;
 mod labels;
 mod last_output;
 mod lease;

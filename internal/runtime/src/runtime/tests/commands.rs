@@ -1,6 +1,8 @@
-//! Tests commands in containers.
+//! Tests commands in containers, and what their callers receive.
 
 use super::*;
+use crate::engine::{ExecCommand, TerminalSize};
+use crate::interactive::{Action, Event, Events, Input, start_action, start_command};
 
 #[tokio::test(start_paused = true)]
 async fn commands_run_only_in_containers_of_this_cluster() {
@@ -13,7 +15,7 @@ async fn commands_run_only_in_containers_of_this_cluster() {
     let foreign = NewContainer { image: "image".to_owned(), ..Default::default() };
     let other = fixture.engine.create_container("other", None, foreign).await.unwrap();
     fixture.engine.start(&other).await.unwrap();
-    let command = |program: &str| crate::ExecCommand { command: vec![program.to_owned()], ..Default::default() };
+    let command = |program: &str| ExecCommand { command: vec![program.to_owned()], ..Default::default() };
     for container in [other.as_str(), "nowhere"] {
         let refused = fixture.runtime.exec(container, command("cat")).await.map(|_| ()).unwrap_err();
         assert!(refused.is_not_found(), "{container}: {refused}");
@@ -34,7 +36,55 @@ async fn a_command_whose_start_hangs_is_not_reported_as_running() {
     fixture.running().await;
     let own = fixture.engine.state().containers.keys().next().unwrap().clone();
     fixture.engine.state().execs_hang = true;
-    let command = crate::ExecCommand { command: vec!["cat".to_owned()], ..Default::default() };
+    let command = ExecCommand { command: vec!["cat".to_owned()], ..Default::default() };
     let started = fixture.runtime.exec(&own, command).await.map(drop);
     assert!(matches!(started, Err(crate::engine::EngineError::Timeout { .. })), "{started:?}");
+}
+
+/// Runs a replica, and returns the id of its container.
+async fn own_container(fixture: &Fixture) -> String {
+    fixture.want("image", 1);
+    fixture.running().await;
+    fixture.engine.state().containers.keys().next().unwrap().clone()
+}
+
+async fn start(fixture: &Fixture, container: &str, program: &str, inputs: Vec<Input>) -> Result<Events, UserError> {
+    let command = ExecCommand { command: vec![program.to_owned()], ..Default::default() };
+    start_command(&fixture.runtime, container, command, stream::iter(inputs).boxed()).await
+}
+
+async fn all(events: Events) -> Vec<Result<Event, String>> {
+    events.map(|event| event.map_err(|error| error.message)).collect().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_gets_the_callers_input_and_sizes_and_ends_with_its_exit_code() {
+    let fixture = Fixture::new();
+    let own = own_container(&fixture).await;
+    let inputs = vec![Input::Size(TerminalSize { columns: 100, rows: 30 }), Input::Bytes(b"hello".to_vec())];
+    let events = all(start(&fixture, &own, "cat", inputs).await.unwrap()).await;
+    assert_eq!(events, [Ok(Event::Stdout(b"hello".to_vec())), Ok(Event::ExitCode(0))]);
+    assert!(fixture.engine.state().calls.iter().any(|call| call.starts_with("resize ") && call.ends_with(" 100x30")));
+    let events = all(start(&fixture, &own, "nope", Vec::new()).await.unwrap()).await;
+    assert_eq!(events, [Ok(Event::Stderr(b"nope: not found\n".to_vec())), Ok(Event::ExitCode(127))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_start_that_hangs_warns_that_the_command_may_still_run() {
+    let fixture = Fixture::new();
+    let own = own_container(&fixture).await;
+    let refused = start(&fixture, "nowhere", "cat", Vec::new()).await.map(drop).unwrap_err();
+    assert_eq!(refused.message, "this node has no container nowhere of this cluster");
+    fixture.engine.state().execs_hang = true;
+    let hung = start(&fixture, &own, "cat", Vec::new()).await.map(drop).unwrap_err();
+    assert!(hung.message.ends_with("within 20 s; it may still run the command"), "{}", hung.message);
+    assert_eq!([refused.code, hung.code], [ErrorCode::DockerError; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_action_that_fails_ends_with_its_error_and_without_an_exit_code() {
+    let fixture = Fixture::new();
+    let action = Action::CopyFrom { container: own_container(&fixture).await, path: "/etc".to_owned() };
+    let events = all(start_action(Arc::clone(&fixture.runtime), action, stream::empty().boxed())).await;
+    assert_eq!(events, [Err("the fake engine has no files".to_owned())]);
 }

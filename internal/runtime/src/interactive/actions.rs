@@ -1,0 +1,258 @@
+//! Runs the actions of `jaco run`, `cp` and `port-forward`. An action ends when its events are dropped.
+
+use std::future::ready;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_types::{DeploymentName, ServiceName, UserError};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+
+use super::error::InteractiveError;
+use super::{Event, Events, Input, Inputs};
+use crate::engine::{Engine, ExecCommand, OutputStream, StartedExec};
+use crate::runtime::Runtime;
+
+const PIECE: usize = 64 * 1024;
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+
+/// Work with a container, other than a command in one that runs.
+#[derive(Debug)]
+pub enum Action {
+    /// Runs a one-off container with the settings of a service.
+    Run {
+        /// The deployment of the service.
+        deployment: DeploymentName,
+        /// The revision for which the caller's rights were checked.
+        revision: u64,
+        /// The service.
+        service: ServiceName,
+        /// Without a program, that of the service runs.
+        command: ExecCommand,
+    },
+    /// Puts out a path of a container as a tar archive.
+    CopyFrom {
+        /// The engine's id of the container.
+        container: String,
+        /// A file or a directory in it.
+        path: String,
+    },
+    /// Unpacks the input, a tar archive. The first output is the name that the archive's root must have, or empty for its own.
+    CopyTo {
+        /// The engine's id of the container.
+        container: String,
+        /// A directory that gets the copy, or the path of the copy itself.
+        path: String,
+    },
+    /// Carries one TCP connection to a container.
+    ForwardPort {
+        /// The id of the replica, for the text of an error.
+        replica: String,
+        /// The engine's id of its container.
+        container: String,
+        /// As the caller has sent it. A number above 65,535 is refused.
+        port: u32,
+    },
+}
+
+/// Sends an action's events.
+struct Output(mpsc::Sender<Result<Event, UserError>>);
+
+impl Output {
+    async fn send(&self, event: Event) {
+        // The action's task is aborted when the receiver is dropped.
+        drop(self.0.send(Ok(event)).await);
+    }
+}
+
+fn input_bytes(inputs: Inputs) -> BoxStream<'static, Bytes> {
+    inputs.filter_map(|input| ready(if let Input::Bytes(bytes) = input { Some(bytes.into()) } else { None })).boxed()
+}
+
+/// Starts an action in a task that its events own. A failure is the last event.
+pub fn start_action(runtime: Arc<Runtime>, action: Action, inputs: Inputs) -> Events {
+    let (sender, mut events) = mpsc::channel(4);
+    let mut task = tokio::task::JoinSet::new();
+    task.spawn(async move {
+        let output = Output(sender);
+        let ended = Box::pin(serve(&runtime, action, inputs, &output)).await;
+        drop(output.0.send(ended.map(Event::ExitCode)).await);
+    });
+    Box::pin(stream::poll_fn(move |context| {
+        let _owned_by_the_events = &task;
+        events.poll_recv(context)
+    }))
+}
+
+/// Returns the exit code.
+async fn serve(runtime: &Runtime, action: Action, inputs: Inputs, output: &Output) -> Result<i32, UserError> {
+    let engine = runtime.engine();
+    match action {
+        Action::Run { deployment, revision, service, command } => {
+            let first_size = command.terminal.map(Input::Size);
+            let has_input = command.stdin;
+            let (attached, _until_the_end) = runtime.run_one_off(&deployment, revision, &service, command).await?;
+            let inputs = stream::iter(first_size).chain(inputs).boxed();
+            return relay(engine, attached, has_input, inputs, output).await;
+        }
+        Action::CopyFrom { container, path } => {
+            let mut archive = engine.download(&container, &path).await?;
+            while let Some(piece) = archive.try_next().await? {
+                output.send(Event::Stdout(piece.into())).await;
+            }
+        }
+        Action::CopyTo { container, path } => {
+            let is_directory = engine.is_directory(&container, &path).await?;
+            let Destination { directory, name } = Destination::of(&path, is_directory);
+            output.send(Event::Stdout(name.into())).await;
+            engine.upload(&container, &directory, input_bytes(inputs)).await?;
+        }
+        Action::ForwardPort { replica, container, port } => {
+            let found = engine.inspect(&container).await?.filter(|found| found.is_up());
+            let address = found.and_then(|found| found.networks.into_values().flatten().next());
+            let address = socket_address(&replica, address, port)?;
+            forward(address, input_bytes(inputs), output).await?;
+        }
+    }
+    Ok(0)
+}
+
+/// Connects the client with a one-off container until that ends.
+async fn relay(
+    engine: &dyn Engine,
+    attached: StartedExec,
+    has_input: bool,
+    mut inputs: Inputs,
+    output: &Output,
+) -> Result<i32, UserError> {
+    let StartedExec { id, mut input, output: mut printed } = attached;
+    // Errors are ignored, because the container may have closed its input or ended.
+    let feed = async {
+        while let Some(message) = inputs.next().await {
+            match message {
+                Input::Bytes(bytes) => drop(input.write_all(&bytes).await),
+                Input::Size(size) => drop(engine.resize_container(&id, size).await),
+            }
+        }
+        if has_input {
+            drop(input.shutdown().await);
+        }
+        std::future::pending().await
+    };
+    let print = async {
+        while let Some((stream, bytes)) = printed.try_next().await? {
+            output
+                .send(match stream {
+                    OutputStream::Stdout => Event::Stdout(bytes.into()),
+                    OutputStream::Stderr => Event::Stderr(bytes.into()),
+                })
+                .await;
+        }
+        Ok(i32::try_from(engine.wait(&id).await?).unwrap_or(-1))
+    };
+    tokio::select! {
+        ended = print => ended,
+        never = feed => never,
+    }
+}
+
+/// Where the archive of a copy is unpacked.
+#[derive(Debug, PartialEq)]
+struct Destination<'a> {
+    /// With a slash at its end.
+    directory: String,
+    /// The name that the client must give to what it copies; empty if that keeps its own.
+    name: &'a str,
+}
+
+impl Destination<'_> {
+    /// A copy goes into a directory that exists. Any other path names the copy itself.
+    fn of(path: &str, is_directory: bool) -> Destination<'_> {
+        let (directory, name) = if is_directory { (path, "") } else { path.rsplit_once('/').unwrap_or(("", path)) };
+        Destination { directory: format!("{directory}/"), name }
+    }
+}
+
+/// Where a forwarded connection goes. `address` is that of the replica's container, if it runs and has one.
+fn socket_address(replica: &str, address: Option<IpAddr>, port: u32) -> Result<SocketAddr, UserError> {
+    let (Some(address), Ok(port)) = (address, u16::try_from(port)) else {
+        return Err(InteractiveError::NoAddress { replica: replica.to_owned() }.into());
+    };
+    Ok(SocketAddr::new(address, port))
+}
+
+/// Carries one TCP connection, until the container closes it.
+async fn forward(address: SocketAddr, mut input: BoxStream<'static, Bytes>, output: &Output) -> Result<(), UserError> {
+    let failed = |error: std::io::Error| UserError::from(InteractiveError::Connection { port: address.port(), error });
+    let connected = tokio::time::timeout(CONNECT_LIMIT, tokio::net::TcpStream::connect(address)).await;
+    let (mut reader, mut writer) = connected.map_err(std::io::Error::from).flatten().map_err(failed)?.into_split();
+    let send = async {
+        while let Some(piece) = input.next().await
+            && writer.write_all(&piece).await.is_ok()
+        {}
+        drop(writer);
+        std::future::pending().await
+    };
+    let receive = async {
+        let mut piece = BytesMut::with_capacity(PIECE);
+        while reader.read_buf(&mut piece).await.map_err(failed)? > 0 {
+            output.send(Event::Stdout(piece.to_vec())).await;
+            piece.clear();
+        }
+        Ok(())
+    };
+    tokio::select! {
+        ended = receive => ended,
+        never = send => never,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_types::ErrorCode;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_copy_goes_into_a_directory_or_takes_the_name_of_the_path() {
+        let at = |directory: &str, name| Destination { directory: directory.to_owned(), name };
+        assert_eq!(Destination::of("/etc/app", true), at("/etc/app/", ""));
+        assert_eq!(Destination::of("/etc/app", false), at("/etc/", "app"));
+        assert_eq!(Destination::of("/app", false), at("/", "app"));
+        assert_eq!(Destination::of("app", false), at("/", "app"));
+    }
+
+    #[test]
+    fn a_port_is_forwarded_only_to_an_address_of_the_container_itself() {
+        let own = Some(IpAddr::from([192, 0, 2, 7]));
+        assert_eq!(socket_address("shop-web-0", own, 80).unwrap().to_string(), "192.0.2.7:80");
+        assert_eq!(socket_address("shop-web-0", None, 80).unwrap_err().code, ErrorCode::Conflict);
+        assert!(socket_address("shop-web-0", own, 65_536 + 80).is_err(), "it must not become port 80");
+    }
+
+    #[tokio::test]
+    async fn a_forwarded_connection_is_answered_after_the_end_of_its_input() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let container = async {
+            let (mut connection, _) = listener.accept().await.unwrap();
+            let mut received = Vec::new();
+            connection.read_to_end(&mut received).await.unwrap();
+            connection.write_all(&received.to_ascii_uppercase()).await.unwrap();
+        };
+        let (sender, mut events) = mpsc::channel(16);
+        let output = Output(sender);
+        let input = stream::iter(["pi", "ng"].map(Bytes::from)).boxed();
+        let (ended, ()) = tokio::join!(forward(listener.local_addr().unwrap(), input, &output), container);
+        ended.unwrap();
+        let mut answer = Vec::new();
+        while let Ok(Ok(Event::Stdout(piece))) = events.try_recv() {
+            answer.extend(piece);
+        }
+        assert_eq!(answer, b"PING");
+    }
+}

@@ -1,0 +1,27 @@
+//! Defines why a command or a forwarded connection fails, and gives each case its code for users.
+
+use jaco_types::{ErrorCode, UserError};
+
+use crate::engine::EngineError;
+
+/// The failures that need more words than the engine's own.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InteractiveError {
+    /// The engine has no call that takes a command back.
+    #[error("{0}; it may still run the command")]
+    StartTimedOut(EngineError),
+    #[error("{replica} has no address of its own now; with `network_mode`, name the service whose network it shares")]
+    NoAddress { replica: String },
+    #[error("port {port} of the container: {error}")]
+    Connection { port: u16, error: std::io::Error },
+}
+
+impl From<InteractiveError> for UserError {
+    fn from(error: InteractiveError) -> Self {
+        let code = match error {
+            InteractiveError::StartTimedOut(_) | InteractiveError::Connection { .. } => ErrorCode::DockerError,
+            InteractiveError::NoAddress { .. } => ErrorCode::Conflict,
+        };
+        UserError::new(code, error.to_string())
+    }
+}
