@@ -9,8 +9,8 @@ use jaco_identity::SessionTickets;
 use jaco_state::{Leadership, Transaction, View, commit};
 use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
 use jaco_types::{
-    AcmeSettings, Actor, CLUSTER_KEY, CertificateSource, ClusterMeta, Domain, ManagedCertificate, Part, TicketSecrets,
-    UserError,
+    AcmeSettings, Actor, CLUSTER_KEY, CertificateSource, Claim, ClaimKind, ClusterMeta, DashboardSite, Domain,
+    ManagedCertificate, Part, TicketSecrets, UserError,
 };
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -56,10 +56,8 @@ impl Issuer {
         if view.version::<AcmeSettings>(CLUSTER_KEY).is_none() {
             transaction.check_absent::<AcmeSettings>(CLUSTER_KEY).put(self.first_settings.clone());
         }
-        let is_unused = |record: &&ManagedCertificate| !domains.contains_key(&record.domain);
-        for unused in view.list::<ManagedCertificate>().filter(is_unused).take(DELETES_AT_ONCE) {
-            transaction.delete::<ManagedCertificate>(unused.domain.as_str());
-        }
+        let unused = view.list::<ManagedCertificate>().filter(|record| !domains.contains_key(&record.domain));
+        delete_unless_needed_again(&mut transaction, view, &Vec::from_iter(unused.take(DELETES_AT_ONCE)));
         let tickets = view.get::<TicketSecrets>(CLUSTER_KEY);
         let is_secret_due = tickets.is_none_or(|tickets| now_ms.abs_diff(tickets.made_at_ms) >= DAY_MS);
         if is_secret_due && !domains.is_empty() {
@@ -75,6 +73,21 @@ impl Issuer {
             transaction.put(TicketSecrets { secrets, made_at_ms: now_ms });
         }
         Ok(transaction)
+    }
+}
+
+/// Deletes certificates that no domain of the view needs. The transaction fails if one of their domains has come into use since.
+fn delete_unless_needed_again(transaction: &mut Transaction, view: &View, unused: &[&ManagedCertificate]) {
+    if unused.is_empty() {
+        return;
+    }
+    transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
+    for record in unused {
+        // A route may come with any path, so no check can name its key. But a domain's first route, and each change of its TLS mode,
+        // writes the domain's claim.
+        let claim = Claim::key_of(ClaimKind::Domain, record.domain.as_str());
+        transaction.check_unchanged::<Claim>(claim.as_str(), view.version::<Claim>(&claim));
+        transaction.delete::<ManagedCertificate>(record.domain.as_str());
     }
 }
 

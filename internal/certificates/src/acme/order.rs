@@ -160,6 +160,8 @@ impl OpenAccount<'_> {
             let stored = edit.view.get::<AcmeAccount>(&self.account_name);
             let is_the_refused_one = stored.is_some_and(|stored| stored.url == self.account.id());
             if is_the_refused_one {
+                let version = edit.view.version::<AcmeAccount>(&self.account_name);
+                edit.transaction.check_unchanged::<AcmeAccount>(&self.account_name, version);
                 edit.transaction.delete::<AcmeAccount>(&self.account_name);
             }
             edit.record.order = None;

@@ -9,3 +9,4 @@ mod commands;
 mod faulty_ca;
 mod leader;
 mod other_sources;
+mod races;
