@@ -36,12 +36,13 @@ impl From<Outcome> for Upgraded {
 impl Printable for Upgraded {
     fn table(&self) -> String {
         let Upgraded { from, to, .. } = self;
+        let versions = if from.is_empty() { format!("to {to}") } else { format!("from {from} to {to}") };
         if self.restarted {
-            format!("Upgraded from {from} to {to}; jacod was restarted.\n")
+            format!("Upgraded {versions}; jacod was restarted.\n")
         } else if from == to {
             format!("This node has {to} already.\n")
         } else {
-            format!("Upgraded from {from} to {to}; {UNIT} does not run, and was not restarted.\n")
+            format!("Upgraded {versions}; {UNIT} does not run, and was not restarted.\n")
         }
     }
 
@@ -130,5 +131,7 @@ mod tests {
         assert_eq!(table("2", true), "Upgraded from 2 to 2; jacod was restarted.\n");
         assert_eq!(table("2", false), "This node has 2 already.\n");
         assert_eq!(table("1", false), "Upgraded from 1 to 2; jaco.service does not run, and was not restarted.\n");
+        assert_eq!(table("", true), "Upgraded to 2; jacod was restarted.\n");
+        assert_eq!(table("", false), "Upgraded to 2; jaco.service does not run, and was not restarted.\n");
     }
 }

@@ -55,6 +55,11 @@ impl<'a> Installation<'a> {
         version.map_err(|cause| InstallationError::DoesNotRun { program, cause })
     }
 
+    /// The version of `jacod.prev`; `None` if that is missing or does not run.
+    pub(crate) async fn previous_version(&self, programs: &impl Programs) -> Option<String> {
+        ask(programs, &previous_path(&self.layout.daemon()), "--version").await.ok()
+    }
+
     /// Replaces programs and units by those in the tarball of `version`.
     pub(crate) async fn replace(
         &self,

@@ -97,6 +97,7 @@ pub async fn restart_after_package(
     machine: &impl Machine,
 ) -> Result<Outcome, UserError> {
     let mut upgrader = Upgrader::open(layout, machine).await?;
+    upgrader.find_package_versions().await;
     if let Err(error) = upgrader.wait_for_turn(turn_limit).await {
         machine.warn(&format!("jacod is restarted without its turn: {}", error.message));
     }
@@ -211,6 +212,16 @@ impl<'a, M: Machine> Upgrader<'a, M> {
             Some(manager) => self.install_package(manager, &file, &installed_version).await,
             None => self.install_tarball(&file, version, installed).await,
         }
+    }
+
+    /// Finds the versions of an upgrade whose files a package has replaced already.
+    async fn find_package_versions(&mut self) {
+        if self.before.status().is_none() {
+            self.outcome.from = self.installation.previous_version(self.machine).await.unwrap_or_default();
+        }
+        // The package has brought this program too, so its version stands in for that of a `jacod` that does not run.
+        let installed = self.installation.version(self.machine).await;
+        self.outcome.to = installed.unwrap_or_else(|_| env!("CARGO_PKG_VERSION").to_owned());
     }
 
     /// The package manager that must install the release; `None` if the files come from the tarball.

@@ -6,7 +6,7 @@ use jaco_types::ErrorCode;
 
 use super::node::{Node, PackageFault};
 use super::server::Server;
-use super::{FORCED, NEW, OLD, PLAIN, REQUESTED, assert_error, restarted};
+use super::{FORCED, NEW, OLD, PLAIN, REQUESTED, assert_error, not_restarted, restarted};
 use crate::package::PackageManager::{self, Dpkg, Rpm};
 
 fn owned_by(manager: PackageManager) -> Node {
@@ -88,4 +88,24 @@ async fn a_package_whose_daemon_cannot_be_run_goes_back_without_a_probation() {
     assert!(error.message.contains("bin/jacod does not run: bad format. 0.2.0 runs again"), "{error}");
     assert_eq!([&error.details["restarted"], &error.details["rolled_back"]], ["false", "true"]);
     assert_eq!(node.read("bin/jacod"), "0.2.0 works");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_package_reports_both_versions_if_no_daemon_has_answered() {
+    for (node, expected) in
+        [(Node::stopped(), not_restarted(OLD, NEW)), (Node::with_daemon("mute"), restarted(OLD, NEW))]
+    {
+        node.unpack("0.2.1 works");
+        assert_eq!(crate::restart_after_package(Duration::ZERO, &node.layout, &node).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_package_whose_daemon_cannot_be_run_is_named_by_the_version_of_this_program() {
+    let node = Node::new();
+    node.unpack("damaged");
+    let error = crate::restart_after_package(Duration::ZERO, &node.layout, &node).await.unwrap_err();
+    let version = env!("CARGO_PKG_VERSION");
+    assert!(error.message.starts_with(&format!("{version} does not work: ")), "{error}");
+    assert_eq!([&error.details["from"], &error.details["to"]], [OLD, version]);
 }
