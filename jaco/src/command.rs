@@ -152,7 +152,7 @@ async fn wait_and_show<V: Printable>(
     invocation: &Invocation<'_>,
     view: impl FnOnce(Outcome) -> Result<V, UserError>,
 ) -> Result<(), Failure> {
-    let mut progress = Progress::new(invocation.shows_notes());
+    let mut progress = Progress::new(invocation);
     let waited = until_running(client, target, deadline, &mut progress).await;
     if let Some(outcome) = outcome(&waited) {
         invocation.printer().show(&view(outcome)?)?;

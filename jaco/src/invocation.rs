@@ -20,7 +20,7 @@ use crate::failure::Failure;
 use crate::global::{Environment, Global};
 use crate::printer::{Format, Printer, StdoutPrinter};
 use crate::secret::Secret;
-use crate::terminal::{write_stderr, write_stderr_verbatim};
+use crate::terminal::{OtherLines, write_stderr, write_stderr_verbatim};
 use crate::text::{duration, timestamp_seconds};
 use crate::{terminal, transport};
 
@@ -36,13 +36,15 @@ pub struct Invocation<'a> {
     /// Whether the daemon's last answer may be out of date.
     staleness: Staleness,
     ignores_signals: Cell<bool>,
+    other_lines: OtherLines,
 }
 
 impl<'a> Invocation<'a> {
     /// Starts the log and reads the token. With `--token-file -` this blocks until a token arrives on standard input. So it
     /// must be called before the runtime handles SIGINT: otherwise Ctrl-C would not work meanwhile.
     pub fn new(global: &'a Global, environment: Environment<'a>) -> Result<Self, Failure> {
-        start_log(log_level(global, environment)?);
+        let other_lines = OtherLines::default();
+        start_log(log_level(global, environment)?, other_lines.clone());
         let token = transport::given_token(global)?;
         Ok(Invocation {
             global,
@@ -50,6 +52,7 @@ impl<'a> Invocation<'a> {
             token,
             staleness: Staleness::default(),
             ignores_signals: Cell::new(false),
+            other_lines,
         })
     }
 
@@ -212,8 +215,14 @@ impl<'a> Invocation<'a> {
         self.global.output != Format::Json
     }
 
+    /// The mark by which warnings, notes and the log keep progress from erasing their lines.
+    pub fn other_lines(&self) -> &OtherLines {
+        &self.other_lines
+    }
+
     /// A warning on standard error; with `-o json` one object.
     pub fn warn(&self, text: &str) {
+        self.other_lines.mark();
         if self.speaks_text() {
             write_stderr(&format!("Warning: {text}"));
         } else {
@@ -234,6 +243,7 @@ impl<'a> Invocation<'a> {
     /// A line on standard error for people, if notes are shown.
     pub fn note(&self, text: &str) {
         if self.shows_notes() {
+            self.other_lines.mark();
             write_stderr(text);
         }
     }
@@ -267,10 +277,14 @@ pub fn parse_level(word: &str) -> Option<Level> {
 
 /// Starts the log on standard error. Libraries write at most warnings, whatever the level:
 /// their other messages do not help users.
-fn start_log(level: Level) {
+fn start_log(level: Level, other_lines: OtherLines) {
     let ours = ["jaco", "jaco_client", "jaco_manifest", "jaco_identity"].map(|target| (target, level));
     let wanted = Targets::new().with_default(level.min(Level::WARN)).with_targets(ours);
-    let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(false);
+    let writer = move || {
+        other_lines.mark();
+        io::stderr()
+    };
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false);
     // Fails only when a log was started already, and then that one is used.
     tracing_subscriber::registry().with(lines.with_filter(wanted)).try_init().ok();
 }

@@ -10,6 +10,7 @@ use jaco_view::screen::wrapped;
 use tokio::time::Instant;
 
 pub use self::meter::Meter;
+use crate::invocation::Invocation;
 use crate::terminal::{Redrawn, Screen, Tone, stderr_screen, write_stderr, write_stderr_verbatim};
 use crate::text::{age, natural, one_line};
 
@@ -71,14 +72,20 @@ enum Output {
 }
 
 impl Progress {
-    /// Shows nothing unless `wanted`.
-    pub fn new(wanted: bool) -> Self {
+    /// Shows nothing unless the invocation shows notes.
+    pub fn new(invocation: &Invocation<'_>) -> Self {
         let output = match stderr_screen() {
-            _ if !wanted => Output::Nowhere,
-            Some(screen) if screen.replaces => Output::Terminal(Redrawn::default()),
+            _ if !invocation.shows_notes() => Output::Nowhere,
+            Some(screen) if screen.replaces => Output::Terminal(Redrawn::new(invocation.other_lines())),
             Some(_) | None => Output::Pipe(BTreeMap::new()),
         };
         Progress { output, begun: Instant::now() }
+    }
+
+    /// Shows nothing.
+    #[cfg(test)]
+    pub fn hidden() -> Self {
+        Progress { output: Output::Nowhere, begun: Instant::now() }
     }
 
     /// Whether it shows the elapsed time, and so needs updates also without a change.
@@ -126,7 +133,7 @@ impl Progress {
     }
 
     /// Keeps the present lines: another text was written below them, so the next update must not replace them.
-    pub fn keep_lines(&mut self) {
+    fn keep_lines(&mut self) {
         if let Output::Terminal(drawn) = &mut self.output {
             drawn.keep();
         }

@@ -27,7 +27,6 @@ pub struct StatusStream<'a> {
     /// The node has ended the watch for lack of a majority, and still has none.
     is_cut_off: bool,
     outlasts_elections: bool,
-    interrupted: bool,
     connected: watch::Sender<bool>,
 }
 
@@ -43,7 +42,6 @@ impl<'a> StatusStream<'a> {
             lost_at: None,
             is_cut_off: false,
             outlasts_elections: false,
-            interrupted: false,
             connected,
         }
     }
@@ -61,11 +59,6 @@ impl<'a> StatusStream<'a> {
     /// Reports when the daemon is lost, and when it is reached again.
     pub fn connection(&self) -> watch::Receiver<bool> {
         self.connected.subscribe()
-    }
-
-    /// Whether the connection was lost since the last call. A warning was logged in that case.
-    pub fn take_interruption(&mut self) -> bool {
-        std::mem::take(&mut self.interrupted)
     }
 
     /// Returns the first status at once, and each later one after a change, or after `tick`
@@ -134,7 +127,6 @@ impl<'a> StatusStream<'a> {
     fn cut_off(&mut self) {
         self.stream = None;
         if !std::mem::replace(&mut self.is_cut_off, true) {
-            self.interrupted = true;
             tracing::warn!("the node has no contact with a majority of the cluster; waiting until it has");
         }
     }
@@ -143,7 +135,6 @@ impl<'a> StatusStream<'a> {
     fn lost(&mut self, error: &UserError) -> Instant {
         self.stream = None;
         if self.lost_at.is_none() {
-            self.interrupted = true;
             self.connected.send_replace(false);
             tracing::warn!(reason = error.message, "lost the daemon, trying to reach it again");
         }

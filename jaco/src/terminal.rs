@@ -4,6 +4,8 @@
 //! the same wrapping. Only the debug log and the output of other programs, such as that of `exec`, go past both.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use console::Term;
@@ -42,13 +44,35 @@ pub fn prompt(question: &str) -> io::Result<()> {
     io::stderr().write_all(format!("{} ", wrapped(question, stderr_screen().as_ref())).as_bytes())
 }
 
+/// Tells a [`Redrawn`] that other lines were written below its rows. Clones share one mark.
+#[derive(Debug, Clone, Default)]
+pub struct OtherLines(Arc<AtomicBool>);
+
+impl OtherLines {
+    /// Notes that a line is written, which the next redraw must not erase.
+    pub fn mark(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether any were written since the last call.
+    fn take(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
+}
+
 /// The last rows of standard error, which newer text replaces. Only for a terminal that can move its cursor.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Redrawn {
     rows: usize,
+    other_lines: OtherLines,
 }
 
 impl Redrawn {
+    /// Rows that are followed by `other_lines` stay, because the cursor would go up into those lines.
+    pub fn new(other_lines: &OtherLines) -> Self {
+        Redrawn { rows: 0, other_lines: other_lines.clone() }
+    }
+
     /// Replaces the rows by a text that is laid out for `screen`.
     pub fn draw(&mut self, text: &str, screen: &Screen) {
         self.replace_for_good(text);
@@ -57,6 +81,9 @@ impl Redrawn {
 
     /// Replaces the rows by a text that stays, and is not wrapped.
     pub fn replace_for_good(&mut self, text: &str) {
+        if self.other_lines.take() {
+            self.keep();
+        }
         let erase = if self.rows > 0 { format!("\x1b[{}A\x1b[J", self.rows) } else { String::new() };
         write_stderr_verbatim(&(erase + text));
         self.keep();

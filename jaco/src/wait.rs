@@ -212,9 +212,6 @@ pub async fn until_running(
             return Err(timed_out(target, deadline, &steps(&last, target)?));
         };
         last = snapshot?;
-        if statuses.take_interruption() {
-            progress.keep_lines();
-        }
         // Without a terminal, the progress of a pull shows in the reminders and at the deadline.
         let is_pulling = last.replicas.iter().any(|replica| replica.state() == ReplicaState::Pulling.into());
         if show_job_logs(client, &last, target, &mut logs, progress).await || is_pulling {

@@ -40,7 +40,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
             .note("Note: -v means --verbose here. Named volumes stay: `docker volume rm` on their nodes removes them");
     }
     if arguments.wait {
-        let mut progress = Progress::new(invocation.shows_notes());
+        let mut progress = Progress::new(invocation);
         until_gone(&client, &answer.deployment, answer.index, wait_deadline, &mut progress).await?;
     }
     invocation.printer().show(&Deleted { deployment: answer.deployment, deleted: true })

@@ -77,8 +77,7 @@ async fn status(
             attempt: found.attempt,
             index: status.index,
         };
-        until_running(&client, &target, invocation.deadline(WAIT), &mut Progress::new(invocation.shows_notes()))
-            .await?;
+        until_running(&client, &target, invocation.deadline(WAIT), &mut Progress::new(invocation)).await?;
         status = client.status(request, invocation.deadline(NORMAL)).await?;
     }
     invocation.printer().show(&Rollouts::from(status.rollouts))

@@ -26,7 +26,8 @@ impl Meter {
     /// A meter with an empty `subject` shows nothing.
     pub fn new(subject: &str, invocation: &Invocation<'_>) -> Self {
         let subject = (!subject.is_empty() && invocation.shows_notes()).then(|| subject.to_owned());
-        Meter { subject, doing: "copying".to_owned(), bytes: 0, shown_at: None, drawn: Redrawn::default() }
+        let drawn = Redrawn::new(invocation.other_lines());
+        Meter { subject, doing: "copying".to_owned(), bytes: 0, shown_at: None, drawn }
     }
 
     /// Sets the stage and its bytes so far. A new stage is shown at once.

@@ -91,7 +91,7 @@ mod tests {
         };
         let (status, deadline) =
             (StatusResponse { deployments, ..Default::default() }, Deadline::after(Duration::from_secs(120)));
-        until_each_starts(ask, &status, &target, deadline, &mut Progress::new(false)).await.map_err(|error| error.code)
+        until_each_starts(ask, &status, &target, deadline, &mut Progress::hidden()).await.map_err(|error| error.code)
     }
 
     #[tokio::test(start_paused = true)]

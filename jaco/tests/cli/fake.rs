@@ -5,6 +5,7 @@ mod deployments;
 mod remote;
 mod samples;
 mod script;
+mod upgrades;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use jaco_proto::v1::cluster_server::{Cluster, ClusterServer};
 use jaco_proto::v1::deploy_server::{Deploy, DeployServer};
 use jaco_proto::v1::node_server::{Node, NodeServer};
 use jaco_proto::v1::tokens_server::{Tokens, TokensServer};
+use jaco_proto::v1::upgrades_server::{Upgrades, UpgradesServer};
 use jaco_proto::v1::volumes_server::VolumesServer;
 use jaco_proto::v1::watch_server::{Watch, WatchServer};
 use jaco_proto::v1::*;
@@ -99,6 +101,7 @@ fn router(service: &Service) -> Router {
         .add_service(DeployServer::new(service.clone()))
         .add_service(NodeServer::new(service.clone()))
         .add_service(TokensServer::new(service.clone()))
+        .add_service(UpgradesServer::new(service.clone()))
         .add_service(VolumesServer::from_arc(service.0.volumes.clone()))
         .add_service(WatchServer::new(service.clone()))
 }

@@ -5,7 +5,8 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::process::{Child, Command, Stdio};
 
-use jaco_proto::v1::{DeploymentStatus, ReplicaState};
+use jaco_proto::v1::{DeploymentStatus, NodeState, ReplicaState, StatusResponse};
+use jaco_types::{ErrorCode, UserError};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
@@ -126,6 +127,47 @@ fn apply_shows_what_each_replica_is_doing() {
     eventually("the client ends", || child.try_wait().unwrap().is_some());
     let output = child.wait_with_output().unwrap();
     assert_eq!((output.status.code(), output.stdout.as_slice()), (Some(0), &b"Applied revision: 5\n"[..]));
+}
+
+/// The end of the sequence that erases the rows above the cursor.
+const ERASE: &str = "A\x1b[J";
+
+/// The line that was written after the one with this text.
+fn line_after<'a>(text: &'a str, wanted: &str) -> &'a str {
+    text.lines().skip_while(|line| !line.contains(wanted)).nth(1).unwrap_or_else(|| panic!("{text:?}"))
+}
+
+#[test]
+fn a_meter_replaces_its_own_line_but_no_line_of_the_log() {
+    for is_logged in [false, true] {
+        let fake = Fake::start();
+        fake.script.members.lock().unwrap()[0].status = NodeState::Ready.into();
+        fake.script.refusals.lock().unwrap().push_back(UserError::new(ErrorCode::NoLeader, "an election"));
+        let (mut ours, theirs) = terminal();
+        let mut command = jaco_at(&fake.socket(), &["cluster", "upgrade", "--url", "https://releases.test/1"]);
+        command.args(is_logged.then_some("-v")).stderr(theirs.try_clone().unwrap());
+        assert!(on(&mut command, &theirs).status().unwrap().success());
+        let text = read_until(&mut ours, "n1: done");
+        let before = if is_logged { "trying again" } else { "n1: upgrading" };
+        let last = line_after(&text, before);
+        assert!(last.contains("n1: done"), "{text:?}");
+        assert_eq!(last.contains(ERASE), !is_logged, "{text:?}");
+    }
+}
+
+#[test]
+fn the_wait_for_a_delete_does_not_erase_a_warning() {
+    let fake = Fake::start();
+    fake.script.change(StatusResponse { index: 91, ..state(DeploymentStatus::Active, ReplicaState::Running) });
+    *fake.script.is_cut_off.lock().unwrap() = true;
+    let (mut ours, theirs) = terminal();
+    let mut command = jaco_at(&fake.socket(), &["delete", "shop", "--wait"]);
+    let mut child = on(&mut command, &theirs).stderr(theirs.try_clone().unwrap()).spawn().unwrap();
+    let mut text = read_until(&mut ours, "no contact with a majority");
+    fake.script.change(None);
+    text += &read_until(&mut ours, "Deleted deployment");
+    assert!(child.wait().unwrap().success());
+    assert!(!line_after(&text, "no contact with a majority").contains(ERASE), "{text:?}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::progress::Meter;
 use crate::text::one_line;
 use crate::view::repository::Report;
 
-/// `other` gets the events that are neither progress nor the end.
+/// `other` gets the events that are neither progress nor the end, and may print them.
 pub async fn follow(
     mut events: Events<BackupEvent>,
     name: &str,
@@ -43,7 +43,10 @@ pub async fn follow(
                 done.remarks.iter().for_each(|remark| invocation.warn(&one_line(&remark.message)));
                 return Ok(done);
             }
-            Some(event @ (Event::Listed(_) | Event::Plan(_))) => other(event),
+            Some(event @ (Event::Listed(_) | Event::Plan(_))) => {
+                other(event);
+                invocation.other_lines().mark();
+            }
             None => {}
         }
     }

@@ -61,6 +61,8 @@ pub struct Script {
     pub is_cut_off: Mutex<bool>,
     /// Whether this is a daemon of the release before, which cannot watch the status.
     pub is_older: Mutex<bool>,
+    /// The latest upgrade that was requested.
+    pub upgrade: Mutex<Option<Upgrade>>,
     /// The answers about volumes.
     pub volumes: Arc<FakeVolumes>,
     events: Mutex<Option<broadcast::Sender<()>>>,
