@@ -2,7 +2,7 @@
 //!
 //! Reads, logs and commands in containers have modules of their own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use jaco_controlplane::{
@@ -12,12 +12,13 @@ use jaco_controlplane::{
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
 use jaco_state::{RequestId, View};
-use jaco_types::{DeploymentSpec, ErrorCode, Preview, ServiceName, UserError};
+use jaco_types::{Deployment, DeploymentSpec, ErrorCode, Preview, ServiceName, UserError};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::{Identity, operator};
+use crate::volume_names::{refuse_taken_names, shared_name_remark};
 use crate::{manifest, render};
 
 #[tonic::async_trait]
@@ -38,11 +39,17 @@ impl Deploy for Api {
         let id = request_id(request.request_id)?;
         let deployments = &self.parts().deployments;
         let by = caller.requester();
-        // After a restore the history is whole, but only the last revisions have their images. The rollback reports its own refusals.
-        if !request.dry_run
-            && let Ok(planned) = deployments.rehearse_rollback(&view, &request.deployment, request.to, &by)
-        {
-            self.replicate_images(&view, &planned.after).await.map_err(|error| to_status(&error))?;
+        // The rollback reports its own refusals.
+        if let Ok(planned) = deployments.rehearse_rollback(&view, &request.deployment, request.to, &by) {
+            // A repeated request gets its first answer, whichever revision a further rollback would lead to.
+            let is_repeated = id.is_some_and(|id| view.commit_of(&id).is_some());
+            if !is_repeated {
+                refuse_taken_names(&view, &planned.after).map_err(|error| to_status(&caller.without_owner(error)))?;
+            }
+            // After a restore the history is whole, but only the last revisions have their images.
+            if !request.dry_run {
+                self.replicate_images(&view, &planned.after).await.map_err(|error| to_status(&error))?;
+            }
         }
         let applied: Applied = if request.dry_run {
             deployments.rehearse_rollback(&view, &request.deployment, request.to, &by)
@@ -84,6 +91,7 @@ impl Deploy for Api {
             by: caller.requester(),
             request_id: request_id(request.request_id)?,
         };
+        refuse_scale_to_taken_names(&view, &command).map_err(|error| to_status(&caller.without_owner(error)))?;
         let changed = self.parts().deployments.change_services(&command).await;
         let changed = changed.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(Response::new(applied(&view, &changed, remarks)))
@@ -239,6 +247,8 @@ impl Api {
             .await
             .map_err(|error| to_status(&error))?;
         remarks.extend(of_compose.remarks);
+        // Only here are the names final: a volume may have made way for one of compose.
+        refuse_taken_names(&view, &resolved.spec).map_err(|error| to_status(&caller.without_owner(error)))?;
         let needed_builds =
             self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
@@ -285,7 +295,19 @@ fn remarks_on_spec(view: &View, known: &View, spec: &DeploymentSpec) -> Vec<v1::
     remarks.extend(render::left_data_remarks(known, spec));
     remarks.extend(render::unmounted_data_remarks(known, spec));
     remarks.extend(render::shared_data_remarks(known, spec));
+    remarks.extend(shared_name_remark(known, spec));
     remarks
+}
+
+/// Refuses a scale whose new replicas would get volumes of another deployment. The change reports its own refusals.
+fn refuse_scale_to_taken_names(view: &View, command: &ServicesCommand) -> Result<(), UserError> {
+    if !matches!(command.change, ServiceChange::Scale(_)) {
+        return Ok(());
+    }
+    let deployment = view.get::<Deployment>(&command.deployment);
+    let Some(active) = deployment.and_then(|deployment| view.active_spec(&deployment.name)) else { return Ok(()) };
+    let Ok(scaled) = command.change.apply_to(active, &BTreeMap::new(), command.max_replicas) else { return Ok(()) };
+    refuse_taken_names(view, &scaled)
 }
 
 fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {

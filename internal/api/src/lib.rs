@@ -61,6 +61,7 @@ mod status_watch;
 mod tests;
 mod tokens;
 mod upgrades;
+mod volume_names;
 mod volumes;
 mod watch;
 

@@ -46,6 +46,7 @@ mod status_watch;
 mod stream;
 mod tls;
 mod tokens;
+mod volume_names;
 mod volumes;
 
 /// A server on a socket of its own.

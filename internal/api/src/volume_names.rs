@@ -1,0 +1,141 @@
+//! Finds volumes that get the name of another deployment's volume once their placeholders are filled in. Pure.
+//!
+//! Claims compare names as they are written, so they do not see that `db-{{ .Replica.Index }}` stands for `db-0`. This module compares
+//! the names that the replicas of the active revisions can get on the present nodes. As with claims, an external volume may be shared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{
+    ClaimKind, Deployment, DeploymentName, DeploymentSpec, ErrorCode, Hostname, Node, Placeholder, Placement,
+    ReplicaIndex, ServiceName, ServiceSpec, UserError, VolumeName,
+};
+
+/// Refuses a spec that adds a name which another deployment has. A name that the active revision has too passes: a refusal would not
+/// part the two deployments, and would keep both from any other change.
+///
+/// Errors: `name_conflict`, with the details of a claim that is taken.
+pub(crate) fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    let shared = shared_names(view, spec);
+    if shared.is_empty() {
+        return Ok(());
+    }
+    let shared_before = view.active_spec(&spec.name).map(|active| shared_names(view, active)).unwrap_or_default();
+    let Some((name, owner)) = shared.iter().find(|(name, _)| !shared_before.contains_key(*name)) else { return Ok(()) };
+    let text = format!(
+        "with the placeholders filled in, the volume name {name:?} belongs to deployment {owner:?}; rename the \
+         volume, or declare it `external: true` to share it"
+    );
+    let error = UserError::new(ErrorCode::NameConflict, text);
+    Err(error.with("kind", ClaimKind::VolumeName.as_str()).with("key", name).with("owner", owner))
+}
+
+/// The warning for a spec that keeps a name which another deployment has. It names the first, since each replica may have one.
+pub(crate) fn shared_name_remark(view: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
+    let (name, other) = shared_names(view, spec).pop_first()?;
+    let text = format!(
+        "the deployment {other} has a volume named {name} too, once the placeholders are filled in; replicas of \
+         both can write to the same data until one of the volumes is renamed"
+    );
+    let warning = UserError::new(ErrorCode::NameConflict, text).with("deployment", other);
+    Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning))
+}
+
+/// The names that a spec has in common with other deployments, each with one of those.
+fn shared_names<'a>(view: &'a View, spec: &DeploymentSpec) -> BTreeMap<String, &'a DeploymentName> {
+    let others = view.list::<Deployment>().filter(|other| other.name != spec.name);
+    let foreign = Vec::from_iter(others.filter_map(|other| view.active_spec(&other.name)).flat_map(Volume::all_of));
+    let mut shared = BTreeMap::new();
+    for own in Volume::all_of(spec) {
+        let similar = Vec::from_iter(foreign.iter().filter(|other| own.is_similar_to(other)));
+        if similar.is_empty() {
+            continue;
+        }
+        let names = own.names(view);
+        for other in similar {
+            let common = other.names(view).into_iter().filter(|name| names.contains(name));
+            shared.extend(common.map(|name| (name, &other.spec.name)));
+        }
+    }
+    shared
+}
+
+/// A volume that a deployment claims.
+struct Volume<'a> {
+    spec: &'a DeploymentSpec,
+    key: &'a VolumeName,
+    /// The key of its claim.
+    pattern: String,
+}
+
+impl<'a> Volume<'a> {
+    fn all_of(spec: &'a DeploymentSpec) -> Vec<Self> {
+        let claimed = spec.volumes.iter().filter(|(_, volume)| !volume.external);
+        claimed.map(|(key, _)| Volume { spec, key, pattern: spec.volume_pattern(key) }).collect()
+    }
+
+    /// Whether the names of the two must be compared. Equal patterns are left to the claims, and most others differ at their beginning.
+    fn is_similar_to(&self, other: &Volume<'_>) -> bool {
+        let has_placeholders = Placeholder::is_in(&self.pattern) || Placeholder::is_in(&other.pattern);
+        if !has_placeholders || self.pattern == other.pattern {
+            return false;
+        }
+        self.beginning().starts_with(other.beginning()) || other.beginning().starts_with(self.beginning())
+    }
+
+    /// The text before the first placeholder.
+    fn beginning(&self) -> &str {
+        self.pattern.split_once("{{").map_or(self.pattern.as_str(), |(beginning, _)| beginning)
+    }
+
+    /// Its names in the engine.
+    fn names(&self, view: &View) -> BTreeSet<String> {
+        if !Placeholder::is_in(&self.pattern) {
+            return BTreeSet::from([self.pattern.clone()]);
+        }
+        let mut names = BTreeSet::new();
+        for (name, service) in &self.spec.services {
+            // Such a job works on the volumes of the service that it copies.
+            let is_copy = service.job.as_ref().is_some_and(|job| job.copy_of.is_some());
+            if !is_copy && service.container.volumes().any(|key| key == self.key) {
+                names.extend(self.names_in_service(view, name, service));
+            }
+        }
+        names
+    }
+
+    fn names_in_service(&self, view: &View, name: &ServiceName, service: &ServiceSpec) -> Vec<String> {
+        let text = self.spec.engine_volume(self.key);
+        let filled = |index: &ReplicaIndex, host: &str| {
+            Placeholder::fill(&text, |placeholder| placeholder.value_in_name(&self.spec.name, name, index, host))
+        };
+        // A stopped service keeps its volumes.
+        let placement = service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement);
+        let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas);
+        let hosts = possible_hosts(view, service, placement);
+        if *placement == Placement::Global {
+            return hosts.into_iter().map(|host| filled(&ReplicaIndex::Host(host.clone()), host.as_str())).collect();
+        }
+        let has_host = Placeholder::find(&text).any(|(_, placeholder)| placeholder == Placeholder::Node);
+        let hosts: Vec<&str> = if has_host { hosts.into_iter().map(Hostname::as_str).collect() } else { vec![""] };
+        // A job or a one-off container gets the volume of the first replica, also without replicas.
+        let numbers = if Placeholder::is_numbered(&text) { replicas.max(1) } else { 1 };
+        let mut names = Vec::new();
+        for host in hosts {
+            names.extend((0..numbers).map(|number| filled(&ReplicaIndex::Index(number), host)));
+        }
+        names
+    }
+}
+
+/// The hosts on which a replica of the service may be placed.
+fn possible_hosts<'a>(view: &'a View, service: &ServiceSpec, placement: &'a Placement) -> Vec<&'a Hostname> {
+    match placement {
+        Placement::Hosts(hosts) => hosts.iter().collect(),
+        Placement::Spread | Placement::Pack | Placement::Global => {
+            let allowed = view.list::<Node>().filter(|node| service.node_rules.unmet_by(node).is_none());
+            allowed.map(|node| &node.hostname).collect()
+        }
+    }
+}
