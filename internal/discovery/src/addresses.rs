@@ -81,11 +81,10 @@ impl<'a> Addresses<'a> {
         let known = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node));
         let known_in_pool = known.map(|known| known.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
         let Some(cidr) = self.choose_range(spec, known_in_pool, avoid) else {
-            if known_in_pool.is_some() {
-                // The pool is full, so the recorded subnet stays despite its conflict.
-                return Ok(None);
-            }
-            return Err(self.exhausted(scope));
+            return match known {
+                Some(known) if known_in_pool.is_some() => Ok(self.keep_range(known, spec)),
+                Some(_) | None => Err(self.exhausted(scope)),
+            };
         };
         let fixed_gateway = spec.fixed.map(|fixed| fixed.gateway);
         let wanted = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
@@ -141,6 +140,16 @@ impl<'a> Addresses<'a> {
             return Some(known);
         }
         self.lowest_free(avoid)
+    }
+
+    /// In a full pool a recorded range stays despite its conflict. The firewall must still learn whether its network is internal.
+    fn keep_range(&self, known: &Subnet, spec: &NetworkSpec) -> Option<Transaction> {
+        if known.internal == spec.internal {
+            return None;
+        }
+        let mut transaction = Transaction::new(Actor::Runtime);
+        self.replace(&mut transaction, Subnet { internal: spec.internal, ..known.clone() });
+        Some(transaction)
     }
 
     /// Nodes of an older version know no blocks, and make a range unique by a claim. Only a deployment can own one.

@@ -96,6 +96,15 @@ fn a_full_mesh_range_and_a_full_pool_say_what_to_do() {
 }
 
 #[test]
+fn a_network_becomes_internal_also_while_its_subnet_cannot_be_replaced() {
+    let cluster = TestCluster::new(2, "10.244.0.0/24");
+    assert_eq!(["a", "b", "c", "d"].map(|network| range(&cluster, 1, network))[0], "10.244.0.0/26");
+    cluster.join_mesh(2, [2; 32], &["10.244.0.0/28"]);
+    let subnet = cluster.take(1, &scope("shop/a"), &NetworkSpec { internal: true, ..NetworkSpec::default() }).unwrap();
+    assert_eq!((subnet.cidr.to_string().as_str(), subnet.internal), ("10.244.0.0/26", true));
+}
+
+#[test]
 fn a_subnet_in_conflict_with_a_host_stays_when_the_pool_has_no_other() {
     let cluster = TestCluster::new(2, "10.244.0.0/24");
     assert_eq!(["a", "b", "c", "d"].map(|network| range(&cluster, 1, network))[0], "10.244.0.0/26");
