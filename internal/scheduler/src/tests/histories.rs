@@ -170,7 +170,7 @@ fn a_copy_that_is_named_after_its_node_is_taken_only_while_a_spec_says_whose_it_
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(super::property_config(256))]
 
     #[test]
     fn a_database_starts_only_on_its_rows(volume in prop::sample::select(&VOLUMES[..]), events in events()) {

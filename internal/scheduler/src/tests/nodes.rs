@@ -260,7 +260,7 @@ impl TrackedWorld {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(super::property_config(128))]
 
     #[test]
     fn any_sequence_of_events_keeps_the_rules_and_settles(

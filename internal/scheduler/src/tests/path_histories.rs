@@ -82,7 +82,7 @@ impl History {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(super::property_config(256))]
 
     #[test]
     fn a_database_in_a_path_starts_only_beside_its_rows(path in prop::sample::select(&PATHS[..]), events in events()) {

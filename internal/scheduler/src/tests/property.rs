@@ -281,7 +281,7 @@ fn check_events(world: &World, events: Vec<Event>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(super::property_config(200))]
 
     #[test]
     fn any_sequence_of_events_keeps_the_rules_and_converges(events in prop::collection::vec(event(), 1..60), is_current: bool) {

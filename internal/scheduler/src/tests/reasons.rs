@@ -46,7 +46,7 @@ fn a_drain_moves_what_it_can_and_names_the_rest() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(super::property_config(100))]
 
     #[test]
     fn no_node_is_overbooked_and_a_replica_waits_only_if_every_node_refuses(

@@ -115,7 +115,7 @@ impl History {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(super::property_config(256))]
 
     #[test]
     fn a_database_without_a_named_volume_starts_only_on_its_rows(is_file: bool, events in events()) {
