@@ -27,8 +27,8 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, logs: &Logs
         async move {
             let mut queue = queue.lock().await;
             while let Some(Some(failed)) = context.shutdown.run_until_cancelled(queue.recv()).await {
-                let FailureLine { replica, revision, line } = failure_line(&store.view(), &failed);
-                let subject = Subject { deployment: failed.deployment, service: failed.service, replica, revision };
+                let FailureLine { service, replica, revision, line } = failure_line(&store.view(), &failed);
+                let subject = Subject { deployment: failed.deployment, service, replica, revision };
                 if let Err(error) = logs.record(subject, vec![line]).await {
                     tracing::debug!(%error, "a failed request is not stored");
                 }

@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use jaco_state::View;
-use jaco_types::{Deployment, LogLine, LogStream, ReplicaDesired, ReplicaId, ReplicaObserved};
+use jaco_types::{Deployment, LogLine, LogStream, ReplicaDesired, ReplicaId, ReplicaObserved, ServiceName};
 use serde::Serialize;
 
 use crate::failed_requests::FailedRequest;
@@ -11,6 +11,8 @@ use crate::failed_requests::FailedRequest;
 /// A failed request as it is stored among the lines of its service.
 #[derive(Debug)]
 pub struct FailureLine {
+    /// The service of the container that was tried. It is not the route's while a predecessor shares the requests.
+    pub service: ServiceName,
     /// The replica under whose id it is stored; `None` if no container was tried, or if the view does not know that one.
     pub replica: Option<ReplicaId>,
     /// The revision of that replica's container, or 0 if that is not known. Without a replica it is the active revision.
@@ -35,10 +37,12 @@ struct Fields<'a> {
 
 /// Makes the line for a failed request.
 pub fn failure_line(view: &View, failed: &FailedRequest) -> FailureLine {
-    let (replica, revision) = failed.container.as_deref().and_then(|container| replica_of(view, container)).unzip();
+    let tried = failed.container.as_deref().and_then(|container| owner_of(view, container));
     let active =
         || view.get::<Deployment>(failed.deployment.as_str()).map_or(0, |deployment| deployment.active_revision);
-    let revision = revision.unwrap_or_else(active);
+    let service = tried.as_ref().map_or(&failed.service, |owner| owner.service).clone();
+    let replica = tried.as_ref().map(|owner| owner.replica.clone());
+    let revision = tried.map_or_else(active, |owner| owner.revision);
     let fields = Fields {
         status: failed.status,
         method: &failed.method,
@@ -53,11 +57,18 @@ pub fn failure_line(view: &View, failed: &FailedRequest) -> FailureLine {
         failed.time.duration_since(UNIX_EPOCH).map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
     let line =
         LogLine { time_ns, stream: LogStream::Ingress, text: serde_json::to_string(&fields).unwrap_or_default() };
-    FailureLine { replica, revision, line }
+    FailureLine { service, replica, revision, line }
 }
 
-/// The replica under whose id a container's lines are stored, and the revision that it serves; 0 if that is not known.
-fn replica_of(view: &View, container: &str) -> Option<(ReplicaId, u64)> {
+/// Under whose name the lines of a container are stored.
+struct Owner<'a> {
+    service: &'a ServiceName,
+    replica: &'a ReplicaId,
+    /// The revision that the container serves; 0 if that is not known.
+    revision: u64,
+}
+
+fn owner_of<'a>(view: &'a View, container: &str) -> Option<Owner<'a>> {
     let is_outgoing =
         |replica: &ReplicaObserved| replica.outgoing.as_ref().is_some_and(|old| old.container_id == container);
     let is_current = |replica: &ReplicaObserved| replica.container_id.as_deref() == Some(container);
@@ -68,7 +79,11 @@ fn replica_of(view: &View, container: &str) -> Option<(ReplicaId, u64)> {
     });
     let successor =
         view.list::<ReplicaDesired>().find(|desired| desired.id.old_copy().is_ok_and(|old| old == replica.id));
-    Some((successor.map_or(&replica.id, |desired| &desired.id).clone(), revision.unwrap_or(0)))
+    Some(Owner {
+        service: &replica.service,
+        replica: successor.map_or(&replica.id, |desired| &desired.id),
+        revision: revision.unwrap_or(0),
+    })
 }
 
 #[cfg(test)]
@@ -143,6 +158,16 @@ mod tests {
         let behind = ReplicaObserved { generation: 1, outgoing: None, ..observed.clone() };
         assert_eq!(subject(&view_with(&[&desired], &behind), "new"), (id.clone(), 4), "the node has not begun yet");
         assert_eq!(subject(&view_with(&[], &observed), "new"), (id, 0), "the replica is not wanted any more");
+    }
+
+    #[test]
+    fn the_failure_of_a_predecessor_is_stored_under_its_own_service() {
+        let (desired, observed) = replica();
+        let view = view_with(&[&desired], &observed);
+        let service_of = |container| {
+            failure_line(&view, &FailedRequest { service: service_name("app"), ..failed(container) }).service
+        };
+        assert_eq!([service_of(Some("new")), service_of(None)], ["web", "app"].map(service_name));
     }
 
     #[test]

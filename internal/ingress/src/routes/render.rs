@@ -84,11 +84,6 @@ pub fn render(view: &View, own: NodeId) -> Table {
             let Destination { key, port, .. } = recipients.destination;
             let may_sleep = may_sleep(view, key);
             let protocol = protocol_of(view.active_spec(key.0), key.1, port).unwrap_or_default();
-            let destinations = [&recipients.destination].into_iter().chain(&recipients.predecessor);
-            let endpoints = destinations.flat_map(|destination| {
-                let found = candidates.get(&destination.key).map(Vec::as_slice).unwrap_or_default();
-                endpoints(view, found, destination, protocol)
-            });
             table.backends.push(Backend {
                 deployment: key.0.clone(),
                 service: key.1.clone(),
@@ -97,7 +92,7 @@ pub fn render(view: &View, own: NodeId) -> Table {
                 may_sleep,
                 is_gateway: view.active_spec(key.0).is_some_and(|spec| spec.is_sandbox_template(key.1)),
                 is_starting: (may_sleep || starting.contains(&key)) && !candidates.contains_key(&key),
-                endpoints: endpoints.collect(),
+                endpoints: endpoints(view, &candidates, recipients, protocol),
             });
             table.backends.len() - 1
         })
@@ -220,15 +215,21 @@ fn may_sleep(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
 }
 
 /// Containers on unreachable nodes are used only when there are no others. They may still answer: perhaps only their daemon is away.
-fn endpoints(
+fn endpoints<'a>(
     view: &View,
-    candidates: &[Candidate],
-    destination: &Destination<'_>,
+    candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,
+    recipients: &Recipients<'a>,
     usual: UpstreamProtocol,
 ) -> Vec<Endpoint> {
-    let only_doubtful = candidates.iter().all(|candidate| candidate.is_doubtful);
-    let (deployment, service) = destination.key;
-    let endpoint = |candidate: &Candidate| {
+    let mut found = Vec::new();
+    for destination in [&recipients.destination].into_iter().chain(&recipients.predecessor) {
+        found.extend(candidates.get(&destination.key).into_iter().flatten().map(|candidate| (destination, candidate)));
+    }
+    if found.iter().any(|(_, candidate)| !candidate.is_doubtful) {
+        found.retain(|(_, candidate)| !candidate.is_doubtful);
+    }
+    let endpoint = |(destination, candidate): (&Destination<'_>, &Candidate)| {
+        let (deployment, service) = destination.key;
         let port = *destination.other_ports.get(&candidate.revision).unwrap_or(&destination.port);
         Endpoint {
             address: SocketAddr::new(candidate.address, port),
@@ -237,7 +238,7 @@ fn endpoints(
             protocol: protocol_of(view.spec(deployment, candidate.revision), service, port).filter(|own| *own != usual),
         }
     };
-    candidates.iter().filter(|candidate| only_doubtful || !candidate.is_doubtful).map(endpoint).collect()
+    found.into_iter().map(endpoint).collect()
 }
 
 /// The services with a container that is being created or started. A replica that is pulled, waits or has failed does not count.

@@ -101,7 +101,7 @@ fn the_outgoing_container_serves_until_its_replacement_runs() {
 }
 
 /// The table while revision 2 hands the route from `web`, which listens on port 80, to `app`.
-fn renamed(state: ReplicaState, trial: Option<TrialState>) -> Table {
+fn renamed(state: ReplicaState, trial: Option<TrialState>, change: impl FnOnce(&mut Transaction)) -> Table {
     let Route { domain, path, service: web, tls, strip_path, options, .. } = route("");
     let mut before = shop();
     let routes = &mut Arc::make_mut(&mut before.revision.spec).routes;
@@ -121,13 +121,14 @@ fn renamed(state: ReplicaState, trial: Option<TrialState>) -> Table {
         after.put_into(transaction);
         transaction.put(before.revision).put(Route { service: service_name("app"), ..route("") });
         transaction.put(desired(0, 1)).put(observed(0, 1, ReplicaState::Running)).put(app).put(seen);
+        change(transaction);
     })
 }
 
 #[test]
 fn a_service_that_hands_over_its_route_serves_until_its_successor_has_passed_its_trial() {
     let addresses = |state, trial| {
-        let table = renamed(state, trial);
+        let table = renamed(state, trial, |_| {});
         Vec::from_iter(table.backends[0].endpoints.iter().map(|endpoint| endpoint.address.to_string()))
     };
     let [old, new] = ["10.1.0.0:80", "10.1.0.7:8080"];
@@ -136,6 +137,36 @@ fn a_service_that_hands_over_its_route_serves_until_its_successor_has_passed_its
     assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Open)), [new, old]);
     assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Failed)), [new, old]);
     assert_eq!(addresses(ReplicaState::Running, None), [new]);
+}
+
+#[test]
+fn a_predecessor_on_an_unreachable_node_shares_no_requests() {
+    let far = NodeId(2);
+    for (state, expected) in [(NodeState::Ready, &["app", "c1g1"][..]), (NodeState::Unreachable, &["app"])] {
+        let table = renamed(ReplicaState::Running, Some(TrialState::Open), |transaction| {
+            transaction.put(observed(0, 1, ReplicaState::Stopped));
+            transaction.put(ReplicaDesired { node: far, ..desired(1, 1) });
+            transaction.put(ReplicaObserved { node: far, ..observed(1, 1, ReplicaState::Running) });
+            for number in [1, 2] {
+                let node = NodeId(number.into());
+                let address = [10, 243, 0, number].into();
+                transaction.put(MeshPeer {
+                    address,
+                    node,
+                    public_key: String::new(),
+                    port: 1,
+                    host_routes: Vec::new(),
+                });
+            }
+            transaction.put(NodeStatus {
+                id: far,
+                state,
+                details: Default::default(),
+                short_silences: Default::default(),
+            });
+        });
+        assert_eq!(containers(&table), expected);
+    }
 }
 
 #[test]
