@@ -295,7 +295,7 @@ fn remarks_on_spec(view: &View, known: &View, spec: &DeploymentSpec) -> Vec<v1::
     remarks.extend(render::left_data_remarks(known, spec));
     remarks.extend(render::unmounted_data_remarks(known, spec));
     remarks.extend(render::shared_data_remarks(known, spec));
-    remarks.extend(shared_name_remark(known, spec));
+    remarks.extend(shared_name_remark(view, known, spec));
     remarks
 }
 

@@ -32,13 +32,19 @@ pub(crate) fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(
 }
 
 /// The warning for a spec that keeps a name which another deployment has. It names the first, since each replica may have one.
-pub(crate) fn shared_name_remark(view: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
+/// The other deployment is named only if it is in `known`, the view within the caller's limit.
+pub(crate) fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
     let (name, other) = shared_names(view, spec).pop_first()?;
+    let is_known = known.get::<Deployment>(other.as_str()).is_some();
+    let owner = if is_known { format!("the deployment {other}") } else { "another deployment".to_owned() };
     let text = format!(
-        "the deployment {other} has a volume named {name} too, once the placeholders are filled in; replicas of \
-         both can write to the same data until one of the volumes is renamed"
+        "{owner} has a volume named {name} too, once the placeholders are filled in; replicas of both can write to \
+         the same data until one of the volumes is renamed"
     );
-    let warning = UserError::new(ErrorCode::NameConflict, text).with("deployment", other);
+    let mut warning = UserError::new(ErrorCode::NameConflict, text);
+    if is_known {
+        warning = warning.with("deployment", other);
+    }
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning))
 }
 

@@ -96,5 +96,12 @@ async fn deployments_that_share_a_volume_already_stay_applicable_with_a_warning(
         let warning = format!("the deployment {other} has a volume named db-0 too");
         assert!(remarks.iter().any(|remark| remark.message.starts_with(&warning)), "{remarks:?}");
     }
+
+    let view = server.store.view();
+    let shop = view.active_spec(&DeploymentName::new("shop").unwrap()).unwrap();
+    let without_blog = jaco_testkit::cluster_store(&["a"]).store.view();
+    let remark = crate::volume_names::shared_name_remark(&view, &without_blog, shop).unwrap();
+    assert!(remark.message.starts_with("another deployment has a volume named db-0 too"), "{remark:?}");
+    assert!(!format!("{remark:?}").contains("blog"), "{remark:?}");
     server.end().await;
 }
