@@ -82,7 +82,7 @@ pub(crate) fn explained(error: &UserError) -> Markup {
         section.card.padded {
             p { (prose(&error.message)) }
             @if matches!(error.code, ErrorCode::TokenInvalid | ErrorCode::TokenRevoked) {
-                p { "Run " code { "jaco ui" } " again, with a login that is valid." }
+                p { "With a valid token, run " code { "jaco ui" } " again. For the dashboard's domain, run " code { "jaco ui --link" } "." }
             }
             p.faint { "Error code: " code { (error.code) } }
         }
