@@ -47,7 +47,7 @@ impl FailedAttempt<'_> {
             message: self.failure.message.clone(),
             count,
             at_ms: self.at_ms,
-            backoff_until_ms: self.at_ms + self.backoff_ms(record, count),
+            backoff_until_ms: self.at_ms + self.pause_ms(record, count),
             retry_not_before_ms: self.retry_not_before_ms(),
             source: self.goal.source.clone(),
             settings_version: self.goal.settings_version,
@@ -65,7 +65,7 @@ impl FailedAttempt<'_> {
         if self.has_asked_ca() { before + 1 } else { before }
     }
 
-    fn backoff_ms(&self, record: &ManagedCertificate, count: u32) -> u64 {
+    fn pause_ms(&self, record: &ManagedCertificate, count: u32) -> u64 {
         if !self.has_asked_ca() {
             0
         } else if let Some(pause_ms) = plan::pause_of_busy_ca(self.failure.class, self.failure.retry_after, count) {

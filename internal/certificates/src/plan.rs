@@ -198,8 +198,9 @@ pub(crate) fn is_overdue(issued: &IssuedCertificate, now_ms: u64) -> bool {
 ///
 /// After a day of failures the pause grows to a day: Let's Encrypt pauses a name that keeps failing more often than that.
 pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_ms: u64) -> u64 {
+    const FIRST_BACKOFF_MS: u64 = 15 * MINUTE_MS;
     let doublings = failures.clamp(1, 3) - 1 + failures.saturating_sub(24).min(5);
-    let usual = ((15 * MINUTE_MS) << doublings).min(DAY_MS);
+    let usual = (FIRST_BACKOFF_MS << doublings).min(DAY_MS);
     issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.life_ms() / 12))
 }
 

@@ -1,6 +1,6 @@
 //! Compares the active revision of a deployment with its baseline, the last revision whose rollouts completed.
 //!
-//! The top of `rollout.rs` explains what a changeover is a part of.
+//! The top of `rollout.rs` explains rollouts as a whole.
 
 use jaco_state::View;
 use jaco_types::{
@@ -51,7 +51,8 @@ impl<'a> Changeover<'a> {
 
     /// Whether a replica that the changeover removes stays until the changeover has completed, so that an abort finds it still running.
     ///
-    /// It goes at once if a new container may need its name, its ports or its room.
+    /// It goes at once if a new container may need its name or its ports, or its room unless it has anonymous volumes. It also goes if
+    /// its node is not active, or if the changeover repairs a broken service and so may never complete.
     pub(crate) fn keeps(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
         let is_harmless = |service: &ServiceSpec| {
             service.overlap_obstacle().is_none()

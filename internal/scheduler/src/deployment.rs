@@ -332,7 +332,8 @@ impl<'a> DeploymentPlanner<'a> {
         Deployment { status, status_details, outcomes, ..self.deployment.clone() }
     }
 
-    /// The revisions that can go: all but the newest, those that a replica or a sandbox runs, and those that an abort or a rollback would return to.
+    /// The revisions that can go. The newest [`REVISIONS_KEPT`] stay. So do those that a replica or a sandbox runs, and those that an abort
+    /// or a rollback would return to.
     fn expired_revisions(&self) -> Vec<u64> {
         let deployment = self.deployment;
         let targets = [

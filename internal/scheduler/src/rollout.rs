@@ -6,13 +6,15 @@
 //! back without an operator. An apply, a rollback or a command such as `jaco scale` only makes a revision the *active* one, and
 //! puts its routes, ports and names in force. The *baseline* is the last revision whose rollouts completed, and the way from there
 //! to the active revision is the *changeover*. In it a service gets a [`Rollout`] record if it has something to prove: replicas with
-//! other settings, a newly published port, or first replicas in the place of some that worked. A service that is simply new gets none.
+//! other settings, or a newly published port. So does a service that worked and has no replica left, as after a rename or while it
+//! sleeps. A service that is simply new gets none.
 //!
 //! Three parts work together, and only through records in the store:
 //!
 //! 1. **The scheduler** on the leader sets the pace. It gives a batch of `parallelism` serving replicas the new spec, a new
-//!    generation and a [`Trial`](jaco_types::Trial). The next batch follows when no trial is open and `delay` has passed. A replica
-//!    that does not serve is replaced at once, as that takes nothing away. Neither happens during a pause or a migration.
+//!    generation and a [`Trial`](jaco_types::Trial). The next batch follows when no trial is open, `delay` has passed, and the
+//!    service's dependencies are ready. A replica that does not serve is replaced at once, as that takes nothing away. Neither happens
+//!    during a pause, or while the service waits for a *migration*: a `pre_deploy` job, or a dependency that must complete.
 //! 2. **The runtime** of the replica's node judges the trial (`plan/trial.rs` of `jaco-runtime`). The new container must become healthy,
 //!    serve for `monitor` and, without a health check, accept connections on the ports of its routes. Until then the replica's
 //!    observation says that the trial is open or has failed. With `start-first` the old container serves until the trial has passed.
@@ -33,10 +35,11 @@
 //! ```
 //!
 //! - A *failure* is a share of failed trials above `max_failure_ratio`, a new port that no node can open, or a route above its
-//!   `max_5xx`. `failure_action` chooses between abort, pause and going on. A failed `pre_deploy` job aborts whatever
-//!   `failure_action` says. A changed dependency that cannot start aborts the waiting rollouts that have `rollback`.
+//!   `max_5xx`. `failure_action` chooses between abort, pause and going on. A failed `pre_deploy` job aborts, regardless
+//!   of `failure_action`. A changed dependency that cannot start aborts the waiting rollouts that have `rollback`.
 //! - With `rollback` a failure aborts only if the service worked before, and there is a baseline other than the active revision.
 //!   Otherwise the rollout stays in progress: the failed replicas go on trying, and no further batch begins.
+//! - A service with `max_5xx` on a route completes only after its answers were watched for ten seconds.
 //! - An operator can pause and resume. An abort that is due but not allowed, or whose routes, ports or names another deployment has
 //!   taken, becomes a pause. After a failed `pre_deploy` job nothing is paused: the changed services go on waiting.
 //! - During a pause a replica that must move keeps its spec, and a new one without data gets the baseline's.
@@ -45,7 +48,8 @@
 //!   returns the whole deployment, so it also undoes a `jaco scale` that came during the changeover.
 //!
 //! The active revision becomes the baseline when its `pre_deploy` jobs have succeeded, one of its replicas has worked (or it has none
-//! to run), and no rollout is open. The failing repair of a service that was broken before does not count as open here.
+//! to run), each global service has a node, and no rollout is open. One rollout does not count here: that of a service which was broken
+//! before, and still fails.
 //!
 //! ## Invariants
 //!
@@ -57,7 +61,7 @@
 //! - An automatic abort starts no stopped service. Nor does it go back to a baseline that reaches the host, if the identity behind the
 //!   active revision may not: the failed containers may have left code in a volume, which would then run with the baseline's rights.
 //! - No changed service starts before the `pre_deploy` jobs have succeeded, unless they depend on it. The way back does not run these
-//!   jobs, nor as a rule the one-shot services that had completed, because an old migration does not know a newer schema.
+//!   jobs, because an old migration does not know a newer schema. For the same reason it skips one-shot services that had completed.
 //! - As a rule a replica that an apply removes stays until the changeover has completed, so that an abort finds it running. It goes at
 //!   once if a new container may need its name, ports, room or data.
 //! - The baseline is not deleted with the old revisions, however many bad ones follow it. Otherwise there would be no way back.
@@ -117,7 +121,7 @@ pub(crate) enum Decision {
     Replace(u32),
     /// Wait for the present batch, or for an operator.
     Wait,
-    /// Wait until `delay` has passed.
+    /// Wait until `delay` has passed, or after the last batch until the answers have been watched for errors.
     Delay {
         since_ms: u64,
         until_ms: u64,

@@ -10,7 +10,8 @@ use crate::error::{Ended, ProbationError, Shortfall, WayBackError};
 use crate::machine::{Machine, Systemd, UNIT};
 use crate::status::DaemonStatus;
 
-/// Time in which the new daemon must have passed its probation.
+/// Time in which the new daemon must have passed its probation, and in which the old one must run again after a way back.
+/// `TimeoutStopSec` of `jaco-upgrade.service` and `FINISH_WITHIN` of the control plane must leave room for both.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Time for which it must work without a break. The store still has the state that its predecessor reported, and the leader needs 3 s to
 /// notice a silence.

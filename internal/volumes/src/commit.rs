@@ -1,6 +1,6 @@
-//! Commits a move, and does not return before it is certain whether that has happened.
+//! Commits a move. Unless the node stops or is removed, it returns only when it is certain whether that has happened.
 //!
-//! The services start again on the old node after the return. If the transaction could still arrive then, their writes would be lost.
+//! After a failure the services start again on the old node. If the transaction could still arrive then, their writes would be lost.
 
 use std::time::Duration;
 

@@ -32,8 +32,9 @@
 //! ```text
 //!    old node (sender.rs, commit.rs)                new node (receiver.rs)
 //! 1  plans the move
-//! 2  opens and measures    -- Start ------------>   refuses if it has a valid copy, or no room; pulls the
-//!                          <- Ready -------------   images; empties its volume: Receiving
+//! 2  opens and measures    -- Start ------------>   refuses if a replica has its data there, if its ledger
+//!                                                   is InUse, or without room; pulls the images;
+//!                          <- Ready -------------   empties its volume: Receiving
 //! 3  1 to 5 rounds while   -- Data, RoundEnd --->   writes the changes, and syncs
 //!    the services run      <- RoundOnDisk -------
 //! 4  checks the plan, and takes the hold
@@ -58,9 +59,11 @@
 //!
 //! - The old copy counts until the commit, and the new one from then on. Two valid copies would each get some writes.
 //! - The commit comes after the new node has everything on its disk. Otherwise a power cut there would lose data.
-//! - The hold lasts from before the last round until it is certain whether the commit has happened. A write to the old
-//!   copy in that time would be lost. So step 7 goes on when the client has gone, unlike the steps before it.
-//! - One command at a time has a volume open. So no restore or removal comes between the steps, on either node.
+//! - The hold lasts from before the last round until it is certain whether the commit has happened, or the daemon
+//!   ends. A write to the old copy in that time would be lost. So step 7 goes on when the client has gone, unlike the
+//!   steps before it.
+//! - One command at a time has a volume open. So no restore or removal comes between the steps on the old node, nor
+//!   on the new one while the call lasts.
 //!
 //! # When a move is cut off
 //!

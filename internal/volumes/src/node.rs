@@ -38,7 +38,8 @@ pub trait Disk: Send + Sync + 'static {
     fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// Opens a volume. One command at a time has it open.
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
-    /// Makes an empty volume for a move, and pulls the images of its services. Refused if the node has earlier data in it.
+    /// Makes an empty volume for a move, and pulls the images of its services. It erases the old end of an earlier move, and
+    /// refuses a volume on which a container has run since.
     fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Opens a volume of this spec, and makes it if it is missing. No container starts on a new one before it is restored.
     fn open_for_restore<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
@@ -70,7 +71,7 @@ pub trait OpenVolume: Send {
     fn keep_aside(&mut self) -> Call<'_, ()>;
     /// Replaces its content, all or nothing.
     fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()>;
-    /// If it was made for a restore: empties it, and says that another program may write to it by its name.
+    /// Empties it if it was made for a restore, and returns whether it was. Then restic may write to it directly.
     fn begin_fill(&mut self) -> Call<'_, bool>;
     /// Lets containers start on what that program has written, once it is on the disk.
     fn end_fill(&mut self) -> Call<'_, ()>;
@@ -78,7 +79,7 @@ pub trait OpenVolume: Send {
     fn changes(&mut self) -> Call<'_, Pieces<'_>>;
     /// Writes the changes of another node's volume, and returns when they are on the disk.
     fn receive<'a>(&'a mut self, changes: Pieces<'a>) -> Call<'a, ()>;
-    /// Marks it as moved, and returns the node's ledger of it.
+    /// Marks it as moved unless no container has run on it, and returns the node's ledger of it.
     fn hand_over(&mut self) -> Call<'_, Vec<u8>>;
     /// Marks it as complete, with the ledger of the old node.
     fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()>;

@@ -8,7 +8,7 @@ use jaco_proto::v1;
 use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
 use jaco_proto::v1::receive_volume_response::Step;
 use jaco_scheduler::intent::VolumeMove;
-use jaco_types::UserError;
+use jaco_types::{UserError, VolumeCopy};
 
 use crate::Volumes;
 use crate::error::{CutOff, ReceiveError};
@@ -37,7 +37,8 @@ pub(crate) async fn receive(
         return Err(ReceiveError::NotMounted { volume: engine_name }.into());
     };
     // The sender may have planned its move just before another one committed. The ledger does not tell a move's new end from its old one.
-    if view.copy_on(&engine_name, volumes.node).is_some_and(|copy| copy.is_written && !copy.writers.is_empty()) {
+    let is_data_of_replicas = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty();
+    if view.copy_on(&engine_name, volumes.node).is_some_and(is_data_of_replicas) {
         return Err(ReceiveError::HasValidCopy { volume: engine_name }.into());
     }
     drop(view);

@@ -15,7 +15,7 @@ impl LiveRounds {
         self.0.push(took);
     }
 
-    /// They end when one is short, or not much shorter than the one before.
+    /// They end when one is short, or not much shorter than the one before, and after [`MOST`] at the latest.
     pub(crate) fn need_another(&self) -> bool {
         match self.0[..] {
             [] => true,

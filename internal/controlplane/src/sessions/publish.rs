@@ -49,9 +49,9 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
         ];
         for (condition, change) in changes {
             match change {
-                Some(Some(text)) => drop(status.details.insert(condition.to_owned(), text)),
-                Some(None) => drop(status.details.remove(condition)),
-                None => {}
+                Change::Set(text) => drop(status.details.insert(condition.to_owned(), text)),
+                Change::Clear => drop(status.details.remove(condition)),
+                Change::Keep => {}
             }
         }
         if status != *known {
@@ -96,24 +96,34 @@ fn resources(view: &View, hello: &v1::SessionHello) -> Amounts {
     all.filter(|(_, amount)| *amount > 0 && view.cluster().is_some_and(|cluster| cluster.has_rollouts())).collect()
 }
 
-/// The change of the condition for a full disk: a new text, or `Some(None)` to remove it. `None` when it stays as it is.
-fn full(status: &NodeStatus, is_full: bool) -> Option<Option<String>> {
-    let known = status.details.contains_key(DISK_FULL_CONDITION);
-    (known != is_full).then(|| is_full.then(|| DISK_FULL.to_owned()))
+/// What happens to a condition among the details of a node's status.
+enum Change {
+    Keep,
+    Set(String),
+    Clear,
 }
 
-/// The change of the condition for a wrong clock, in the same form. The condition ends only when the clock is well
-/// within the limit. Otherwise a clock near the limit would cause one write after another.
-fn skew(status: &NodeStatus, offset_ms: i64) -> Option<Option<String>> {
+/// The change of the condition for a full disk.
+fn full(status: &NodeStatus, is_full: bool) -> Change {
+    match (status.details.contains_key(DISK_FULL_CONDITION), is_full) {
+        (false, true) => Change::Set(DISK_FULL.to_owned()),
+        (true, false) => Change::Clear,
+        (true, true) | (false, false) => Change::Keep,
+    }
+}
+
+/// The change of the condition for a wrong clock. The condition ends only when the clock is well within the limit. Otherwise a clock
+/// near the limit would cause one write after another.
+fn skew(status: &NodeStatus, offset_ms: i64) -> Change {
     let off = offset_ms.unsigned_abs();
     let limit = super::millis(CLOCK_SKEW);
     let known = status.details.contains_key(CLOCK_SKEW_CONDITION);
     if off > limit && !known {
         let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
         // In whole seconds: the text is not updated while the condition lasts, so it can only be a rough value.
-        return Some(Some(format!("its clock is about {} s {direction} the leader's", off.div_ceil(1000))));
+        return Change::Set(format!("its clock is about {} s {direction} the leader's", off.div_ceil(1000)));
     }
-    (known && off < limit / 2).then_some(None)
+    if known && off < limit / 2 { Change::Clear } else { Change::Keep }
 }
 
 /// Whether the leader has heard a node in this term, and less than `limit` ago.

@@ -210,8 +210,8 @@ impl OpenVolume {
         self.helper.write(0, operation, changes).await.map(drop)
     }
 
-    /// Ends a move on the old node: from now on a container starts here only if the leader confirms that it should. Returns the ledger for
-    /// [`OpenVolume::take_over`].
+    /// Prepares the old node for the commit of a move. If the volume has data, a container then starts on it only after a leader has
+    /// confirmed that it should. Returns the ledger for [`OpenVolume::take_over`].
     pub async fn hand_over(&mut self) -> Result<Vec<u8>, UserError> {
         let mut ledger = self.shared.ledger(&self.location).await?;
         if ledger.phase != Phase::New {
@@ -221,7 +221,7 @@ impl OpenVolume {
         Ok(serde_json::to_vec(&ledger).map_err(FileError::Ledger)?)
     }
 
-    /// Ends a move on the new node.
+    /// Prepares the new node for the commit of a move.
     pub async fn take_over(&mut self, ledger: &[u8]) -> Result<(), UserError> {
         self.record(serde_json::from_slice(ledger).map_err(FileError::Ledger)?).await
     }

@@ -45,11 +45,11 @@ fn obstacle(
     };
     let lacks =
         |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
-    // Each replica may have a path of its own, so that of one that is there already says nothing about those that come.
+    // Each replica may have a host path of its own. The path of every replica that moves must be recorded on the new node already.
     let on_old_node = view.on_node::<VolumeCopy>(from).flat_map(|copy| &copy.writers);
     let own = on_old_node.filter(|writer| writer.deployment == spec.name && writer.service == *name);
     let leaving = BTreeSet::from_iter(own.map(|writer| writer.number));
-    let is_chosen_there = |path: &str| {
+    let is_recorded_on_new_node = |path: &str| {
         let path_of = |number: u32| view.filled_on(to.id, path, spec, (name, number));
         let is_own = |copy: &VolumeCopy, writer: &Writer| {
             writer.deployment == spec.name && path_of(writer.number) == copy.source
@@ -75,7 +75,7 @@ fn obstacle(
         (volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()), MoveObstacle::SpecialVolume),
         (spec.fixed_subnets_of(service).next().is_some(), MoveObstacle::FixedSubnet),
         // This comes last: following the advice stops the service until the move is done.
-        (!written_paths().all(is_chosen_there), MoveObstacle::PathNotBrought),
+        (!written_paths().all(is_recorded_on_new_node), MoveObstacle::PathNotBrought),
     ];
     obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, obstacle)| obstacle)
 }
@@ -105,7 +105,8 @@ impl VolumeMove {
         if !Cluster::new(view, &Default::default(), &Facts::default()).get(to.id).is_some_and(|node| node.eligible) {
             return Err(MoveError::NotEligible(to.hostname.clone()));
         }
-        // On the new node nothing would tell that the data has gone back, and on such a node good data would wait.
+        // Neither node may have been put back to an earlier state. A move from such a node would hide that its data is old, and a move
+        // to it would block good data.
         if let Some(node) = [from, to.id].into_iter().find(|node| view.data_waits(*node)) {
             let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());
             return Err(MoveError::DataWaits { host: hostname.to_owned() });
@@ -203,7 +204,7 @@ impl VolumeMove {
             }
             let is_outdated =
                 spec.services.get(&replica.service).is_none_or(|service| service.hash() != replica.spec_hash);
-            // A rollout that waits for this very move is never over without it.
+            // A move waits for a rollout, unless the rollout itself waits for the data to be moved.
             if is_outdated && !view.get::<Deployment>(self.deployment.as_str()).is_some_and(waits_for_data) {
                 return Err(MoveError::BeingReplaced(replica.id.clone()));
             }
