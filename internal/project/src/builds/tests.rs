@@ -89,6 +89,22 @@ fn a_build_beside_an_image_is_read_only_when_it_is_asked_for() {
 }
 
 #[test]
+fn the_secrets_of_a_build_may_together_have_just_the_limit() {
+    for (second, is_allowed) in [(1, true), (2, false)] {
+        let script = format!(
+            "head -c {} /dev/zero >a; head -c {second} /dev/zero >b; echo 'secrets: {{a: {{file: a}}, b: {{file: b}}}}' \
+             >>compose.yml",
+            MAX_SECRET_BYTES - 1
+        );
+        let secrets = with_project(&script, "build: {secrets: [a, b]}", |project| {
+            build_secrets(project, project.spec.services["a"].build.as_ref().unwrap(), &BuildChoices::default())
+        });
+        let refusal = secrets.err().map(|error| error.code);
+        assert_eq!(refusal, (!is_allowed).then_some(jaco_types::ErrorCode::RequestTooLarge));
+    }
+}
+
+#[test]
 fn secrets_and_arguments_take_their_values_from_files_and_variables() {
     let secrets = |variables: &str| {
         let script = format!(

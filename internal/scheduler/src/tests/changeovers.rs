@@ -149,6 +149,36 @@ fn a_new_port_that_one_node_can_open_completes_when_the_nodes_have_tried() {
 }
 
 #[test]
+fn a_new_service_that_fails_is_taken_back_only_if_it_has_taken_over_a_port() {
+    let publisher = |name: &str, protocol, host_port| {
+        let mut service = with_port(service(1));
+        service.ports = service.ports.into_iter().map(|port| PublishedPort { protocol, host_port, ..port }).collect();
+        spec("shop", [(name, service)])
+    };
+    for (protocol, host_port, active) in [(Protocol::Tcp, 8080, 1), (Protocol::Udp, 8080, 2), (Protocol::Tcp, 8081, 2)]
+    {
+        let world = World::current(&["a", "b"]);
+        world.apply(publisher("web", Protocol::Tcp, 8080));
+        world.settle();
+        world.apply(publisher("app", protocol, host_port));
+        world.fail("shop-app-0");
+        assert_eq!(world.deployment("shop").active_revision, active, "{host_port}/{protocol:?}");
+    }
+}
+
+#[test]
+fn a_replica_that_the_rollout_has_not_touched_counts_as_down_only_when_it_has_failed() {
+    for failures in [0, 1] {
+        let world = publishing(FailureAction::Rollback);
+        let replica = world.replica("shop-web-0");
+        world.put(ReplicaObserved { failures, ..observation(&replica, ReplicaState::Pending, None) });
+        world.wait(2);
+        let is_held = rollout(&world).reason == "it waits for replicas that are down for other reasons";
+        assert_eq!(is_held, failures > 0);
+    }
+}
+
+#[test]
 fn a_silent_node_does_not_count_as_one_that_can_open_a_port() {
     let world = publishing(FailureAction::Rollback);
     world.set_node("b", NodeState::Down);
