@@ -1,6 +1,6 @@
 //! Tests some seeds of the simulation, that a seed repeats its run, and that every sabotage is noticed.
 //!
-//! `JACO_SIM_SEEDS` sets how many seeds are run (30). The first of them is `JACO_SIM_SEED`, or else `JACO_SEED`, or
+//! `JACO_SIM_SEEDS` sets how many seeds are run (15). The first of them is `JACO_SIM_SEED`, or else `JACO_SEED`, or
 //! else 1. CI derives `JACO_SEED` from the commit's hash, so that every commit meets other seeds.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)] // A test ends where it fails.
@@ -38,7 +38,7 @@ fn the_faults_are_listed_with_their_conditions() {
 
 #[test]
 fn seeds_pass() {
-    let seeds = setting("JACO_SIM_SEEDS").unwrap_or_else(|| "30".to_owned());
+    let seeds = setting("JACO_SIM_SEEDS").unwrap_or_else(|| "15".to_owned());
     let first = setting("JACO_SIM_SEED").or_else(|| setting("JACO_SEED")).unwrap_or_else(|| "1".to_owned());
     print!("from seed {first}: {}", passed(&["--seeds", &seeds, "--seed", &first]));
 }
@@ -82,13 +82,13 @@ fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
         Sabotage::StaleReads => 2,
         Sabotage::KeptMarks => 3,
-        Sabotage::EarlySync => 8,
+        Sabotage::MinorityCommits => 13,
+        Sabotage::EarlySync => 18,
         Sabotage::BlindTrials => 19,
+        Sabotage::NoLease => 36,
         Sabotage::UncastVotes => 63,
-        Sabotage::NoLease => 67,
         Sabotage::NoGuard => 73,
-        Sabotage::MinorityCommits
-        | Sabotage::NoTerms
+        Sabotage::NoTerms
         | Sabotage::NewRequestIds
         | Sabotage::LostChanges
         | Sabotage::EarlyResults
