@@ -42,7 +42,7 @@ plain_restic_restores() {
     says 'can be restored' jaco backup verify plain/jaco/cluster/cluster.tar.gz --recovery-key-file ../recovery.key
 }
 
-faults_of_the_directory() {
+a_missing_or_full_directory_is_named() {
     mv $directory $directory.away
     exits 9 'there is no repository at' jaco backup now dumps
     test ! -e $directory
@@ -51,7 +51,9 @@ faults_of_the_directory() {
     head --bytes 100M /dev/zero >$directory/../filler 2>/dev/null || true
     refuses 'disk_full*is full' jaco backup now dumps
     rm $directory/../filler
+}
 
+a_lock_and_damage_are_named_and_repaired() {
     # A backup of plain restic that waits for its input keeps a lock.
     local input
     exec {input}> >(plain backup --stdin --quiet)

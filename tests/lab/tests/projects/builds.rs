@@ -1,12 +1,17 @@
 //! Builds and pushes images with the oldest engine, and with both image stores of the newest.
 
-use jaco_e2e::skip;
+use jaco_e2e::{repeats, skip};
 use jaco_lab::NEWEST_PROGRAMS;
 
 use super::fixture::Fixture;
 use crate::support::hosts::has_newest_engine;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../builds");
+
+/// The hosts that build and push: the oldest engine, and the newest with its containerd store. The soak adds its other store.
+fn builders() -> &'static [usize] {
+    repeats(&[1, 3], &[1, 2, 3])
+}
 
 /// Runs a script in a copy of `tests/builds`, with the client that suits the engine of the host.
 pub(crate) fn run(fixture: &Fixture, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
@@ -20,7 +25,7 @@ pub(crate) fn run(fixture: &Fixture, host: usize, project: &str, script: &str) -
 
 /// Host 1 gets the commands, so the builds of the others are passed on.
 pub(crate) fn every_engine_builds_what_has_changed(fixture: &mut Fixture) -> anyhow::Result<()> {
-    for number in 1..=3 {
+    for number in builders() {
         run(fixture, 1, &format!("built{number}"), &format!("builder=host{number}; . ./check.sh"))?;
     }
     let prune = "soon says 'nothing was removed' jaco image prune --dry-run
@@ -28,7 +33,7 @@ pub(crate) fn every_engine_builds_what_has_changed(fixture: &mut Fixture) -> any
         says 'jaco_disk_free_bytes [1-9]' curl --silent --noproxy '*' 127.0.0.1:7002/metrics
         soon says host3 jaco image prune";
     fixture.script(1, "built1", prune)?;
-    (1..=3).try_for_each(|host| run(fixture, host, "built1", ". ./pruned.sh"))
+    builders().iter().try_for_each(|&host| run(fixture, host, "built1", ". ./pruned.sh"))
 }
 
 pub(crate) fn the_keys_of_a_build_reach_the_oldest_and_the_newest_engine(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -44,7 +49,7 @@ pub(crate) fn the_keys_of_a_build_reach_the_oldest_and_the_newest_engine(fixture
 }
 
 pub(crate) fn every_engine_pushes_only_the_layers_that_the_cluster_lacks(fixture: &mut Fixture) -> anyhow::Result<()> {
-    (1..=3).try_for_each(|host| run(fixture, host, &format!("pushed{host}"), ". ./push.sh"))
+    builders().iter().try_for_each(|&host| run(fixture, host, &format!("pushed{host}"), ". ./push.sh"))
 }
 
 pub(crate) fn a_git_url_is_fetched_when_a_build_is_asked_for(fixture: &mut Fixture) -> anyhow::Result<()> {
