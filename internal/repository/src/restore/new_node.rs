@@ -1,5 +1,7 @@
 //! Chooses the node for a copy whose own node is lost. Pure.
 
+use std::cmp::Reverse;
+
 use jaco_scheduler::intent::{find_node, has_heir, heir_on, is_of_host, new_homes};
 use jaco_scheduler::node_name;
 use jaco_types::{Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
@@ -106,12 +108,26 @@ impl Facts<'_> {
             )));
         }
         Ok(self.least_burdened(plan, copy, nodes)?.ok_or_else(|| {
+            let mut in_the_way = self.hosts_with_older(copy);
+            in_the_way.retain(|host| homes.pinned_to.is_empty() || homes.pinned_to.contains(host));
+            if let Some(advice) = advice_on_older(copy, &in_the_way) {
+                return advice;
+            }
             if homes.pinned_to.is_empty() {
                 return "let a node join that may run its services, and has no other replica's copy".to_owned();
             }
             let hosts = Vec::from_iter(homes.pinned_to).join(", ");
             format!("its `hosts` are {hosts}. Let a node join under such a name, or apply other `hosts`")
         }))
+    }
+
+    /// The living nodes that have an older copy of a lost one, the newest copy first. A restore writes over none of them, since a move
+    /// may have left it after the last backup.
+    pub(super) fn hosts_with_older(&self, lost: &VolumeCopy) -> Vec<String> {
+        let is_usable = |copy: &&VolumeCopy| copy.is_older && self.has_content(&copy.volume, copy.node);
+        let mut older = Vec::from_iter(self.view.copies_of(&lost.volume).filter(is_usable));
+        older.sort_by_key(|copy| Reverse(copy.generation));
+        older.into_iter().map(|copy| copies::host_of(self.view, copy.node)).collect()
     }
 
     /// The living node that has another volume of the replicas that write a copy.
@@ -145,6 +161,19 @@ impl Facts<'_> {
             }
         }))
     }
+}
+
+/// What to do when older copies on these hosts, the newest first, leave no node for a lost one.
+fn advice_on_older(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
+    let newest = hosts.first()?;
+    let oldest = hosts.last()?;
+    let name = lost.name();
+    Some(format!(
+        "an older copy is in the way on {}. The one on {newest} may be newer than the backup, and \
+         `jaco volume use {name} --node {newest}` takes it. To restore all the same, let a node join, or delete \
+         a copy with `jaco volume remove {name} --node {oldest}`",
+        hosts.join(", ")
+    ))
 }
 
 /// What speaks against a node, the weightiest first.

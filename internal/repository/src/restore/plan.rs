@@ -222,6 +222,15 @@ impl<'a> Facts<'a> {
         let placed = if copies::is_lost(self.view, copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
         match placed {
             Ok(node) => {
+                if node != copy.node
+                    && let Some(host) = self.hosts_with_older(copy).first()
+                {
+                    let name = copy.name();
+                    plan.notes.push(format!(
+                        "{host} has an older copy of {name}, which may be newer than this backup. \
+                         `jaco volume use {name} --node {host}` takes that in place of a restore."
+                    ));
+                }
                 let replaces_content = self.has_content(&copy.volume, node);
                 plan.steps.push(Step {
                     copy: copy.clone(),

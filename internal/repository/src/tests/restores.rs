@@ -156,6 +156,34 @@ async fn lost_data_goes_only_where_its_service_may_run() {
     assert_eq!(homes(&rig, DB), [1]);
 }
 
+/// A move leaves an older copy, which may have been written after the last backup.
+#[tokio::test(start_paused = true)]
+async fn a_restore_of_lost_data_names_the_newest_copy_that_a_living_node_has() {
+    let rig = backed_up().await;
+    let leave_on = |host, generation| {
+        let copy =
+            VolumeCopy { node: node(host), generation, ..rig.view().copy_on(DB, node("b")).unwrap().superseded() };
+        rig.cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
+        rig.disk(host).lock().volumes.insert(DB.into(), vec![7]);
+    };
+    let dry_run = |request: &mut RestoreBackupRequest| (request.node, request.dry_run) = ("b".into(), true);
+    rig.set_state("b", NodeState::Down);
+
+    leave_on("c", 1);
+    let (plan, _) = rig.restore(dry_run).await;
+    assert_eq!(plan.volumes[0].host, "a");
+    let note = "c has an older copy of shop/db, which may be newer than this backup. \
+                `jaco volume use shop/db --node c` takes that in place of a restore.";
+    assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
+
+    leave_on("a", 2);
+    let error = rig.restore(dry_run).await.1.unwrap_err();
+    let advice = "an older copy is in the way on a, c. The one on a may be newer than the backup, and \
+                  `jaco volume use shop/db --node a` takes it. To restore all the same, let a node join, or delete \
+                  a copy with `jaco volume remove shop/db --node c`";
+    assert!(error.code == ErrorCode::DataMissing && error.message.contains(advice), "{error}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn lost_data_does_not_go_to_a_node_that_has_just_fallen_silent() {
     let rig = backed_up().await;
