@@ -2,7 +2,9 @@
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{Hostname, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired, size_text};
+use jaco_types::{
+    BackupSettings, Hostname, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired, size_text,
+};
 
 use crate::Facts;
 use crate::problem::{Kind, Problem};
@@ -37,10 +39,13 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
         let is_of_node = |event: &&jaco_state::AuditRecord| {
             event.event == "node_down" && event.payload.get("hostname").is_some_and(|name| name == host)
         };
-        let advice = format!(
-            "start its server, or read `journalctl -u jaco` there; one that is lost for good is removed by \
-             `jaco node remove {host} --force`, which gives up the data on it"
-        );
+        let removal = format!("`jaco node remove {host} --force`");
+        let for_good = if view.count::<BackupSettings>() > 0 {
+            format!("if it is lost for good, run `jaco backup restore --node {host}` for its volumes, then {removal}")
+        } else {
+            format!("one that is lost for good is removed by {removal}, which gives up the data on it")
+        };
+        let advice = format!("start its server, or read `journalctl -u jaco` there; {for_good}");
         Problem {
             is_critical: true,
             since_ms: view.audit().rfind(is_of_node).map(|event| event.time_ms),

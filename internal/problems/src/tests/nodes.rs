@@ -41,6 +41,17 @@ fn a_dead_node_is_the_cause_of_all_that_follows_and_a_short_silence_is_nothing()
 }
 
 #[test]
+fn the_advice_for_a_dead_node_names_the_backups_before_its_removal() {
+    let scene = Scene::new();
+    scene.set_state("c", NodeState::Down);
+    let advice = || scene.all().into_iter().find(|problem| problem.subject == "c").unwrap().advice;
+    assert!(!advice().contains("backup"), "{}", advice());
+    scene.write(|transaction| _ = transaction.put(backup_settings("/backups")));
+    let (restore, removal) = (advice().find("`jaco backup restore --node c`"), advice().find("node remove"));
+    assert!(restore.is_some() && restore < removal, "{}", advice());
+}
+
+#[test]
 fn a_drained_node_may_be_off_unless_a_replica_has_stayed_on_it() {
     let scene = Scene::new();
     drain(&scene, "b");

@@ -39,7 +39,7 @@ impl Runtime {
             // The command's output is not quoted, as that of a dump may be anything.
             let id = &wanted.desired.id;
             let with_replica = |error: UserError| UserError {
-                message: format!("{} in {id}; try it with `jaco exec {id}`", error.message),
+                message: format!("{} in {id}; to see why, run that command in `jaco exec -it {id} sh`", error.message),
                 ..error
             };
             self.shared

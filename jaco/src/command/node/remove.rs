@@ -42,7 +42,7 @@ pub(super) async fn run(
 
 fn warn_of_lost_data(listed: &ListVolumesResponse, hostname: &str, invocation: &Invocation<'_>) {
     let ways_out = [
-        (&listed.missing, "`jaco volume restore`, `use` or `start-empty`"),
+        (&listed.missing, "`jaco backup restore`, or `jaco volume restore`, `use` or `start-empty`"),
         (&listed.paths, "`jaco volume use` or `start-empty`"),
     ];
     for (copies, commands) in ways_out {
