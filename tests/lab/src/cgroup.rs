@@ -153,7 +153,12 @@ pub(crate) fn set_frozen(host: &Group, frozen: bool) -> anyhow::Result<()> {
     let (status, wanted) = done;
     eventually(Duration::from_secs(10), &format!("{} is {value}", host.host), || {
         let text = std::fs::read_to_string(&status).map_err(|error| error.to_string())?;
-        if text.contains(wanted) { Ok(()) } else { Err(text) }
+        if text.contains(wanted) {
+            return Ok(());
+        }
+        // The v1 freezer can miss a process that is starting a program, and stays at FREEZING until it is asked again.
+        write(&file, value).map_err(|error| format!("{error:#}"))?;
+        Err(text)
     })
 }
 

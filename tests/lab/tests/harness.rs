@@ -69,6 +69,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     #[Timed]
     faults::a_killed_host_is_dead_at_once_and_keeps_its_disks,
     faults::a_frozen_host_stands_still,
+    faults::a_host_freezes_while_it_starts_programs,
     programs::two_engines_run_containers_of_the_same_name,
     programs::an_image_is_loaded_from_a_file,
     programs::an_engine_is_stopped_killed_and_started_again,

@@ -78,3 +78,16 @@ pub(crate) fn a_frozen_host_stands_still(rig: &mut Rig) -> anyhow::Result<()> {
     host.kill()?;
     host.boot()
 }
+
+pub(crate) fn a_host_freezes_while_it_starts_programs(rig: &mut Rig) -> anyhow::Result<()> {
+    let host = rig.lab()?.host(1);
+    let starter = || host.spawn(&["sh", "-c", "while :; do /bin/true; done"]);
+    let _starters = [starter()?, starter()?, starter()?];
+    for _ in 0..20 {
+        jaco_e2e::pause();
+        let frozen = host.freeze();
+        host.thaw()?;
+        frozen?;
+    }
+    Ok(())
+}
