@@ -87,12 +87,15 @@ impl Facts<'_> {
         let chosen = self.chosen_node()?;
         let anchor = planned.or_else(|| self.node_of_its_writers(copy));
 
-        let mut nodes = homes.nodes;
-        // A node that has just died still counts as ready for a moment.
-        nodes.retain(|node| !self.listed.unanswered.contains_key(&node_name(view, *node)));
-        nodes.retain(|node| [chosen, anchor].iter().flatten().all(|required| node == required));
-        // Another replica's copy must not be written over.
-        nodes.retain(|node| !tied.iter().any(|lost| self.is_taken(plan, *node, lost)));
+        let is_possible = |node: &NodeId| {
+            // A node that has just died still counts as ready for a moment.
+            let has_answered = !self.listed.unanswered.contains_key(&node_name(view, *node));
+            let is_as_required = [chosen, anchor].iter().flatten().all(|required| node == required);
+            // Another replica's copy must not be written over.
+            let is_free = !tied.iter().any(|lost| self.is_taken(plan, *node, lost));
+            has_answered && is_as_required && is_free
+        };
+        let nodes = Vec::from_iter(homes.nodes.iter().copied().filter(is_possible));
 
         if let Some(namesake) = self.namesake(copy).filter(|node| nodes.contains(node) && is_of_host(view, copy)) {
             return Ok(Ok(namesake));
@@ -108,26 +111,28 @@ impl Facts<'_> {
             )));
         }
         Ok(self.least_burdened(plan, copy, nodes)?.ok_or_else(|| {
-            let mut in_the_way = self.hosts_with_older(copy);
-            in_the_way.retain(|host| homes.pinned_to.is_empty() || homes.pinned_to.contains(host));
+            // Deleting a copy is advised only where that frees a node.
+            let frees_node = |node: &NodeId| homes.with_older_copy.contains(node) && is_possible(node);
+            let in_the_way = self.nodes_with_older(copy).into_iter().filter(frees_node);
+            let in_the_way = Vec::from_iter(in_the_way.map(|node| copies::host_of(view, node)));
             if let Some(advice) = advice_on_older(copy, &in_the_way) {
                 return advice;
             }
             if homes.pinned_to.is_empty() {
                 return "let a node join that may run its services, and has no other replica's copy".to_owned();
             }
-            let hosts = Vec::from_iter(homes.pinned_to).join(", ");
+            let hosts = Vec::from_iter(homes.pinned_to.iter().cloned()).join(", ");
             format!("its `hosts` are {hosts}. Let a node join under such a name, or apply other `hosts`")
         }))
     }
 
     /// The living nodes that have an older copy of a lost one, the newest copy first. A restore writes over none of them, since a move
     /// may have left it after the last backup.
-    pub(super) fn hosts_with_older(&self, lost: &VolumeCopy) -> Vec<String> {
+    pub(super) fn nodes_with_older(&self, lost: &VolumeCopy) -> Vec<NodeId> {
         let is_usable = |copy: &&VolumeCopy| copy.is_older && self.has_content(&copy.volume, copy.node);
         let mut older = Vec::from_iter(self.view.copies_of(&lost.volume).filter(is_usable));
         older.sort_by_key(|copy| Reverse(copy.generation));
-        older.into_iter().map(|copy| copies::host_of(self.view, copy.node)).collect()
+        older.into_iter().map(|copy| copy.node).collect()
     }
 
     /// The living node that has another volume of the replicas that write a copy.

@@ -223,8 +223,9 @@ impl<'a> Facts<'a> {
         match placed {
             Ok(node) => {
                 if node != copy.node
-                    && let Some(host) = self.hosts_with_older(copy).first()
+                    && let Some(newest) = self.nodes_with_older(copy).first()
                 {
+                    let host = copies::host_of(self.view, *newest);
                     let name = copy.name();
                     plan.notes.push(format!(
                         "{host} has an older copy of {name}, which may be newer than this backup. \

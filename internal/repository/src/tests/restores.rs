@@ -182,6 +182,18 @@ async fn a_restore_of_lost_data_names_the_newest_copy_that_a_living_node_has() {
                   `jaco volume use shop/db --node a` takes it. To restore all the same, let a node join, or delete \
                   a copy with `jaco volume remove shop/db --node c`";
     assert!(error.code == ErrorCode::DataMissing && error.message.contains(advice), "{error}");
+
+    // Nobody must be led to delete a copy whose node could not take the data anyway.
+    let to_a = |request: &mut RestoreBackupRequest| {
+        dry_run(request);
+        request.to = "a".into();
+    };
+    let error = rig.restore(to_a).await.1.unwrap_err();
+    assert!(error.message.contains("in the way on a.") && !error.message.contains("--node c"), "{error}");
+    let constraint = jaco_types::Constraint { label: None, equals: true, value: "b".into() };
+    apply(&rig, |spec| spec.services.get_mut("db").unwrap().node_rules.constraints.extend([constraint]));
+    let error = rig.restore(dry_run).await.1.unwrap_err();
+    assert!(error.message.contains("let a node join that may run") && !error.message.contains("remove"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,6 +16,8 @@ pub struct NewHomes {
     pub services: BTreeSet<ServiceName>,
     /// The nodes that take replicas now, and that their placement allows.
     pub nodes: Vec<NodeId>,
+    /// The nodes that would be among these, but for an older copy.
+    pub with_older_copy: Vec<NodeId>,
     /// The names in their `hosts`.
     pub pinned_to: BTreeSet<String>,
 }
@@ -26,14 +28,22 @@ pub fn new_homes(view: &View, spec: &DeploymentSpec, volume: &str) -> NewHomes {
     let mut nodes = Vec::from_iter(cluster.eligible().filter(|node| !view.data_waits(node.id)));
     let services = tied_services(view, spec, volume);
     let mut pinned_to = BTreeSet::new();
+    let mut older = BTreeSet::new();
     for service in services.iter().filter_map(|name| spec.services.get(name)) {
         let excluded = crate::admission::excluded(view, &cluster, spec, service);
-        nodes.retain(|node| !excluded.contains_key(&node.id));
+        for (id, exclusion) in excluded {
+            if matches!(exclusion, crate::admission::Exclusion::OlderCopy(_)) {
+                older.insert(id);
+            } else {
+                nodes.retain(|node| node.id != id);
+            }
+        }
         let placement = service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement);
         if let Placement::Hosts(hosts) = placement {
             nodes.retain(|node| hosts.contains(node.hostname));
             pinned_to.extend(hosts.iter().map(ToString::to_string));
         }
     }
-    NewHomes { services, nodes: nodes.iter().map(|node| node.id).collect(), pinned_to }
+    let (with_older_copy, nodes) = nodes.iter().map(|node| node.id).partition(|id| older.contains(id));
+    NewHomes { services, nodes, with_older_copy, pinned_to }
 }

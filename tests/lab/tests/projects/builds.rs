@@ -1,4 +1,4 @@
-//! Builds and pushes images with the oldest engine, and with both image stores of the newest.
+//! Builds and pushes images with the oldest and the newest engine.
 
 use jaco_e2e::{repeats, skip};
 use jaco_lab::NEWEST_PROGRAMS;
