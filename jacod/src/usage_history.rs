@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use jaco_history::{Answers, History, SAMPLE_MS, Sample, Used};
+use jaco_history::{Answers, History, SAMPLE_MS, Sample, Used, VolumeSchedule, has_room, is_measured, next_sample_ms};
 use jaco_ingress::{Finished, Ingress, RouteStats};
 use jaco_problems::{DiskWatches, RecentAnswers};
 use jaco_proto::v1;
@@ -15,19 +15,11 @@ use jaco_state::{Clock, Store};
 use jaco_task::{Backoff, OnExit, Supervisor, TaskContext};
 use jaco_types::{NodeId, ReplicaObserved, Route, Stored, VolumeCopy};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::disks::{measure_disks, own_curves};
 
 pub(crate) const USAGE_HISTORY: &str = "usage-history";
-/// With less free the history is not written, so that it takes no room that the store needs.
-const LEAST_FREE_BYTES: u64 = 64 << 20;
-/// How often volumes are measured, at most.
-const VOLUME_TICK: Duration = Duration::from_mins(15);
-/// The pause is also this many times as long as the measurement, which looks at every file.
-const VOLUME_PAUSE_FACTOR: u32 = 500;
-/// How soon a new volume is measured, if measurements are quick.
-const NEW_VOLUME_TICK: Duration = Duration::from_secs(10);
 
 /// The sizes of volumes, by their names in the engine.
 type Sizes = BTreeMap<String, u64>;
@@ -71,9 +63,9 @@ impl Sampler {
         // It begins the first period. Otherwise that would have no sample, and its requests would be lost.
         self.runtime.usage_in(&mut period).await;
         loop {
-            // A sample is of the slot that has just ended. A timer that is a little early must not take it twice.
+            // A sample is of the slot that has just ended.
             let now_ms = self.clock.now_ms();
-            let end_ms = (now_ms + SAMPLE_MS / 10).next_multiple_of(SAMPLE_MS);
+            let end_ms = next_sample_ms(now_ms);
             sleep(Duration::from_millis(end_ms - now_ms)).await;
             let (then, before) = std::mem::replace(&mut counted, (Instant::now(), self.ingress.stats().routes));
             let usage = self.runtime.usage_in(&mut period).await;
@@ -85,13 +77,13 @@ impl Sampler {
             let mut sample = Sample::new(end_ms - SAMPLE_MS, used(&machine), used_bytes);
             self.add_containers(&mut sample, &usage, &sizes.borrow());
             for route in self.store.view().list::<Route>() {
-                let answers = answers_between(&before, &counted.1, &route.key());
+                let answers = all_answers(&counted.1, &route.key()).since(all_answers(&before, &route.key()));
                 sample.add_route(route, answers, counted.0 - then);
                 recent_answers.add(route.key(), end_ms, answers.requests, answers.errors);
             }
             let history = Arc::clone(&self.history);
             let recorded = tokio::task::spawn_blocking(move || {
-                history.record(sample, disks.data.free_bytes >= LEAST_FREE_BYTES);
+                history.record(sample, has_room(disks.data.free_bytes));
                 (disk_watches.report(disks, |request| own_curves(&history, request, end_ms), end_ms), disk_watches)
             });
             let disks;
@@ -116,40 +108,25 @@ impl Sampler {
 
     /// Asks for what may take the engine long, so that no sample waits for it.
     async fn ask_engine(&self, sizes: &watch::Sender<Sizes>, engine_folder: &watch::Sender<Option<PathBuf>>) {
-        let mut seen = Vec::new();
-        let mut asked_for = Vec::new();
-        let mut due_at = Instant::now();
+        let mut schedule = VolumeSchedule::default();
         loop {
             // An engine that does not answer still has its disk.
             if let Some(folder) = self.engine.data_folder().await {
                 engine_folder.send_replace(Some(folder.into()));
             }
-            sleep(NEW_VOLUME_TICK).await;
-            let view = self.store.view();
-            let copies = view.on_node::<VolumeCopy>(self.node).filter(|copy| is_measured(copy));
-            // A volume counts as written before its container starts. Its first size should not be that of this moment.
-            let mut volumes = std::mem::replace(&mut seen, Vec::from_iter(copies.map(|copy| copy.volume.clone())));
-            volumes.retain(|volume| seen.contains(volume));
-            drop(view);
-            let has_new = volumes.iter().any(|volume| !asked_for.contains(volume));
-            if volumes.is_empty() || (!has_new && Instant::now() < due_at) {
+            sleep(VolumeSchedule::TICK).await;
+            let began = Instant::now();
+            if !schedule.look(self.store.view().on_node::<VolumeCopy>(self.node), began) {
                 continue;
             }
-            let began = Instant::now();
             let measured = self.engine.volume_sizes().await;
-            (asked_for, due_at) = (volumes, began + VOLUME_TICK);
             sizes.send_replace(measured.unwrap_or_else(|error| {
                 tracing::warn!(%error, "the sizes of volumes could not be measured");
                 Sizes::new()
             }));
-            sleep((began.elapsed() * VOLUME_PAUSE_FACTOR).min(Duration::from_hours(24))).await;
+            sleep(VolumeSchedule::pause_after(began.elapsed())).await;
         }
     }
-}
-
-/// Only a volume with data that counts has a curve.
-fn is_measured(copy: &VolumeCopy) -> bool {
-    copy.is_written && !copy.is_older && !copy.is_file() && !copy.is_host_path()
 }
 
 fn used(usage: &Usage) -> Used {
@@ -163,21 +140,13 @@ fn used(usage: &Usage) -> Used {
     }
 }
 
-/// The counters of a route begin at zero when it is made anew.
-fn answers_between(before: &BTreeMap<String, RouteStats>, now: &BTreeMap<String, RouteStats>, route: &str) -> Answers {
-    let totals = |routes: &BTreeMap<String, RouteStats>| {
-        let Some(Finished { requests, duration_micros, .. }) = routes.get(route).map(|stats| &stats.finished) else {
-            return [0; 3];
-        };
-        let [.., errors] = *requests;
-        [requests.iter().sum(), errors, *duration_micros]
+/// The answers that a route has given since the ingress made it.
+fn all_answers(routes: &BTreeMap<String, RouteStats>, route: &str) -> Answers {
+    let Some(Finished { requests, duration_micros, .. }) = routes.get(route).map(|stats| &stats.finished) else {
+        return Answers::default();
     };
-    let before = totals(before);
-    let now = totals(now);
-    let is_anew = before.iter().zip(&now).any(|(before, now)| now < before);
-    let [requests, errors, micros] =
-        if is_anew { now } else { [now[0] - before[0], now[1] - before[1], now[2] - before[2]] };
-    Answers { requests, errors, took: Duration::from_micros(micros) }
+    let [.., errors] = *requests;
+    Answers { requests: requests.iter().sum(), errors, took: Duration::from_micros(*duration_micros) }
 }
 
 #[cfg(test)]
@@ -185,16 +154,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answers_of_a_route_are_counted_from_zero_when_it_is_new_or_made_anew() {
-        let routes = |good, bad| {
-            let finished =
-                Finished { requests: [0, good, 0, 0, bad], duration_micros: good + bad, ..Finished::default() };
-            BTreeMap::from([("a.test".to_owned(), RouteStats { finished, ..RouteStats::default() })])
-        };
-        let answers = |requests, errors| Answers { requests, errors, took: Duration::from_micros(requests) };
-        assert_eq!(answers_between(&routes(10, 1), &routes(14, 3), "a.test"), answers(6, 2));
-        assert_eq!(answers_between(&BTreeMap::new(), &routes(4, 1), "a.test"), answers(5, 1));
-        assert_eq!(answers_between(&routes(10, 5), &routes(20, 1), "a.test"), answers(21, 1));
-        assert_eq!(answers_between(&routes(10, 5), &BTreeMap::new(), "a.test"), answers(0, 0));
+    fn all_statuses_are_answers_and_only_the_last_are_errors() {
+        let finished = Finished { requests: [1, 10, 2, 3, 4], duration_micros: 7, ..Finished::default() };
+        let routes = BTreeMap::from([("a.test".to_owned(), RouteStats { finished, ..RouteStats::default() })]);
+        let expected = Answers { requests: 20, errors: 4, took: Duration::from_micros(7) };
+        assert_eq!(["a.test", "b.test"].map(|route| all_answers(&routes, route)), [expected, Answers::default()]);
     }
 }

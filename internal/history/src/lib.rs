@@ -14,6 +14,7 @@ mod files;
 mod merge;
 mod ring;
 mod sample;
+mod schedule;
 mod subject;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use jaco_types::UserError;
 pub use merge::merge;
 pub use ring::SAMPLE_MS;
 pub use sample::{Answers, Sample, Used};
+pub use schedule::{VolumeSchedule, is_measured, next_sample_ms};
 pub use window::window;
 
 use files::Files;
@@ -36,6 +38,13 @@ use crate::error::HistoryError;
 
 /// The samples of this time wait in memory, so that an idle node seldom writes. A crash loses them.
 const UNWRITTEN_SAMPLES: usize = 30;
+/// With less free the history is not written, so that it takes no room that the store needs.
+const LEAST_FREE_BYTES: u64 = 64 << 20;
+
+/// Whether the history may be written to a disk with this many free bytes.
+pub fn has_room(free_bytes: u64) -> bool {
+    free_bytes >= LEAST_FREE_BYTES
+}
 
 /// The history of one node. All its methods block.
 pub struct History(Mutex<Kept>);

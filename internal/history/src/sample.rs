@@ -36,6 +36,23 @@ pub struct Answers {
     pub took: Duration,
 }
 
+impl Answers {
+    /// The answers between two readings of a route's counters, of which `self` is the later one.
+    ///
+    /// The counters begin at zero when the route is made anew. So if one has gone back, all answers of the later reading count.
+    pub fn since(self, before: Answers) -> Answers {
+        let is_anew = self.requests < before.requests || self.errors < before.errors || self.took < before.took;
+        if is_anew {
+            return self;
+        }
+        Answers {
+            requests: self.requests - before.requests,
+            errors: self.errors - before.errors,
+            took: self.took - before.took,
+        }
+    }
+}
+
 /// One look at a node. A service or a route that it lacks has used nothing there.
 #[derive(Debug, Clone)]
 pub struct Sample {
@@ -98,5 +115,24 @@ impl Sample {
             latency.peak = (took / requests) as f32;
         }
         self.rows.insert(Subject { kind: Kind::Route, deployment, service, name: route.key() }, rates);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answers(requests: u64, errors: u64, took_ms: u64) -> Answers {
+        Answers { requests, errors, took: Duration::from_millis(took_ms) }
+    }
+
+    #[test]
+    fn the_answers_of_a_route_are_counted_from_zero_when_any_counter_has_gone_back() {
+        let before = answers(10, 5, 100);
+        assert_eq!(answers(16, 7, 130).since(before), answers(6, 2, 30));
+        assert_eq!(before.since(before), Answers::default());
+        for anew in [answers(9, 7, 130), answers(16, 4, 130), answers(16, 7, 99), Answers::default()] {
+            assert_eq!(anew.since(before), anew);
+        }
     }
 }

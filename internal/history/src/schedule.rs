@@ -1,0 +1,132 @@
+//! Decides when a node takes its samples, and when it measures which volumes. Pure.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use jaco_types::VolumeCopy;
+
+use crate::ring::SAMPLE_MS;
+
+/// The time between two measurements while no volume is new.
+const VOLUME_INTERVAL: Duration = Duration::from_mins(15);
+/// A measurement looks at every file, so the pause after it is this many times as long as it took.
+const PAUSE_FACTOR: u32 = 500;
+const LONGEST_PAUSE: Duration = Duration::from_hours(24);
+
+/// The end of the slot whose sample comes next, milliseconds since the Unix epoch. It is never before `now_ms`.
+///
+/// A slot that is about to end is passed over: after a timer that was a little early, it would get a second sample.
+pub fn next_sample_ms(now_ms: u64) -> u64 {
+    (now_ms + SAMPLE_MS / 10).next_multiple_of(SAMPLE_MS)
+}
+
+/// Whether a copy has a curve of its size. Only a volume with data that counts has one.
+pub fn is_measured(copy: &VolumeCopy) -> bool {
+    copy.is_written && !copy.is_older && !copy.is_file() && !copy.is_host_path()
+}
+
+/// Says when the volumes of one node are measured.
+#[derive(Debug, Default)]
+pub struct VolumeSchedule {
+    /// The volumes at the last look, by their names in the engine.
+    seen: BTreeSet<String>,
+    /// The volumes for which the last measurement was made.
+    measured: BTreeSet<String>,
+    measured_at: Option<Instant>,
+}
+
+impl VolumeSchedule {
+    /// The time before each [`look`](VolumeSchedule::look).
+    pub const TICK: Duration = Duration::from_secs(10);
+
+    /// Notes the copies that the node has, and returns whether a measurement begins now.
+    pub fn look<'a>(&mut self, copies: impl IntoIterator<Item = &'a VolumeCopy>, now: Instant) -> bool {
+        let present: BTreeSet<String> =
+            copies.into_iter().filter(|copy| is_measured(copy)).map(|copy| copy.volume.clone()).collect();
+        // A volume counts as written before its container starts. Its first size should not be that of this moment.
+        let seen_twice: BTreeSet<String> = present.intersection(&self.seen).cloned().collect();
+        self.seen = present;
+
+        let has_new = !seen_twice.is_subset(&self.measured);
+        let is_due = self.measured_at.is_none_or(|at| now >= at + VOLUME_INTERVAL);
+        let begins = has_new || (is_due && !seen_twice.is_empty());
+        if begins {
+            self.measured = seen_twice;
+            self.measured_at = Some(now);
+        }
+        begins
+    }
+
+    /// The pause after a measurement that took this long. Not even a new volume is measured during it.
+    pub fn pause_after(took: Duration) -> Duration {
+        took.saturating_mul(PAUSE_FACTOR).min(LONGEST_PAUSE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_testkit::{deployment_name, service_name};
+    use jaco_types::{DataOwner, NodeId, ReplicaIndex};
+
+    use super::*;
+
+    fn written(name: &str) -> VolumeCopy {
+        let copy = VolumeCopy::new(name.to_owned(), NodeId(1), deployment_name("shop"), name.to_owned());
+        VolumeCopy { is_written: true, ..copy }
+    }
+
+    /// Looks every 10 s for 2000 s, and returns the seconds at which a measurement begins.
+    fn measurements(copies_at: impl Fn(u64) -> Vec<VolumeCopy>) -> Vec<u64> {
+        let start = Instant::now();
+        let mut schedule = VolumeSchedule::default();
+        let seconds = (0..2000_u64).step_by(10);
+        seconds.filter(|second| schedule.look(&copies_at(*second), start + Duration::from_secs(*second))).collect()
+    }
+
+    #[test]
+    fn a_timer_that_is_a_little_early_does_not_sample_a_slot_twice() {
+        assert_eq!([10_000, 19_000, 19_001, 19_999].map(next_sample_ms), [20_000, 20_000, 30_000, 30_000]);
+    }
+
+    #[test]
+    fn only_valid_volumes_with_data_are_measured() {
+        let unnamed = |is_file| {
+            let index = ReplicaIndex::Index(0);
+            let owner = DataOwner { service: service_name("db"), index, path: "data".to_owned(), is_file };
+            VolumeCopy { owner: Some(owner), ..written("data") }
+        };
+        assert!(is_measured(&written("data")));
+        assert!(is_measured(&unnamed(false)));
+        for copy in [
+            VolumeCopy { is_written: false, ..written("data") },
+            written("data").superseded(),
+            unnamed(true),
+            VolumeCopy::of_host_path("/srv/data", NodeId(1), deployment_name("shop")),
+        ] {
+            assert!(!is_measured(&copy), "{copy:?}");
+        }
+    }
+
+    #[test]
+    fn a_volume_is_measured_at_the_second_look_and_then_every_quarter_of_an_hour() {
+        assert_eq!(measurements(|_| vec![written("a")]), [10, 910, 1810]);
+    }
+
+    #[test]
+    fn a_new_volume_does_not_wait_for_the_next_measurement() {
+        let copies = |second: u64| if second < 100 { vec![written("a")] } else { vec![written("a"), written("b")] };
+        assert_eq!(measurements(copies), [10, 110, 1010, 1910]);
+    }
+
+    #[test]
+    fn a_node_without_a_volume_that_counts_measures_nothing() {
+        let copies = |second: u64| if second < 100 { vec![written("a")] } else { vec![written("a").superseded()] };
+        assert_eq!(measurements(copies), [10]);
+    }
+
+    #[test]
+    fn the_pause_grows_with_the_measurement_up_to_a_day() {
+        let pauses = [20, 2_000, 600_000].map(|took_ms| VolumeSchedule::pause_after(Duration::from_millis(took_ms)));
+        assert_eq!(pauses.map(|pause| pause.as_secs()), [10, 1_000, 86_400]);
+    }
+}
