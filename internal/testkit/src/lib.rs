@@ -6,6 +6,7 @@
 mod clock;
 #[cfg(feature = "cluster")]
 mod cluster;
+mod disturbed_store;
 mod records;
 mod store;
 mod wait;
@@ -16,6 +17,7 @@ pub use cluster::{
     ClusterError, Fate, JumpingClock, MemoryCluster, MemoryDisk, MemoryNetwork, NetworkConditions, SeededRandomness,
     SeededStore, TokioClock, VolatileLog, target,
 };
+pub use disturbed_store::DisturbedStore;
 pub use records::{
     CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, claim, cluster_meta, data_key, deployed,
     deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of, route,

@@ -1,7 +1,6 @@
 //! Runs the alerts of the node `a` in a cluster of `a`, `b` and `c`. All clocks follow the paused time of the test.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,12 +8,10 @@ use jaco_controlplane::{Sealing, first_data_key};
 use jaco_identity::{Authority, RecoveryKey, SealSecretKey};
 use jaco_problems::{Lookout, Sources};
 use jaco_proto::v1;
-use jaco_state::{
-    BoxFuture, Clock, Commit, Leadership, MemoryStore, ProposeError, Store, TooManyWatchers, Transaction, View,
-    WatchFrom, Watcher,
-};
+use jaco_state::{BoxFuture, Clock, Leadership, Store, Transaction};
 use jaco_testkit::{
-    TestStore, cluster_meta, cluster_store, deployed, deployment_spec, replica_desired, replica_observed, service,
+    DisturbedStore, TestStore, cluster_meta, cluster_store, deployed, deployment_spec, replica_desired,
+    replica_observed, service,
 };
 use jaco_types::{ClusterMeta, Node, NodeState, NodeStatus, ReplicaState, UserError};
 use tokio::task::JoinSet;
@@ -24,13 +21,12 @@ use super::addition;
 use crate::{Alerts, Command, Courier, Message, Parts, Target, Undelivered};
 
 const NEW_YEAR_2027_MS: u64 = 1_798_761_600_000;
+const CUT_OFF: Leadership = Leadership::Follower { leader: None };
 
 /// All that surrounds the alerts.
 pub(super) struct World {
-    store: Arc<MemoryStore>,
+    pub(super) store: Arc<DisturbedStore>,
     began: Instant,
-    pub(super) is_cut_off: AtomicBool,
-    pub(super) refuses_writes: AtomicBool,
     /// By host: the next answers, of which `None` hangs for 50 s. Without one, the message is taken.
     pub(super) answers: Mutex<BTreeMap<String, VecDeque<Option<Undelivered>>>>,
     /// The second, the host and the message of each attempt, and whether it was taken.
@@ -57,7 +53,7 @@ impl Sources for World {
     }
 
     fn cut_off_for(&self) -> Option<Duration> {
-        self.is_cut_off.load(Relaxed).then_some(Duration::from_secs(6))
+        (self.store.leadership() == CUT_OFF).then_some(Duration::from_secs(6))
     }
 }
 
@@ -72,39 +68,6 @@ impl Courier for World {
             }
             Err(answer.unwrap_or(Undelivered::Later("no answer".into(), None)))
         })
-    }
-}
-
-impl Store for World {
-    fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
-        if self.refuses_writes.load(Relaxed) {
-            return Box::pin(std::future::ready(Err(ProposeError::DiskFull)));
-        }
-        self.store.propose(transaction)
-    }
-
-    fn view(&self) -> View {
-        self.store.view()
-    }
-
-    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.linearizable_view()
-    }
-
-    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.reached(index)
-    }
-
-    fn watch(&self, from: WatchFrom) -> Watcher {
-        self.store.watch(from)
-    }
-
-    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
-        self.store.watch_client(from)
-    }
-
-    fn leadership(&self) -> Leadership {
-        if self.is_cut_off.load(Relaxed) { Leadership::Follower { leader: None } } else { self.store.leadership() }
     }
 }
 
@@ -135,10 +98,8 @@ impl Rig {
         cluster.write(fill).unwrap();
         cluster.clock.set_wall(NEW_YEAR_2027_MS);
         let world = Arc::new(World {
-            store: cluster.store.clone(),
+            store: DisturbedStore::new(cluster.store.clone()),
             began: Instant::now(),
-            is_cut_off: false.into(),
-            refuses_writes: false.into(),
             answers: Mutex::default(),
             attempts: Mutex::default(),
         });
@@ -146,7 +107,7 @@ impl Rig {
         let alerts = Alerts::new(Parts {
             lookout: Arc::new(Lookout::new(id, hostname.clone(), world.clone(), world.clone())),
             hostname,
-            store: world.clone(),
+            store: world.store.clone(),
             sealing: Sealing::new(id, secret),
             clock: world.clone(),
             courier: world.clone(),
@@ -179,6 +140,12 @@ impl Rig {
         let node = view.list::<Node>().find(|node| node.hostname.as_str() == host).unwrap();
         let status = view.get::<NodeStatus>(&node.id.to_string()).unwrap().clone();
         self.cluster.write(|transaction| _ = transaction.put(NodeStatus { state, ..status })).unwrap();
+    }
+
+    /// Takes the majority away from `a`, or lets it lead again.
+    pub(super) fn set_cut_off(&self, is_cut_off: bool) {
+        let leading = Leadership::Leader { term: self.cluster.store.view().term() };
+        self.cluster.store.set_leadership(if is_cut_off { CUT_OFF } else { leading });
     }
 
     pub(super) fn answer(&self, host: &str, answers: impl IntoIterator<Item = Option<Undelivered>>) {

@@ -1,10 +1,9 @@
 //! Tests the whole way from the records of a cluster to the targets.
 
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use jaco_problems::{Facts, Selection, find};
-use jaco_state::Store;
+use jaco_state::{ProposeError, Store};
 use jaco_types::AlertState;
 use jaco_types::NodeState::{Down, Ready};
 
@@ -121,10 +120,10 @@ async fn a_deleted_webhook_is_never_called_again_and_the_other_targets_hear_of_i
 #[tokio::test(start_paused = true)]
 async fn alerts_are_sent_once_although_the_store_refuses_writes() {
     let mut rig = Rig::new(&["chat"]).await;
-    rig.world.refuses_writes.store(true, Relaxed);
+    rig.world.store.refuse_proposals(ProposeError::DiskFull);
     rig.set_state("c", Down);
     assert_eq!(rig.pass(HOUR).await, ["30 chat c is down"]);
-    rig.world.refuses_writes.store(false, Relaxed);
+    rig.world.store.accept_proposals();
     rig.pass(5).await;
     rig.restart().await;
     assert_eq!(rig.pass(HOUR).await, NONE);
@@ -136,10 +135,10 @@ async fn a_node_without_a_majority_says_so_itself_and_sends_no_heartbeat() {
     rig.command(Command::Add(addition("heartbeat", "https://beat/"))).await.unwrap();
     assert_eq!(rig.pass(130).await, ["0 beat Test of alerts", "60 beat Test of alerts", "120 beat Test of alerts"]);
     rig.answer("away", vec![Some(Undelivered::Refused("no route".into())); 2]);
-    rig.world.is_cut_off.store(true, Relaxed);
+    rig.set_cut_off(true);
     let what = "a reaches no majority of the nodes, so nothing can change or fail over there";
     assert_eq!(rig.pass(600).await, [format!("165 away? {what}"), format!("165 chat {what}")]);
-    rig.world.is_cut_off.store(false, Relaxed);
+    rig.set_cut_off(false);
     let mut later = rig.pass(HOUR).await;
     later.retain(|line| !line.contains(" beat "));
     assert_eq!(later, [format!("750 chat Resolved: {what}")]);

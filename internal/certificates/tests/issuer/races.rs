@@ -1,63 +1,24 @@
 //! Tests changes that are committed between a decision of the issuer and its write.
 
-use std::sync::{Arc, Mutex};
-
 use jaco_certificates::{Change, LETS_ENCRYPT};
-use jaco_state::{
-    BoxFuture, Commit, Leadership, MemoryStore, ProposeError, Store, TooManyWatchers, Transaction, View, WatchFrom,
-    Watcher, Write,
-};
-use jaco_testkit::{claim, route};
+use jaco_state::{Store, Transaction, Write};
+use jaco_testkit::{DisturbedStore, claim, route};
 use jaco_types::{Claim, ClaimKind, DashboardSite, Kind, ManagedCertificate, Route, RouteTls};
 
 use crate::leader::{Leader, domain};
 
-/// A store in which another transaction overtakes the first deletion of a managed certificate.
-struct Overtaken {
-    store: Arc<MemoryStore>,
-    by: Mutex<Option<Transaction>>,
-}
-
-impl Store for Overtaken {
-    fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
-        let is_deletion = |write: &Write| matches!(write, Write::Delete { kind: Kind::ManagedCertificate, .. });
-        if transaction.writes.iter().any(is_deletion)
-            && let Some(other) = self.by.lock().unwrap().take()
-        {
-            self.store.commit(other).unwrap();
-        }
-        self.store.propose(transaction)
-    }
-
-    fn view(&self) -> View {
-        self.store.view()
-    }
-
-    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.linearizable_view()
-    }
-
-    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.reached(index)
-    }
-
-    fn watch(&self, from: WatchFrom) -> Watcher {
-        self.store.watch(from)
-    }
-
-    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
-        self.store.watch_client(from)
-    }
-
-    fn leadership(&self) -> Leadership {
-        self.store.leadership()
-    }
+fn deletes(transaction: &Transaction, deleted: Kind) -> bool {
+    transaction.writes.iter().any(|write| matches!(write, Write::Delete { kind, .. } if *kind == deleted))
 }
 
 /// Ends the use of the certificate of `a.lan`, and commits `comeback` just before the deletion.
 async fn assert_certificate_stays(comeback: Transaction) {
     let mut leader = Leader::new();
-    let store = Arc::new(Overtaken { store: leader.store.clone(), by: Mutex::new(Some(comeback)) });
+    let store = DisturbedStore::new(leader.store.clone());
+    store.overtake(
+        |proposal| deletes(proposal, Kind::ManagedCertificate),
+        move |store| _ = store.commit(comeback).unwrap(),
+    );
     leader.lead(LETS_ENCRYPT, |issuer| issuer.store = store).await;
     leader.change(Change::Authority { domains: vec![domain("lan")], replace: false }).await.unwrap();
     leader.route("a.lan", RouteTls::Internal);

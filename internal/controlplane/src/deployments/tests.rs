@@ -1,9 +1,7 @@
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use jaco_state::{
-    BoxFuture, Leadership, MemoryStore, ProposeError, RequestId, Store, TooManyWatchers, WatchFrom, Watcher,
-};
-use jaco_testkit::{ManualClock, cluster_store, deployment_spec, service};
+use jaco_state::{MemoryStore, RequestId, Store};
+use jaco_testkit::{DisturbedStore, ManualClock, cluster_store, deployment_spec, service};
 use jaco_types::{Deployment, ErrorCode, Rights, Role};
 
 use super::*;
@@ -112,47 +110,6 @@ async fn two_applies_at_once_both_commit_in_some_order() {
     assert_eq!(revisions, [1, 2]);
 }
 
-type Change = Box<dyn FnOnce(&MemoryStore) + Send>;
-
-/// A store in which another change is committed just before the first proposal.
-struct Overtaken {
-    store: Arc<MemoryStore>,
-    change: Mutex<Option<Change>>,
-}
-
-impl Store for Overtaken {
-    fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
-        if let Some(change) = self.change.lock().unwrap().take() {
-            change(&self.store);
-        }
-        self.store.propose(transaction)
-    }
-
-    fn view(&self) -> View {
-        self.store.view()
-    }
-
-    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.linearizable_view()
-    }
-
-    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.reached(index)
-    }
-
-    fn watch(&self, from: WatchFrom) -> Watcher {
-        self.store.watch(from)
-    }
-
-    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
-        self.store.watch_client(from)
-    }
-
-    fn leadership(&self) -> Leadership {
-        self.store.leadership()
-    }
-}
-
 #[tokio::test]
 async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
     let f = fixture();
@@ -165,7 +122,7 @@ async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
     assert_eq!(f.deployments.rehearse_rollback(&view, "shop", None, &deployer).unwrap().revision, 1);
 
     // Meanwhile two applies make revision 3 the previous one. That one reaches the host.
-    let change: Change = Box::new(|store| {
+    let apply_twice = |store: &MemoryStore| {
         for pid in [Some("host".to_owned()), None] {
             let mut web = service("a:3", 2);
             web.container.pid = pid;
@@ -180,8 +137,9 @@ async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
             };
             store.commit(intent::apply(&store.view(), &request).unwrap().transaction).unwrap();
         }
-    });
-    let store = Arc::new(Overtaken { store: f.store.clone(), change: Mutex::new(Some(change)) });
+    };
+    let store = DisturbedStore::new(f.store.clone());
+    store.overtake(|_| true, apply_twice);
     let deployments = Deployments::new(store, Arc::new(ManualClock::new(1)));
     let refused = deployments.rollback("shop", None, &deployer, None).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::PrivilegeDenied, "{refused}");

@@ -1,0 +1,90 @@
+//! Wraps a store in memory, so that a test can overtake or refuse the proposals of the code under test.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use jaco_state::{
+    BoxFuture, Commit, Leadership, MemoryStore, ProposeError, Store, TooManyWatchers, Transaction, View, WatchFrom,
+    Watcher,
+};
+
+/// A [`Store`] whose proposals a test disturbs. Commits to the wrapped [`MemoryStore`] itself are not disturbed.
+pub struct DisturbedStore {
+    store: Arc<MemoryStore>,
+    disturbances: Mutex<Disturbances>,
+}
+
+#[derive(Default)]
+struct Disturbances {
+    overtaking: Option<Overtaking>,
+    refusal: Option<ProposeError>,
+}
+
+struct Overtaking {
+    is_overtaken: fn(&Transaction) -> bool,
+    change: Box<dyn FnOnce(&MemoryStore) + Send>,
+}
+
+impl DisturbedStore {
+    /// Wraps a store. Nothing is disturbed yet.
+    pub fn new(store: Arc<MemoryStore>) -> Arc<Self> {
+        Arc::new(DisturbedStore { store, disturbances: Mutex::default() })
+    }
+
+    /// Makes `change` once, just before the first proposal for which `is_overtaken` holds. So the change comes between a decision and
+    /// its write.
+    pub fn overtake(&self, is_overtaken: fn(&Transaction) -> bool, change: impl FnOnce(&MemoryStore) + Send + 'static) {
+        self.disturbances().overtaking = Some(Overtaking { is_overtaken, change: Box::new(change) });
+    }
+
+    /// Fails every proposal with this error, until [`DisturbedStore::accept_proposals`].
+    pub fn refuse_proposals(&self, error: ProposeError) {
+        self.disturbances().refusal = Some(error);
+    }
+
+    /// Ends the refusal of proposals.
+    pub fn accept_proposals(&self) {
+        self.disturbances().refusal = None;
+    }
+
+    fn disturbances(&self) -> MutexGuard<'_, Disturbances> {
+        self.disturbances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Store for DisturbedStore {
+    fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
+        let refusal = self.disturbances().refusal.clone();
+        if let Some(error) = refusal {
+            return Box::pin(std::future::ready(Err(error)));
+        }
+        let overtaking = self.disturbances().overtaking.take_if(|overtaking| (overtaking.is_overtaken)(&transaction));
+        if let Some(Overtaking { change, .. }) = overtaking {
+            change(&self.store);
+        }
+        self.store.propose(transaction)
+    }
+
+    fn view(&self) -> View {
+        self.store.view()
+    }
+
+    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
+        self.store.linearizable_view()
+    }
+
+    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
+        self.store.reached(index)
+    }
+
+    fn watch(&self, from: WatchFrom) -> Watcher {
+        self.store.watch(from)
+    }
+
+    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
+        self.store.watch_client(from)
+    }
+
+    fn leadership(&self) -> Leadership {
+        self.store.leadership()
+    }
+}
