@@ -1,10 +1,12 @@
 //! Tests changes that are committed between a decision of the issuer and its write.
 
 use jaco_certificates::{Change, LETS_ENCRYPT};
-use jaco_state::{Store, Transaction, Write};
+use jaco_state::{MemoryStore, Store, Transaction, Write};
 use jaco_testkit::{DisturbedStore, claim, route};
-use jaco_types::{Claim, ClaimKind, DashboardSite, Kind, ManagedCertificate, Route, RouteTls};
+use jaco_types::{AcmeAccount, Claim, ClaimKind, DashboardSite, Kind, ManagedCertificate, Route, RouteTls};
+use serde_json::json;
 
+use crate::ca::{Answer, Asked, ScriptedCa};
 use crate::leader::{Leader, domain};
 
 fn deletes(transaction: &Transaction, deleted: Kind) -> bool {
@@ -45,4 +47,59 @@ async fn a_dashboard_that_takes_the_domain_during_the_deletion_keeps_its_certifi
     let mut setting = Transaction::new("local");
     setting.put(DashboardSite { domain: Some(domain("a.lan")), tls: RouteTls::Internal, serves_api: false });
     assert_certificate_stays(setting).await;
+}
+
+const OTHER_ACCOUNT: &str = "https://ca.example/account/of-another-job";
+
+/// Gives the only account another URL, as a job does that was refused a moment earlier and has created a new one.
+fn replace_account(store: &MemoryStore) {
+    let refused = store.view().list::<AcmeAccount>().next().unwrap().clone();
+    let mut transaction = Transaction::new("local");
+    transaction.put(AcmeAccount { url: OTHER_ACCOUNT.to_owned(), ..refused });
+    store.commit(transaction).unwrap();
+}
+
+/// Refuses the account at the first order, and ends the attempt at the second.
+fn refusing_the_account_once(asked: &Asked<'_>) -> Answer {
+    match (asked.path, asked.number) {
+        ("/account", number) => {
+            Answer::created(&format!("{}/account/{number}", asked.base), json!({"status": "valid"}))
+        }
+        (_, 1) => Answer::problem("accountDoesNotExist", ""),
+        (_, _) => Answer::problem("caa", ""),
+    }
+}
+
+/// Lets a job make one attempt, whose second try must find the other job's account.
+async fn assert_other_account_stays(leader: &Leader, ca: &ScriptedCa) {
+    leader.route("shop.example", RouteTls::Auto);
+    leader.result("caa").await;
+    let accounts: Vec<String> = leader.store.view().list::<AcmeAccount>().map(|account| account.url.clone()).collect();
+    assert_eq!(accounts, [OTHER_ACCOUNT]);
+    assert_eq!(ca.asked(), ["/account", "/order", "/order"]);
+}
+
+#[tokio::test]
+async fn an_account_that_replaces_the_refused_one_during_the_order_stays() {
+    let mut leader = Leader::new();
+    let store = leader.store.clone();
+    let script = move |asked: &Asked<'_>| {
+        if asked.path == "/order" && asked.number == 1 {
+            replace_account(&store);
+        }
+        refusing_the_account_once(asked)
+    };
+    let ca = ScriptedCa::start(&leader, script).await;
+    leader.lead(&ca.directory, |_| {}).await;
+    assert_other_account_stays(&leader, &ca).await;
+}
+
+#[tokio::test]
+async fn an_account_that_replaces_the_refused_one_during_the_deletion_stays() {
+    let mut leader = Leader::new();
+    let store = DisturbedStore::new(leader.store.clone());
+    store.overtake(|proposal| deletes(proposal, Kind::AcmeAccount), replace_account);
+    let ca = ScriptedCa::start(&leader, refusing_the_account_once).await;
+    leader.lead(&ca.directory, |issuer| issuer.store = store).await;
+    assert_other_account_stays(&leader, &ca).await;
 }
