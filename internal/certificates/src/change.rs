@@ -107,6 +107,9 @@ fn add(
         return Err(ChangeError::LosesCover { name, routed: routed.clone() });
     }
     let issued = seal_certificate::<CustomCertificate>(keyring, name.as_str(), certificate, now_ms)?;
+    // Another command may store a certificate with more names meanwhile. A route that comes meanwhile needs no check: it gets a managed
+    // certificate, as it would a moment later.
+    transaction.check_unchanged::<CustomCertificate>(name.as_str(), view.version::<CustomCertificate>(name.as_str()));
     transaction.audit("certificate_add", [("domain", name.as_str()), ("serial", &issued.serial)]);
     transaction.put(CustomCertificate { name, domains, issued });
     Ok(())

@@ -1,9 +1,11 @@
-//! Tests changes that are committed between a decision of the issuer and its write.
+//! Tests changes that are committed between a decision and its write, of the issuer or of a command.
 
 use jaco_certificates::{Change, LETS_ENCRYPT};
 use jaco_state::{MemoryStore, Store, Transaction, Write};
 use jaco_testkit::{DisturbedStore, claim, route};
-use jaco_types::{AcmeAccount, Claim, ClaimKind, DashboardSite, Kind, ManagedCertificate, Route, RouteTls};
+use jaco_types::{
+    AcmeAccount, Claim, ClaimKind, CustomCertificate, DashboardSite, Kind, ManagedCertificate, Route, RouteTls,
+};
 use serde_json::json;
 
 use crate::ca::{Answer, Asked, ScriptedCa};
@@ -102,4 +104,22 @@ async fn an_account_that_replaces_the_refused_one_during_the_deletion_stays() {
     let ca = ScriptedCa::start(&leader, refusing_the_account_once).await;
     leader.lead(&ca.directory, |issuer| issuer.store = store).await;
     assert_other_account_stays(&leader, &ca).await;
+}
+
+#[tokio::test]
+async fn a_custom_certificate_does_not_replace_a_wider_one_that_is_added_at_the_same_moment() {
+    let leader = Leader::new();
+    let add_narrow = Change::Add(leader.ca_root.issue(&domain("a.lan"), leader.now()).unwrap());
+    leader.change(Change::Add(leader.ca_root.issue(&domain("a.lan"), leader.now()).unwrap())).await.unwrap();
+    leader.route("www.a.lan", RouteTls::Auto);
+    let stored = || leader.store.view().get::<CustomCertificate>("a.lan").unwrap().clone();
+    let wide = CustomCertificate { domains: vec![domain("a.lan"), domain("www.a.lan")], ..stored() };
+    let mut add_wide = Transaction::new("local");
+    add_wide.put(wide.clone());
+    let store = DisturbedStore::new(leader.store.clone());
+    store.overtake(|_| true, move |store| _ = store.commit(add_wide).unwrap());
+
+    let refusal = add_narrow.commit(&*store, &leader.sealing, "local", None, leader.now()).await.unwrap_err();
+    assert!(refusal.message.starts_with("it would replace the certificate that serves www.a.lan"), "{refusal}");
+    assert_eq!(stored(), wide);
 }
