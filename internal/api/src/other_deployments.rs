@@ -5,21 +5,45 @@ use std::collections::BTreeMap;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentSpec, ErrorCode, Mount, RevisionCounter, ServiceSpec, UserError, VolumeCopy, paths_overlap,
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, Mount, Placeholder, RevisionCounter, ServiceName,
+    ServiceSpec, UserError, VolumeCopy, paths_overlap,
 };
 
-/// The engine's names of the volumes, and the paths of the host, that a spec writes to.
-fn written(spec: &DeploymentSpec) -> Vec<String> {
+/// A volume or a path of the host that a spec writes to.
+struct WrittenData {
+    /// The volume's name in the engine, or the path, as the spec has it.
+    name: String,
+    /// The form in which it is compared with the data of other deployments.
+    pattern: String,
+}
+
+fn written(spec: &DeploymentSpec) -> Vec<WrittenData> {
     let mut data = Vec::new();
-    for service in spec.services.values() {
-        data.extend(service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| path.to_owned()));
+    for (name, service) in &spec.services {
+        // A job that copies a service works on the data of that service.
+        let owner = service.job.as_ref().and_then(|job| job.copy_of.as_ref()).unwrap_or(name);
+        let filled = |name: String| WrittenData { pattern: pattern(&name, &spec.name, owner), name };
+        data.extend(service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| filled(path.to_owned())));
         for mount in &service.container.mounts {
             let Mount::Volume { source, read_only: false, .. } = mount else { continue };
-            data.push(spec.engine_volume(source));
-            data.extend(spec.volumes.get(source).and_then(|volume| volume.bound_path.clone()));
+            data.push(filled(spec.engine_volume(source)));
+            // Placeholders do not work in the options of a volume.
+            let bound_path = spec.volumes.get(source).and_then(|volume| volume.bound_path.clone());
+            data.extend(bound_path.map(|path| WrittenData { pattern: path.clone(), name: path }));
         }
     }
     data
+}
+
+/// Fills in the deployment and the service. The other placeholders get a mark, as they take the same values in every deployment.
+fn pattern(text: &str, deployment: &DeploymentName, service: &ServiceName) -> String {
+    let mark = |placeholder: Placeholder| format!("<{placeholder:?}>");
+    Placeholder::fill(text, |placeholder| match placeholder {
+        Placeholder::Deployment => deployment.to_string(),
+        Placeholder::Service => service.to_string(),
+        Placeholder::Id => format!("{deployment}-{service}-{}", mark(Placeholder::Index)),
+        Placeholder::Index | Placeholder::Slot | Placeholder::Node | Placeholder::Peers => mark(placeholder),
+    })
 }
 
 /// Errors: `name_conflict` when the spec writes to a volume or a path that another deployment writes to.
@@ -28,7 +52,8 @@ pub(crate) fn refuse_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(
     let others = view.list::<Deployment>().filter(|other| other.name != spec.name);
     for other in others.filter_map(|other| view.active_spec(&other.name)) {
         let theirs = written(other);
-        if let Some(data) = own.iter().find(|own| theirs.iter().any(|their| paths_overlap(own, their))) {
+        let is_shared = |own: &&WrittenData| theirs.iter().any(|their| paths_overlap(&own.pattern, &their.pattern));
+        if let Some(WrittenData { name: data, .. }) = own.iter().find(is_shared) {
             let name = &spec.name;
             let owner = &other.name;
             let text =
@@ -83,7 +108,7 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
 mod tests {
     use jaco_state::Store;
     use jaco_testkit::{cluster_store, deployed, deployment_spec, service, service_name};
-    use jaco_types::{NodeId, VolumeName, Writer};
+    use jaco_types::{NodeId, VolumeName, VolumeSpec, Writer};
     use serde_json::json;
 
     use super::*;
@@ -110,6 +135,39 @@ mod tests {
             ("shop", "/srv/db", false),
         ];
         assert_eq!(cases.map(is_refused), [true, false, false, false]);
+    }
+
+    #[test]
+    fn placeholders_that_differ_between_deployments_part_their_data() {
+        let with_volume = |deployment: &str, name: &str| {
+            let mut spec = with_mount(deployment, "volume", "data", false);
+            let volume = VolumeSpec { literal_name: Some(name.to_owned()), ..VolumeSpec::default() };
+            spec.volumes.insert(VolumeName::new("data").unwrap(), volume);
+            spec
+        };
+        let refused_name = |first: DeploymentSpec, second: DeploymentSpec| {
+            let cluster = cluster_store(&["a"]);
+            let first = deployed(first);
+            cluster.write(|transaction| first.put_into(transaction)).unwrap();
+            refuse_shared_data(&cluster.store.view(), &second).err().map(|error| error.details["name"].clone())
+        };
+        for (of_shop, of_staging, is_shared) in [
+            ("{{ .Replica.ID }}-data", "{{ .Replica.ID }}-data", false),
+            ("{{ .Replica.Deployment }}", "{{ .Replica.Deployment }}", false),
+            ("db-{{ .Replica.Index }}", "db-{{ .Task.Slot }}-b", false),
+            ("db-{{ .Replica.Index }}", "db-{{ .Replica.Index }}", true),
+            ("db-{{ .Replica.Node }}", "db-{{.Node.Hostname}}", true),
+            ("{{ .Service.Name }}", "{{ .Service.Name }}", true),
+            ("staging", "{{ .Replica.Deployment }}", true),
+        ] {
+            let of_volume = refused_name(with_volume("shop", of_shop), with_volume("staging", of_staging));
+            assert_eq!(of_volume, is_shared.then(|| of_staging.to_owned()), "{of_shop} and {of_staging}");
+
+            let [first, second] = [of_shop, of_staging].map(|name| format!("/srv/{name}"));
+            let of_path =
+                refused_name(with_mount("shop", "bind", &first, false), with_mount("staging", "bind", &second, false));
+            assert_eq!(of_path.as_ref(), is_shared.then_some(&second), "{first} and {second}");
+        }
     }
 
     #[test]
