@@ -103,6 +103,9 @@ impl<'a> Addresses<'a> {
             if !stays_in_block {
                 self.leave_block(&mut transaction, known);
             }
+            if known.cidr != cidr {
+                self.give_back_range(&mut transaction, known);
+            }
         }
         if needs_block {
             self.replace(&mut transaction, block);
@@ -157,6 +160,19 @@ impl<'a> Addresses<'a> {
         let Some(owner) = subnet.scope.deployment.clone() else { return };
         let claim = Claim { kind: ClaimKind::Subnet, key: subnet.cidr.to_string(), owner, detail: String::new() };
         self.replace(transaction, claim);
+    }
+
+    /// Deletes the claim of a subnet that the transaction goes on to replace.
+    ///
+    /// The leader of every release lets a node delete a claim only together with its subnet, and only if no other node has that range.
+    /// So the subnet is deleted too. Its replacement is written later, and watchers see the two writes as one change.
+    fn give_back_range(&self, transaction: &mut Transaction, subnet: &Subnet) {
+        let claim = Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string());
+        let is_claimed = self.view.get::<Claim>(&claim).is_some();
+        let is_shared = self.view.list::<Subnet>().any(|other| other.node != self.node && other.cidr == subnet.cidr);
+        if is_claimed && !is_shared {
+            transaction.delete::<Subnet>(subnet.key()).delete::<Claim>(claim);
+        }
     }
 
     /// Frees the block of a subnet, unless another subnet is in it.

@@ -144,6 +144,15 @@ fn a_node_writes_only_what_it_observes_itself() {
             }),
         ),
         (
+            "its subnet and range exchanged for others",
+            true,
+            Box::new(move |t| {
+                t.delete::<Subnet>(subnet(FROM, "10.244.2.0/24").key());
+                t.delete::<Claim>(range("10.244.2.0/24").key());
+                t.put(range("10.244.9.0/24")).put(subnet(FROM, "10.244.9.0/24"));
+            }),
+        ),
+        (
             "another's subnet given back",
             false,
             Box::new(move |t| done(t.delete::<Subnet>(subnet(OTHER, "10.244.3.0/24").key()))),

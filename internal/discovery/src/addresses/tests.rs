@@ -46,6 +46,24 @@ fn a_subnet_of_an_older_version_is_replaced_only_if_its_block_is_shared() {
 }
 
 #[test]
+fn a_subnet_from_before_the_mesh_gives_its_claim_back_when_it_is_replaced() {
+    let cluster = TestCluster::new(2, "10.244.0.0/16");
+    let claimed = || -> Vec<String> { cluster.view().list::<Claim>().map(|claim| claim.key.clone()).collect() };
+    let upgraded = cluster.view().cluster().unwrap().clone();
+    cluster.put(ClusterMeta { feature_level: 2, ..upgraded.clone() });
+    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.0.0/26", "10.244.0.64/26"]);
+
+    let avoid: [Ipv4Net; 1] = ["10.244.0.0/26".parse().unwrap()];
+    let replacement = cluster.plan(1, |addresses| addresses.take(&scope("shop/a"), &NetworkSpec::default(), &avoid));
+    cluster.0.commit(replacement.unwrap().unwrap()).unwrap();
+    assert_eq!(claimed(), ["10.244.0.128/26", "10.244.0.64/26"]);
+
+    cluster.put(upgraded);
+    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.1.0/26", "10.244.0.64/26"]);
+    assert_eq!(claimed(), ["10.244.0.64/26"]);
+}
+
+#[test]
 fn two_nodes_never_get_one_mesh_address_and_a_removed_node_holds_none() {
     let cluster = TestCluster::new(2, "10.244.0.0/24");
     let join =
