@@ -2,6 +2,9 @@
 //!
 //! Claims compare names as they are written, so they do not see that `db-{{ .Replica.Index }}` stands for `db-0`. This module compares
 //! the names that the replicas of the active revisions can get on the present nodes. As with claims, an external volume may be shared.
+//!
+//! A collision can still come later, as with a new node. It harms no data, because a node creates no container on a volume that another
+//! deployment has made (`act/volumes.rs` of `jaco-runtime`). The refusal here spares the user a replica that cannot start.
 
 use std::collections::{BTreeMap, BTreeSet};
 

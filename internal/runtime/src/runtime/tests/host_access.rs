@@ -79,6 +79,49 @@ async fn another_deployment_cannot_mount_the_volume_of_a_deleted_one_by_its_name
     fixture.bench.until("thief-web-0", SOON, running).await;
 }
 
+/// Wants one replica of a deployment whose service writes to a volume with this `name`.
+fn want_with_volume(fixture: &Fixture, deployment: &str, name: &str) {
+    let key = jaco_types::VolumeName::new("data").unwrap();
+    let mut service = testing::service("image");
+    service.templates = jaco_types::Placeholder::is_in(name).then_some(jaco_types::Templates::Identity);
+    service.container.mounts.push(jaco_types::Mount::Volume {
+        source: key.clone(),
+        target: "/data".to_owned(),
+        read_only: false,
+        nocopy: false,
+        subpath: None,
+    });
+    let desired = testing::desired(deployment, "web", &service);
+    let mut spec = testing::deployment(deployment, [("web", service)]);
+    spec.volumes.insert(key, jaco_types::VolumeSpec { literal_name: Some(name.to_owned()), ..Default::default() });
+    fixture.bench.want(spec, 1, vec![desired]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn placeholders_never_lead_two_deployments_to_one_volume() {
+    for (of_shop, of_blog, volume) in [
+        ("db-0", "db-{{ .Replica.Index }}", "db-0"),
+        ("db-{{ .Node.Hostname }}", "db-n1", "db-n1"),
+        ("db-n{{ .Task.Slot }}", "db-{{ .Node.Hostname }}", "db-n1"),
+    ] {
+        // Both replicas reach the node at the same moment, so either may be the one that makes the volume.
+        let fixture = Fixture::new();
+        want_with_volume(&fixture, "shop", of_shop);
+        want_with_volume(&fixture, "blog", of_blog);
+        tokio::time::sleep(SOON).await;
+
+        let owner = fixture.engine.state().volumes[volume].labels[label::DEPLOYMENT].clone();
+        let other = if owner == "shop" { "blog" } else { "shop" };
+        let refusal = format!("the volume {volume:?} belongs to deployment {owner:?}");
+        let is_refused = |observed: Option<&jaco_types::ReplicaObserved>| {
+            observed.is_some_and(|observed| observed.message.as_ref().is_some_and(|text| text.contains(&refusal)))
+        };
+        fixture.bench.until(&format!("{other}-web-0"), SOON, is_refused).await;
+        assert_eq!(fixture.bench.observed(&format!("{owner}-web-0")).unwrap().state, ReplicaState::Running);
+        assert_eq!(fixture.engine.state().containers.len(), 1, "{of_shop} and {of_blog}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_binds_a_path_for_a_limited_deployment_only_if_its_own_list_allows_it() {
     let clock = TokioClock::start();
