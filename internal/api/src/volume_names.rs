@@ -41,8 +41,8 @@ pub(crate) fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpe
     let is_known = known.get::<Deployment>(other.as_str()).is_some();
     let owner = if is_known { format!("the deployment {other}") } else { "another deployment".to_owned() };
     let text = format!(
-        "{owner} has a volume named {name} too, once the placeholders are filled in; replicas of both can write to \
-         the same data until one of the volumes is renamed"
+        "{owner} has a volume named {name} too, once the placeholders are filled in; on a node where one of them \
+         has made it, the other's replica cannot start until one of the volumes is renamed"
     );
     let mut warning = UserError::new(ErrorCode::NameConflict, text);
     if is_known {
