@@ -4,9 +4,11 @@
 mod node;
 mod restore;
 mod setup;
+mod staging;
 mod task;
 
 pub(crate) use node::{PartError, ProgramError};
 pub(crate) use restore::{RestoreError, SecondError};
 pub(crate) use setup::{AccessError, AddressError, InitError, SettingsError};
+pub(crate) use staging::with_advice_on_settings;
 pub(crate) use task::{BackupError, TaskError};

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Order, Save, Upload};
-use jaco_types::{UserError, size_text};
+use jaco_types::UserError;
 use jaco_volumes::{FrozenBackup, Settled, Staging};
 use tokio::time::timeout;
 
 use super::{Orders, SETTLED_LIMIT, progress};
-use crate::error::PartError;
+use crate::error::{PartError, with_advice_on_settings};
 use crate::restic::{Access, Command, Label, volume_path};
 use crate::{Backups, added_bytes, copies};
 
@@ -26,7 +26,7 @@ pub(super) async fn save(
     } else {
         staging.discard().await;
     }
-    ended.map_err(with_advice)
+    ended.map_err(with_advice_on_settings)
 }
 
 async fn stage_and_upload(
@@ -119,25 +119,4 @@ async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), Us
         Some(moved) => Err(PartError::VolumeLeft { name: moved.name() }.into()),
         None => Ok(()),
     }
-}
-
-/// The errors of a freeze give advice for the flag `--freeze`, which these backups do not have.
-fn with_advice(error: UserError) -> UserError {
-    let number = |name: &str| error.details.get(name).and_then(|value| value.parse::<u64>().ok());
-    let message = if let Some(limit_ms) = number("freeze_limit_ms") {
-        format!(
-            "the last changes were not copied within the freeze of {}, so the copy was given up. With `jaco backup set`, raise \
-             --freeze-limit, choose a quieter time, or --leave-out the volume and dump into another with `pre_backup`",
-            humantime::format_duration(Duration::from_millis(limit_ms))
-        )
-    } else if let (Some(needed), Some(free)) = (number("needed_bytes"), number("free_bytes")) {
-        format!(
-            "a backup needs {} there for a copy, and {} are free; make room, or use `jaco backup set --leave-out`",
-            size_text(needed),
-            size_text(free)
-        )
-    } else {
-        return error;
-    };
-    UserError { message, ..error }
 }

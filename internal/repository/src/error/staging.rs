@@ -1,0 +1,74 @@
+//! Rewords the failures of a staged copy for backups into the repository.
+//!
+//! The code that stages a copy also serves `jaco volume backup --freeze`, and its errors advise the flags of that command. They arrive
+//! here as [`UserError`]s, so they are recognised by their details, which never change.
+
+use std::time::Duration;
+
+use jaco_types::{UserError, size_text};
+
+/// A failure that the settings of the backups can prevent.
+#[derive(Debug, thiserror::Error)]
+enum StagingError {
+    #[error(
+        "the last changes were not copied within the freeze of {}, so the copy was given up. With `jaco backup set`, \
+         raise --freeze-limit, choose a quieter time, or --leave-out the volume and dump into another with \
+         `pre_backup`",
+        humantime::format_duration(*.limit)
+    )]
+    Late { limit: Duration },
+    #[error(
+        "a backup needs {} there for a copy, and {} are free; make room, or use `jaco backup set --leave-out`",
+        size_text(*.needed_bytes),
+        size_text(*.free_bytes)
+    )]
+    NoRoom { needed_bytes: u64, free_bytes: u64 },
+}
+
+impl StagingError {
+    fn recognise(error: &UserError) -> Option<Self> {
+        let number = |name: &str| error.details.get(name).and_then(|value| value.parse::<u64>().ok());
+        if let Some(limit_ms) = number("freeze_limit_ms") {
+            return Some(StagingError::Late { limit: Duration::from_millis(limit_ms) });
+        }
+        Some(StagingError::NoRoom { needed_bytes: number("needed_bytes")?, free_bytes: number("free_bytes")? })
+    }
+}
+
+/// Gives an error the advice of `jaco backup set`, if that can help. Its code and its details stay.
+pub(crate) fn with_advice_on_settings(error: UserError) -> UserError {
+    match StagingError::recognise(&error) {
+        Some(known) => UserError { message: known.to_string(), ..error },
+        None => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_types::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn only_a_late_freeze_and_a_lack_of_room_get_another_message() {
+        let late = UserError::new(ErrorCode::CopyFailed, "as it was").with("freeze_limit_ms", 10_000);
+        let full = UserError::new(ErrorCode::DiskFull, "as it was").with("free_bytes", 999);
+        for (error, message) in [
+            (
+                late,
+                "the last changes were not copied within the freeze of 10s, so the copy was given up. \
+                 With `jaco backup set`, raise --freeze-limit, choose a quieter time, or --leave-out the volume \
+                 and dump into another with `pre_backup`",
+            ),
+            (
+                full.clone().with("needed_bytes", 1_500),
+                "a backup needs 1.5kB there for a copy, and 999B are free; make room, or use \
+                 `jaco backup set --leave-out`",
+            ),
+            (full, "as it was"),
+        ] {
+            let expected = UserError { message: message.to_owned(), ..error.clone() };
+            assert_eq!(with_advice_on_settings(error), expected);
+        }
+    }
+}
