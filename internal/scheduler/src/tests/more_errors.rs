@@ -54,6 +54,7 @@ fn with_a_limit_the_rollout_stays_open_for_a_while_and_a_rise_above_it_aborts() 
     report(&world, 0, 50);
     world.wait(9);
     assert_eq!(rollout(&world).state, RolloutState::InProgress);
+    assert_eq!(rollout(&world).reason, "it watches the answers of the routes", "the next leader reads this text");
     world.wait(1);
     assert_eq!(rollout(&world).state, RolloutState::Completed);
 

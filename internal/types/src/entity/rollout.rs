@@ -34,7 +34,7 @@ pub struct Rollout {
     pub worked_before: bool,
     /// Its beginning, milliseconds since the Unix epoch.
     pub started_at_ms: u64,
-    /// The end of the last batch, while `delay` runs.
+    /// The end of the last batch, while `delay` runs or the answers of the routes are watched.
     #[serde(default, skip_serializing_if = "is_default")]
     pub batch_ended_at_ms: Option<u64>,
     /// The route that has answered with more errors since it began. Since feature level 7.
