@@ -27,16 +27,16 @@ const FIRST_FREE_PORT: u16 = 1024;
 pub const MAX_ALLOWED_BINDS: usize = 64;
 
 /// Settings by their key in the compose file, each with the values that reach the host.
-pub type HostSettings = BTreeMap<&'static str, Vec<String>>;
+pub type SettingsByKey = BTreeMap<&'static str, Vec<String>>;
 
 /// The settings of one service that give it more access to its node than every container has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostAccess {
     /// Settings that reach the host.
-    pub host: HostSettings,
+    pub host: SettingsByKey,
     /// Settings that remove the isolation between a container and its host: `privileged`, and every `security_opt` except
     /// `no-new-privileges`.
-    pub privileged: HostSettings,
+    pub privileged: SettingsByKey,
 }
 
 impl HostAccess {

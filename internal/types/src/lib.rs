@@ -32,7 +32,7 @@ pub use client_address::client_network;
 pub use deployment_limit::DeploymentLimit;
 pub use entity::*;
 pub use error::{ErrorCode, UserError};
-pub use host_access::{HostAccess, HostSettings, MAX_ALLOWED_BINDS, host_access, is_time_zone_path, node_path};
+pub use host_access::{HostAccess, MAX_ALLOWED_BINDS, SettingsByKey, host_access, is_time_zone_path, node_path};
 pub use log::{LogLine, LogStream, LoggedContainer};
 pub use name::{
     BlobId, DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,

@@ -23,38 +23,43 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
     let (binds, mut mounts) = mounts(input, left_out)?;
     mounts.extend(resolv_conf(input));
     Ok(HostSettings {
-        binds: some(binds),
         mounts: some(mounts),
+        binds: some(binds),
         tmpfs: spec.tmpfs.clone(),
         volumes_from: volumes_from(input)?,
-        annotations: if input.api >= ANNOTATIONS { spec.annotations.clone() } else { BTreeMap::new() },
-        cap_add: spec.cap_add.clone(),
-        cap_drop: spec.cap_drop.clone(),
+        read_only: Some(spec.read_only),
+        shm_size: spec.shm_size,
+
         // The engine answers at 127.0.0.11 until the container has its rules. It must pass on the names of other nodes.
         dns: input.addressing.resolver.iter().map(ToString::to_string).chain(spec.dns.clone()).collect(),
         dns_search: spec.dns_search.clone(),
         dns_options: spec.dns_options.clone(),
         extra_hosts: spec.extra_hosts.clone(),
-        group_add: spec.group_add.clone(),
-        init: spec.init,
+
         ipc_mode: namespace(input, spec.ipc.as_deref())?,
         pid_mode: namespace(input, spec.pid.as_deref())?,
         uts_mode: spec.uts.clone(),
         userns_mode: spec.userns_mode.clone(),
         cgroup_namespace: spec.cgroup.as_deref().map(cgroup_namespace).transpose()?,
         cgroup_parent: spec.cgroup_parent.clone(),
+        sysctls: sysctls(spec),
+
         privileged: Some(spec.privileged),
+        cap_add: spec.cap_add.clone(),
+        cap_drop: spec.cap_drop.clone(),
+        group_add: spec.group_add.clone(),
         security_opt: spec.security_opt.iter().filter(|option| *option != OPEN_SYSTEM_PATHS).cloned().collect(),
         opens_system_paths: spec.security_opt.iter().any(|option| option == OPEN_SYSTEM_PATHS),
         devices: spec.devices.clone(),
         device_cgroup_rules: spec.device_cgroup_rules.clone(),
         device_requests: spec.device_requests.clone(),
+
         resources: spec.resources.clone(),
         ulimits: spec.ulimits.clone().into_iter().collect(),
-        read_only: Some(spec.read_only),
+
         runtime: spec.runtime.clone(),
-        shm_size: spec.shm_size,
-        sysctls: sysctls(spec),
+        annotations: if input.api >= ANNOTATIONS { spec.annotations.clone() } else { BTreeMap::new() },
+        init: spec.init,
         log: Some(log(spec.logging.as_ref())),
         // Only the runtime restarts containers: the engine would also start a replica that has moved to another node.
         forbids_restart: true,

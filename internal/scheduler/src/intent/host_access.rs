@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    DeploymentName, DeploymentSpec, HostAccess, HostSettings, Hostname, Node, Placement, Requester, ServiceName,
-    ServiceSpec, UserError, host_access,
+    DeploymentName, DeploymentSpec, HostAccess, Hostname, Node, Placement, Requester, ServiceName, ServiceSpec,
+    SettingsByKey, UserError, host_access,
 };
 
 use crate::error::{DeniedService, HostAccessError};
@@ -109,7 +109,7 @@ pub(super) fn audit(
 /// The settings of a service that the requester may not use.
 fn denied(access: &HostAccess, by: &Requester) -> HostAccess {
     HostAccess {
-        host: if by.rights.may_reach_host() { HostSettings::new() } else { access.host.clone() },
-        privileged: if by.rights.allows_privileged { HostSettings::new() } else { access.privileged.clone() },
+        host: if by.rights.may_reach_host() { SettingsByKey::new() } else { access.host.clone() },
+        privileged: if by.rights.allows_privileged { SettingsByKey::new() } else { access.privileged.clone() },
     }
 }

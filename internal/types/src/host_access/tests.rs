@@ -15,7 +15,7 @@ fn deployment(container: &str) -> DeploymentSpec {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{container}: {error}"))
 }
 
-fn listed(settings: &HostSettings) -> String {
+fn listed(settings: &SettingsByKey) -> String {
     settings.iter().map(|(field, values)| format!("{field}={}", values.join(","))).collect::<Vec<_>>().join(" ")
 }
 
