@@ -12,9 +12,10 @@ pub(crate) struct Fault {
     reason: String,
 }
 
-/// The step that has failed.
+/// The step that has failed. Its text is the user's message; one that is only a noun names what could not be read, made or written.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum Step {
+    // The node's own files and keys.
     #[error("the data directory")]
     DataDirectory,
     #[error("the node's directory")]
@@ -37,6 +38,8 @@ pub(crate) enum Step {
     NodeState,
     #[error("the node's mark")]
     NodeMark,
+
+    // Founding a cluster, and joining one.
     #[error("the init was cut off")]
     Init,
     #[error("the join was cut off")]
@@ -47,6 +50,8 @@ pub(crate) enum Step {
     FirstOperator,
     #[error("the member's answer holds no certificate")]
     JoinAnswer,
+
+    // The cluster's authority and its data key.
     #[error("the certificate could not be signed")]
     Sign,
     #[error("the certificate authority cannot be replaced")]
@@ -55,12 +60,16 @@ pub(crate) enum Step {
     ReplaceDataKey,
     #[error("what the cluster keeps sealed cannot be opened on this node")]
     OpenSealed,
+
+    // The commit of a command.
     #[error("nothing was proposed")]
     Propose,
     #[error("the answer could not be encoded; nothing was written")]
     EncodeReply,
     #[error("the change was made, but its answer cannot be read")]
     DecodeReply,
+
+    // A restore, a recovery, or the rehearsal of a restore.
     #[error("the backup")]
     ReadBackup,
     #[error("an earlier restore or recovery cannot be finished")]
