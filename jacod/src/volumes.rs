@@ -64,6 +64,10 @@ impl Disk for OwnDisk {
         })
     }
 
+    fn deployment_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>> {
+        Box::pin(self.0.deployment_of_volume(name))
+    }
+
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_volume(name).await?)) as Box<dyn OpenVolume>) })
     }

@@ -49,6 +49,6 @@ pub enum Verb {
 pub struct Restore {
     /// The content that it replaces is not kept.
     pub discards_content: bool,
-    /// While no deployment has this name, a missing volume is made for its first apply.
+    /// The deployment that the restore is for. While none has this name, a missing volume is made for its first apply.
     pub deployment: Option<DeploymentName>,
 }

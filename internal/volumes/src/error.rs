@@ -1,6 +1,6 @@
 //! Says why a command on a volume has failed, and gives each failure its code, advice and details.
 
-use jaco_types::{ErrorCode, UserError, size_text};
+use jaco_types::{DeploymentName, ErrorCode, UserError, size_text};
 
 /// The error for data or a call that has ended too early.
 pub fn cut_off(text: impl Into<String>) -> UserError {
@@ -99,6 +99,24 @@ pub(crate) enum TargetError {
 
 impl From<TargetError> for UserError {
     fn from(error: TargetError) -> Self {
+        UserError::new(ErrorCode::Conflict, error.to_string())
+    }
+}
+
+/// A command is for one deployment, and another has made the volume of that name.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "on that node the volume {volume} belongs to deployment {owner}, so it stays as it is; rename the volume of \
+     {meant}"
+)]
+pub(crate) struct OfOtherDeployment {
+    pub(crate) volume: String,
+    pub(crate) owner: String,
+    pub(crate) meant: DeploymentName,
+}
+
+impl From<OfOtherDeployment> for UserError {
+    fn from(error: OfOtherDeployment) -> Self {
         UserError::new(ErrorCode::Conflict, error.to_string())
     }
 }

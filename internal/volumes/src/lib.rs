@@ -64,6 +64,8 @@
 //!   steps before it.
 //! - One command at a time has a volume open. So no restore or removal comes between the steps on the old node, nor
 //!   on the new one while the call lasts.
+//! - The label of a volume says whose it is. Placeholders can give two deployments one name, and the record may then
+//!   name the wrong one. So a restore, a move and the end of a preview leave a volume with another label alone.
 //!
 //! # When a move is cut off
 //!
@@ -125,7 +127,7 @@ pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Settled, St
 pub use output::Output;
 pub use staging::Staging;
 
-use error::CutOff;
+use error::{CutOff, OfOtherDeployment};
 
 /// A client that neither sends nor takes data for this long must not keep a service stopped.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
@@ -191,11 +193,24 @@ impl Volumes {
     ) -> Result<(String, Box<dyn OpenVolume>), UserError> {
         let view = self.store.view();
         let target = making::target(&view, name, self.node, deployment)?;
+        if let Some(deployment) = deployment {
+            self.check_belongs_to(&target.volume, deployment).await?;
+        }
         let volume = match target.spec {
             Some(spec) => self.disk.open_for_restore(&spec, &target.volume).await?,
             None => self.disk.open(&target.volume).await?,
         };
         Ok((target.volume, volume))
+    }
+
+    /// The deployment that has made a volume here, if that is not the `meant` one.
+    async fn other_owner(&self, volume: &str, meant: &DeploymentName) -> Result<Option<String>, UserError> {
+        Ok(self.disk.deployment_of(volume).await?.filter(|owner| owner.as_str() != meant.as_str()))
+    }
+
+    async fn check_belongs_to(&self, volume: &str, meant: &DeploymentName) -> Result<(), UserError> {
+        let Some(owner) = self.other_owner(volume, meant).await? else { return Ok(()) };
+        Err(OfOtherDeployment { volume: volume.to_owned(), owner, meant: meant.clone() }.into())
     }
 
     async fn carry_out(

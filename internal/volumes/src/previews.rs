@@ -74,11 +74,16 @@ impl Volumes {
     }
 
     async fn remove_of(&self, preview: &Preview, volume: &str) -> Result<(), UserError> {
-        match self.disk.remove(volume).await {
-            Ok(()) => tracing::info!(volume, preview = %preview.name, "the volume of an ended preview was deleted"),
-            // The scheduler has recorded it, and no container has started on it.
-            Err(error) if error.code == ErrorCode::VolumeNotFound => {}
-            Err(error) => return Err(error),
+        if let Some(owner) = self.other_owner(volume, &preview.name).await? {
+            // The record goes all the same, or the preview would never be cleared. The runtime writes a new one, by the label.
+            tracing::warn!(volume, preview = %preview.name, %owner, "the volume is another deployment's, and stays");
+        } else {
+            match self.disk.remove(volume).await {
+                Ok(()) => tracing::info!(volume, preview = %preview.name, "the volume of an ended preview was deleted"),
+                // The scheduler has recorded it, and no container has started on it.
+                Err(error) if error.code == ErrorCode::VolumeNotFound => {}
+                Err(error) => return Err(error),
+            }
         }
         self.write(|view| forget_copy(view, volume, self.node, Actor::System.as_str())).await
     }

@@ -65,6 +65,9 @@ pub(crate) async fn copy(
 ) -> Result<Copied, UserError> {
     let decision = Decision::new(&volumes.store.view(), name, volumes.node, to)?;
     let names = Vec::from_iter(decision.planned.volumes.iter().cloned());
+    for volume in &names {
+        volumes.check_belongs_to(volume, &decision.planned.deployment).await?;
+    }
     let shown = |name: &String| {
         volumes
             .store

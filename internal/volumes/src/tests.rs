@@ -1,6 +1,7 @@
 //! Tests the commands between two nodes in one process, with a cut after every message.
 
 mod frozen;
+mod labels;
 mod previews;
 mod rig;
 

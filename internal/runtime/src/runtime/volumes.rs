@@ -67,6 +67,12 @@ impl Runtime {
         Ok(listed)
     }
 
+    /// The deployment that has made a volume on this node, by its label. `None` without the volume or the label.
+    pub async fn deployment_of_volume(&self, name: &str) -> Result<Option<String>, UserError> {
+        let volume = self.engine().volume(name).await?;
+        Ok(volume.and_then(|volume| volume.labels.get(label::DEPLOYMENT).cloned()))
+    }
+
     pub(super) fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, VolumeError> {
         let lock = self.shared.runner.files.volume_commands.try_lock(name);
         lock.ok_or_else(|| VolumeError::Busy { volume: name.to_owned() })

@@ -19,7 +19,8 @@ use crate::facts::Facts;
 /// Everything that goes to the new node with a volume: the services that mount it, their other volumes, and so on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeMove {
-    deployment: DeploymentName,
+    /// The deployment of the services.
+    pub deployment: DeploymentName,
     from: NodeId,
     to: NodeId,
     /// The volumes, by their names in the engine.

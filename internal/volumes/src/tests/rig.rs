@@ -96,6 +96,10 @@ impl Disk for MemoryDisk {
         Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "there is none")) })
     }
 
+    fn deployment_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>> {
+        done(self.lock().listed.iter().find(|volume| volume.engine_name == name).map(|found| found.deployment.clone()))
+    }
+
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         if !self.lock().volumes.contains_key(name) {
             return Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "there is none")) });
