@@ -15,6 +15,8 @@ pub(crate) enum RestoreError {
     CopyLeft { name: String, host: String },
     #[error("{name} has driver_opts, so its nodes may share it; stop its services, and restore it alone with --node")]
     SharedByNodes { name: String },
+    #[error("on {host} the volume of {name} belongs to deployment {owner}, so it stays as it is; rename one of them")]
+    OfOtherDeployment { name: String, host: String, owner: String },
     #[error(
         "{host} is not down, and misses no volume; wait until `jaco node list` shows it as down, or name a \
          deployment or a volume to take that back in time"
@@ -52,6 +54,7 @@ impl From<RestoreError> for UserError {
             | RestoreError::NodeIsBack { .. }
             | RestoreError::CopyLeft { .. }
             | RestoreError::SharedByNodes { .. }
+            | RestoreError::OfOtherDeployment { .. }
             | RestoreError::NodeIsUp { .. } => coded(ErrorCode::Conflict),
             RestoreError::NoData { .. } => coded(ErrorCode::VolumeNotFound),
             RestoreError::NotAwaited { .. } | RestoreError::External { .. } | RestoreError::NoNewNode { .. } => {

@@ -95,6 +95,26 @@ impl<'a> Facts<'a> {
         self.listed.volumes.iter().any(|found| found.engine_name == volume && found.host == host)
     }
 
+    /// The deployment whose data a restore of this copy would overwrite on a node, if the restore is not for that one.
+    ///
+    /// Placeholders can give two deployments one name. The record then has writers of both, and only the label tells whose it is.
+    fn other_owner(&self, copy: &VolumeCopy, node: NodeId) -> Option<String> {
+        let host = node_name(self.view, node);
+        let found = self.listed.volumes.iter().find(|found| found.engine_name == copy.volume && found.host == host)?;
+        let owner = DeploymentName::new(&found.deployment).ok()?;
+        let meant = copy.current_deployment();
+        let is_named_as_owners = owner == copy.deployment && self.request.name == copy.name();
+        let is_taken_over = match self.view.active_spec(meant) {
+            Some(spec) => spec.volumes.iter().any(|(key, own)| own.external && spec.is_volume_of(key, &copy.volume)),
+            // No spec tells any more, so only a deployment that still exists is protected.
+            None => self.view.active_spec(&owner).is_none(),
+        };
+        if owner == *meant || is_named_as_owners || is_taken_over {
+            return None;
+        }
+        Some(owner.to_string())
+    }
+
     /// A node that is only silent may still have its copy.
     fn is_missing(&self, copy: &VolumeCopy) -> bool {
         let is_silent = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
@@ -222,6 +242,11 @@ impl<'a> Facts<'a> {
         let placed = if copies::is_lost(self.view, copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
         match placed {
             Ok(node) => {
+                if let Some(owner) = self.other_owner(copy, node) {
+                    let host = copies::host_of(self.view, node);
+                    plan.unmet.push(RestoreError::OfOtherDeployment { name: copy.name(), host, owner }.into());
+                    return Ok(());
+                }
                 if node != copy.node
                     && let Some(newest) = self.nodes_with_older(copy).first()
                 {
