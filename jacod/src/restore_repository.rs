@@ -6,7 +6,7 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use jaco_controlplane::{Reader, open_with_recovery_key, read_backup};
+use jaco_controlplane::{Reader, foresee_not_empty, open_with_recovery_key, read_backup};
 use jaco_proto::v1::RepositoryLogin;
 use jaco_repository::{IMAGES_FOLDER, LostCluster, STORE_FILE};
 use jaco_types::{ErrorCode, UserError};
@@ -38,6 +38,9 @@ pub(crate) struct Arguments {
     /// Only say what would be restored.
     #[arg(long)]
     dry_run: bool,
+    /// First refuse a data directory that has a cluster, as a restore is to follow the dry run.
+    #[arg(long)]
+    check_data_dir: bool,
     /// Print the result, or the error, as one JSON object on standard output.
     #[arg(long)]
     pub(crate) json: bool,
@@ -71,6 +74,9 @@ impl std::fmt::Display for Outcome {
 }
 
 pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcome, UserError> {
+    if arguments.check_data_dir {
+        foresee_not_empty(&config.data_dir)?;
+    }
     let key = read_recovery_key(&arguments.recovery_key_file)?;
     let login = read_login()?;
     let lost = LostCluster::open(&arguments.repository, login, &key).await?;

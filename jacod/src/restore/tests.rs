@@ -261,3 +261,34 @@ fn a_node_without_a_cluster_has_nothing_to_recover() {
     let error = recover::run(&sure, &config(folder.path(), "node-a")).unwrap_err();
     assert_eq!(error.code, ErrorCode::ClusterUninitialized);
 }
+
+/// The code of the plan's error. The file of the key is missing, so a plan that gets past the data directory fails there.
+async fn error_of_plan(config: &Config, flags: &[&str]) -> ErrorCode {
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(flatten)]
+        arguments: crate::restore_repository::Arguments,
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let key = format!("--recovery-key-file={}", folder.path().join("key").display());
+    let repository = format!("--repository={}", folder.path().display());
+    let words = ["restore-repository", "--dry-run", key.as_str(), repository.as_str()];
+    let line = <Line as clap::Parser>::try_parse_from(words.iter().chain(flags)).unwrap();
+    Box::pin(crate::restore_repository::run(&line.arguments, config)).await.unwrap_err().code
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plan_before_a_restore_from_a_repository_refuses_a_stopped_member_and_a_dry_run_does_not() {
+    const CHECK: &[&str] = &["--check-data-dir"];
+    let cluster = Cluster::stopped().await;
+    assert_eq!(error_of_plan(&cluster.config, CHECK).await, ErrorCode::RestoreNotEmpty);
+    assert_eq!(error_of_plan(&cluster.config, &[]).await, ErrorCode::ValidationFailed);
+
+    let folder = tempfile::tempdir().unwrap();
+    let data_dir = folder.path().join("data");
+    let fresh = config(&data_dir, "node-z");
+    assert_eq!(error_of_plan(&fresh, CHECK).await, ErrorCode::ValidationFailed);
+    assert!(!data_dir.exists());
+    let _daemon = DataDirLock::acquire(&data_dir).unwrap();
+    assert_eq!(error_of_plan(&fresh, CHECK).await, ErrorCode::ValidationFailed, "it is stopped after the question");
+}

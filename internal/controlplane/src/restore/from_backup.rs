@@ -7,7 +7,7 @@ use std::path::Path;
 
 use jaco_consensus::{DataDirLock, read_state};
 use jaco_identity::{NodeDirectory, RecoveryKey, load_node_id, load_or_create_node_id};
-use jaco_types::{Node, UserError};
+use jaco_types::{ErrorCode, Node, UserError};
 
 use super::first_node::{FirstNode, lock};
 use super::new_incarnation::{FoundRepository, NewIncarnation, Origin, open_with_recovery_key};
@@ -81,6 +81,23 @@ impl Restore<'_> {
         first.build(staging.path(), backup.machine)?;
         staging.commit().map_err(|error| Step::PlaceRestored.failed(error))?;
         Ok(backup.meta)
+    }
+}
+
+/// Finds out before a restore whether it would be refused for the state in the data directory. Blocks.
+///
+/// A directory that cannot be looked at passes, such as that of a daemon which still runs. The restore itself reports that.
+///
+/// # Errors
+/// `restore_not_empty`.
+pub fn foresee_not_empty(data_dir: &Path) -> Result<(), UserError> {
+    // The lock would make the directory.
+    if !data_dir.exists() {
+        return Ok(());
+    }
+    match lock(data_dir).and_then(|lock| refuse_state(&lock)) {
+        Err(error) if error.code == ErrorCode::RestoreNotEmpty => Err(error),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 
