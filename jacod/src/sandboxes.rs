@@ -1,6 +1,5 @@
 //! Connects the sandboxes with the other nodes and with the ingress, and runs their tasks.
 
-mod files;
 pub(crate) mod machine;
 
 use std::net::{Ipv4Addr, TcpListener};

@@ -93,6 +93,8 @@ pub(crate) enum Unavailable {
     CannotStart { template: String, reason: String },
     #[error("it has {limit} sandboxes already")]
     NodeIsFull { limit: u32 },
+    #[error("it has only {} of memory left", jaco_types::size_text(*.free_bytes))]
+    ShortOfMemory { free_bytes: u64 },
     #[error("its container has ended at once: {0}")]
     EndedAtOnce(String),
     #[error("its agent does not answer")]
@@ -110,6 +112,7 @@ impl From<Unavailable> for UserError {
             | Unavailable::NodeStarts(_)
             | Unavailable::SilentAgent(_)
             | Unavailable::NodeIsFull { .. }
+            | Unavailable::ShortOfMemory { .. }
             | Unavailable::EndedAtOnce(_)
             | Unavailable::AgentNeverAnswered => error,
         }

@@ -23,7 +23,9 @@ mod error;
 mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
+mod files;
 mod keeper;
+mod labels;
 mod loops;
 mod machine;
 mod offers;
@@ -43,7 +45,9 @@ use tokio::sync::Semaphore;
 
 pub use agent::{Agent, AgentError};
 pub use commands::Entrance;
-pub use machine::{Found, Machine, Order};
+pub use files::{AGENT_PATH, provide_files};
+pub use labels::{Inspected, labels_of};
+pub use machine::{Found, Machine, Order, check_memory};
 pub use template::{Template, failing_templates};
 
 /// The agent: a static program for this architecture.

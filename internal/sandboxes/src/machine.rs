@@ -7,7 +7,11 @@ use futures_util::stream::BoxStream;
 use jaco_state::BoxFuture;
 use jaco_types::{Egress, LoggedContainer, SandboxId, UserError};
 
+use crate::error::Unavailable;
 use crate::template::Template;
+
+/// No sandbox starts on a node that has less memory available. Limits are not reserved, as most sandboxes use little of theirs.
+const LEAST_FREE_BYTES: u64 = 256 << 20;
 
 /// A container to start.
 #[derive(Debug, Clone)]
@@ -57,4 +61,32 @@ pub trait Machine: Send + Sync + 'static {
     fn remove_networks<'a>(&'a self, kept: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>>;
     /// Takes note of all sandboxes whose output is to be stored.
     fn follow_logs(&self, containers: Vec<LoggedContainer>);
+}
+
+/// Checks that a node has the memory for one more sandbox. A node whose memory cannot be measured passes.
+///
+/// # Errors
+/// `sandbox_unavailable`.
+pub fn check_memory(free_bytes: Option<u64>) -> Result<(), UserError> {
+    let Some(free_bytes) = free_bytes else { return Ok(()) };
+    if free_bytes < LEAST_FREE_BYTES {
+        return Err(Unavailable::ShortOfMemory { free_bytes }.into());
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_types::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn a_sandbox_needs_256_mib_of_free_memory_where_that_is_known() {
+        check_memory(None).unwrap();
+        check_memory(Some(256 << 20)).unwrap();
+        let error = check_memory(Some((256 << 20) - 1)).unwrap_err();
+        assert_eq!(error.code, ErrorCode::SandboxUnavailable);
+        assert_eq!(error.message, "it has only 268.4MB of memory left");
+    }
 }

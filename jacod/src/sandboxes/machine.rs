@@ -1,6 +1,6 @@
 //! Gives the keeper of sandboxes this node's engine, network and log store.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::ready;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,16 +11,13 @@ use futures_util::{StreamExt, TryStreamExt};
 use jaco_discovery::Discovery;
 use jaco_runtime::engine::Container;
 use jaco_runtime::{LogOptions, Runtime, SandboxContainer, SpecOpener, StoredLogs};
-use jaco_sandboxes::{Found, Machine, Order, Template};
+use jaco_sandboxes::{AGENT_PATH, Found, Inspected, Machine, Order, Template, check_memory, labels_of, provide_files};
 use jaco_state::{BoxFuture, Clock, SystemClock};
-use jaco_types::{Egress, ErrorCode, LoggedContainer, ServiceSpec, UserError, label, size_text};
+use jaco_types::{Egress, ErrorCode, LoggedContainer, ServiceSpec, UserError, label};
 
-use super::files;
 use crate::runtime::StoredSpecs;
 use crate::stored_logs::OwnLogs;
 
-/// No sandbox starts on a node that has less memory available. Limits are not reserved, as most sandboxes use little of theirs.
-const LEAST_FREE_BYTES: u64 = 256 << 20;
 const INSPECTIONS_AT_ONCE: usize = 8;
 
 pub(crate) struct OwnMachine {
@@ -44,77 +41,50 @@ impl OwnMachine {
         spec.services.get(&template.name).cloned().ok_or_else(|| unavailable("the template is gone"))
     }
 
-    async fn start_container(&self, Order { id, user, template }: &Order) -> Result<Found, UserError> {
-        check_memory()?;
+    async fn start_container(&self, order: &Order) -> Result<Found, UserError> {
+        check_memory(free_memory())?;
+        let template = &order.template;
         let service = self.service(template)?;
         let view = self.specs.store.view();
         let service = view.with_late_pin((&template.deployment, &template.name), &service);
         let network = self.discovery.sandbox_network(&template.settings.egress).await?;
         let directory = self.directory.clone();
-        let user = *user;
+        let user = order.user;
         let resolver = network.gateway;
-        let files = tokio::task::spawn_blocking(move || files::provide(&directory, user, resolver)).await;
+        let files = tokio::task::spawn_blocking(move || provide_files(&directory, user, resolver)).await;
         let files = files.map_err(std::io::Error::from).flatten();
         let greeting = format!("{:032x}", rand::random::<u128>());
-        let labels = [
-            (label::CLUSTER_ID, self.cluster_id.clone()),
-            (label::SANDBOXES_OF, self.cluster_id.clone()),
-            (label::DEPLOYMENT, template.deployment.to_string()),
-            (label::SERVICE, template.name.to_string()),
-            (label::SANDBOX, id.to_string()),
-            (label::SANDBOX_GREETING, greeting.clone()),
-            (label::SANDBOX_USER, user.to_string()),
-            (label::SANDBOX_LOG, service.container.command.is_some().to_string()),
-        ];
         let container = SandboxContainer {
             name: format!("jaco-sandbox-{:016x}", rand::random::<u64>()),
-            labels: BTreeMap::from(labels),
+            labels: labels_of(order, &self.cluster_id, &greeting, service.container.command.is_some()),
             service: &service.container,
             template: &template.settings,
             user,
-            entrypoint: vec![files::AGENT.to_owned(), format!("0.0.0.0:{}", jaco_agent::PORT), greeting],
+            entrypoint: vec![AGENT_PATH.to_owned(), format!("0.0.0.0:{}", jaco_agent::PORT), greeting],
             files: files
                 .map_err(|error| unavailable(format!("{} cannot be written: {error}", self.directory.display())))?,
             network: network.name,
             resolver,
         };
-        found(&self.runtime.start_sandbox(&container).await?)
-            .ok_or_else(|| unavailable("the engine has lost its labels"))
+        let started = self.runtime.start_sandbox(&container).await?;
+        self.sandbox(&started).ok_or_else(|| unavailable("the engine has lost its labels"))
     }
-}
 
-fn check_memory() -> Result<(), UserError> {
-    let counters = jaco_controlplane::HostSampler::counters();
-    let free = counters.map(|host| host.memory_total_bytes.saturating_sub(host.memory_bytes));
-    match free.filter(|free| *free < LEAST_FREE_BYTES) {
-        Some(free) => Err(unavailable(format!("it has only {} of memory left", size_text(free)))),
-        None => Ok(()),
-    }
-}
-
-fn found(container: &Container) -> Option<Found> {
-    let logged = || {
-        Some(LoggedContainer {
-            id: container.id.clone(),
-            deployment: container.label(label::DEPLOYMENT).parse().ok()?,
-            service: container.label(label::SERVICE).parse().ok()?,
-            replica: container.label(label::SANDBOX).parse().ok()?,
-            revision: None,
-            started_at_ms: container.started_at_ms?,
+    fn sandbox(&self, container: &Container) -> Option<Found> {
+        let inspected = Inspected {
+            id: &container.id,
+            labels: &container.labels,
+            started_at_ms: container.started_at_ms,
             is_up: container.is_up(),
-            has_log: true,
-        })
-    };
-    let address = container.networks.values().copied().flatten().next();
-    let keeps_log = container.label(label::SANDBOX_LOG) == "true";
-    Some(Found {
-        id: container.label(label::SANDBOX).parse().ok()?,
-        container: container.id.clone(),
-        greeting: container.label(label::SANDBOX_GREETING).to_owned(),
-        user: container.label(label::SANDBOX_USER).parse().ok()?,
-        address: if container.is_up() { address } else { None },
-        log: if keeps_log { logged() } else { None },
-    })
+            address: container.networks.values().copied().flatten().next(),
+        };
+        inspected.sandbox_of(&self.cluster_id)
+    }
+}
+
+fn free_memory() -> Option<u64> {
+    let counters = jaco_controlplane::HostSampler::counters();
+    counters.map(|host| host.memory_total_bytes.saturating_sub(host.memory_bytes))
 }
 
 impl Machine for OwnMachine {
@@ -174,13 +144,7 @@ impl Machine for OwnMachine {
             let inspections =
                 ids.map(|id| async move { engine.inspect(&id).await }).buffer_unordered(INSPECTIONS_AT_ONCE);
             let containers: Vec<Option<Container>> = inspections.try_collect().await?;
-            // The image of a replica can have any label but this one.
-            let sandboxes =
-                containers.iter().flatten().filter(|container| container.label(label::REPLICA_ID).is_empty());
-            Ok(sandboxes
-                .filter(|container| container.label(label::CLUSTER_ID) == self.cluster_id)
-                .filter_map(found)
-                .collect())
+            Ok(containers.iter().flatten().filter_map(|container| self.sandbox(container)).collect())
         })
     }
 

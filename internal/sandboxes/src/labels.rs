@@ -1,0 +1,144 @@
+//! Writes the labels of a sandbox's container, and finds the sandbox again by them. Pure.
+//!
+//! A container inherits the labels of its image, so no label counts that the image of a replica could have set.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use jaco_types::{LoggedContainer, label};
+
+use crate::machine::{Found, Order};
+
+/// The labels of the container for an order. `keeps_log` says whether its output is stored.
+pub fn labels_of(order: &Order, cluster_id: &str, greeting: &str, keeps_log: bool) -> BTreeMap<&'static str, String> {
+    BTreeMap::from([
+        (label::CLUSTER_ID, cluster_id.to_owned()),
+        (label::SANDBOXES_OF, cluster_id.to_owned()),
+        (label::DEPLOYMENT, order.template.deployment.to_string()),
+        (label::SERVICE, order.template.name.to_string()),
+        (label::SANDBOX, order.id.to_string()),
+        (label::SANDBOX_GREETING, greeting.to_owned()),
+        (label::SANDBOX_USER, order.user.to_string()),
+        (label::SANDBOX_LOG, keeps_log.to_string()),
+    ])
+}
+
+/// A container as the engine describes it.
+#[derive(Debug, Clone, Copy)]
+pub struct Inspected<'a> {
+    /// The engine's id.
+    pub id: &'a str,
+    /// Its labels, with those of its image.
+    pub labels: &'a BTreeMap<String, String>,
+    /// The start of its last run, milliseconds since the Unix epoch; `None` before the first.
+    pub started_at_ms: Option<u64>,
+    /// Whether its process exists.
+    pub is_up: bool,
+    /// Its address. A container that has ended may still have one.
+    pub address: Option<IpAddr>,
+}
+
+impl Inspected<'_> {
+    fn label(&self, key: &str) -> &str {
+        self.labels.get(key).map_or("", String::as_str)
+    }
+
+    /// The sandbox of this cluster that the container is. `None` for any other container, which the keeper must not remove.
+    pub fn sandbox_of(&self, cluster_id: &str) -> Option<Found> {
+        // The image of a replica can have any label but this one.
+        let is_replica = !self.label(label::REPLICA_ID).is_empty();
+        if is_replica || self.label(label::CLUSTER_ID) != cluster_id {
+            return None;
+        }
+        let keeps_log = self.label(label::SANDBOX_LOG) == "true";
+        Some(Found {
+            id: self.label(label::SANDBOX).parse().ok()?,
+            container: self.id.to_owned(),
+            greeting: self.label(label::SANDBOX_GREETING).to_owned(),
+            user: self.label(label::SANDBOX_USER).parse().ok()?,
+            address: if self.is_up { self.address } else { None },
+            log: if keeps_log { self.logged() } else { None },
+        })
+    }
+
+    fn logged(&self) -> Option<LoggedContainer> {
+        Some(LoggedContainer {
+            id: self.id.to_owned(),
+            deployment: self.label(label::DEPLOYMENT).parse().ok()?,
+            service: self.label(label::SERVICE).parse().ok()?,
+            replica: self.label(label::SANDBOX).parse().ok()?,
+            revision: None,
+            started_at_ms: self.started_at_ms?,
+            is_up: self.is_up,
+            has_log: true,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_testkit::{deployment_name, service, service_name};
+
+    use super::*;
+    use crate::template::Template;
+
+    const ID: &str = "abcdefghijkmnpqrstuv";
+
+    fn labels(keeps_log: bool) -> BTreeMap<String, String> {
+        let template = Template {
+            deployment: deployment_name("shop"),
+            name: service_name("python"),
+            revision: 1,
+            hash: service("python:3", 1).hash(),
+            settings: Default::default(),
+        };
+        let order = Order { id: ID.parse().unwrap(), user: 7, template };
+        labels_of(&order, "c1", "hello", keeps_log).into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+
+    fn running(labels: &BTreeMap<String, String>) -> Inspected<'_> {
+        Inspected { id: "e1", labels, started_at_ms: Some(5), is_up: true, address: Some(IpAddr::from([10, 0, 0, 2])) }
+    }
+
+    #[test]
+    fn a_sandbox_is_found_again_by_its_labels() {
+        let log = LoggedContainer {
+            id: "e1".to_owned(),
+            deployment: deployment_name("shop"),
+            service: service_name("python"),
+            replica: ID.parse().unwrap(),
+            revision: None,
+            started_at_ms: 5,
+            is_up: true,
+            has_log: true,
+        };
+        let found = Found {
+            id: ID.parse().unwrap(),
+            container: "e1".to_owned(),
+            greeting: "hello".to_owned(),
+            user: 7,
+            address: Some(IpAddr::from([10, 0, 0, 2])),
+            log: Some(log),
+        };
+        let with_log = labels(true);
+        assert_eq!(running(&with_log).sandbox_of("c1").as_ref(), Some(&found));
+        let without_log = Found { log: None, ..found };
+        assert_eq!(running(&labels(false)).sandbox_of("c1").as_ref(), Some(&without_log));
+        let never_started = Inspected { started_at_ms: None, is_up: false, ..running(&with_log) };
+        assert_eq!(never_started.sandbox_of("c1"), Some(Found { address: None, ..without_log }));
+    }
+
+    #[test]
+    fn a_replica_a_container_of_another_cluster_and_one_with_invalid_labels_are_no_sandboxes() {
+        for (key, value) in [
+            (label::REPLICA_ID, "shop-web-0"),
+            (label::CLUSTER_ID, "c2"),
+            (label::SANDBOX, "short"),
+            (label::SANDBOX_USER, "root"),
+        ] {
+            let mut changed = labels(true);
+            changed.insert(key.to_owned(), value.to_owned());
+            assert_eq!(running(&changed).sandbox_of("c1"), None, "{key}");
+        }
+    }
+}
