@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_api::{CUT_OFF_AFTER, Consensus, ConsensusStatus};
-use jaco_consensus::{ReplicatedStore, SelfCheck, Sighting};
+use jaco_api::{Consensus, ConsensusStatus, has_quorum};
+use jaco_consensus::{ReplicatedStore, SelfCheck};
 use jaco_controlplane::{JoiningMachine, SessionTable};
 use jaco_proto::v1;
-use jaco_state::{BoxFuture, Clock, Leadership, Store};
+use jaco_state::{BoxFuture, Clock, Store};
 use jaco_types::{ClusterMeta, UserError};
 use tokio_util::sync::CancellationToken;
 
@@ -109,20 +109,13 @@ impl Consensus for ClusterConsensus {
 
     fn status(&self) -> ConsensusStatus {
         let status = self.replicated_store.status();
-        let knows_leader = match self.replicated_store.leadership() {
-            Leadership::Leader { .. } => true,
-            Leadership::Follower { leader } => leader.is_some(),
-        };
+        let leadership = self.replicated_store.leadership();
         let now = self.sessions.now();
         let now_ms = self.clock.now_ms();
         let last_seen = |heard: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(heard)));
-        let quorum = knows_leader && self.since_majority() <= CUT_OFF_AFTER;
+        let quorum = has_quorum(leadership, self.since_majority());
         let mut sightings = self.replicated_store.sightings();
-        let own = match *self.replicated_store.self_check().borrow() {
-            SelfCheck::PutBack => Some(Sighting::PutBack),
-            SelfCheck::Unanswered => Some(Sighting::Unconfirmed),
-            SelfCheck::Pending | SelfCheck::Passed | SelfCheck::CaughtUp | SelfCheck::Copy { .. } => None,
-        };
+        let own = self.replicated_store.self_check().borrow().sighting();
         sightings.extend(own.map(|sighting| (self.replicated_store.node_id(), sighting)));
         ConsensusStatus {
             // Without a majority no leader is reported, even if raft still names one.

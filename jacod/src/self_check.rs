@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_consensus::SelfCheck;
+use jaco_consensus::{Clearance, SelfCheck};
 use jaco_runtime::DockerEngine;
 use tokio::sync::watch;
 
@@ -25,21 +25,15 @@ pub(crate) async fn until(checks: &mut Checks, is_wanted: impl Fn(&SelfCheck) ->
     }
 }
 
-/// Whether a node that began its work with the outcome `first` must give it up at the outcome `now`.
-pub(crate) fn must_give_up(first: &SelfCheck, now: &SelfCheck) -> bool {
-    // A node that was put back may have caught up before this task has run.
-    !now.may_work() || (*now == SelfCheck::CaughtUp && first != now)
-}
-
 /// Waits until the node may run containers, and returns the outcome then; `None` when it turns out to be a copy after it has opened a
 /// session. On any other copy it never returns.
 pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_id: &str) -> Option<SelfCheck> {
-    let has_ended = |check: &SelfCheck| !matches!(check, SelfCheck::Pending | SelfCheck::Unanswered);
+    let has_ended = |check: &SelfCheck| check.clearance().is_some();
     if tokio::time::timeout(SLOW, until(checks, has_ended)).await.is_err() {
         tracing::warn!("this node has {}", jaco_api::UNCONFIRMED);
     }
-    match until(checks, has_ended).await {
-        SelfCheck::Copy { original } => {
+    match until(checks, has_ended).await.clearance()? {
+        Clearance::StopForGood { original } => {
             tracing::error!("{}", jaco_api::is_copy(&original).message);
             stop_containers(config, cluster_id).await;
             // The kernel's mesh outlives the daemon, and would draw the node's traffic to this machine.
@@ -48,14 +42,13 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
             }
             std::future::pending().await
         }
-        SelfCheck::PutBack | SelfCheck::CaughtUp => {
+        Clearance::StopUntilCaughtUp => {
             tracing::warn!("this node was put back to an earlier state: it starts nothing until it has caught up");
             stop_containers(config, cluster_id).await;
             let check = until(checks, |check| *check != SelfCheck::PutBack).await;
             (check == SelfCheck::CaughtUp).then_some(check)
         }
-        SelfCheck::Passed => Some(SelfCheck::Passed),
-        SelfCheck::Pending | SelfCheck::Unanswered => None,
+        Clearance::Work => Some(SelfCheck::Passed),
     }
 }
 

@@ -77,7 +77,7 @@ use tonic::Status;
 use access::call_limits::CallLimits;
 use replica_reports::KeptReports;
 
-pub use access::majority::CUT_OFF_AFTER;
+pub use access::majority::{CUT_OFF_AFTER, has_quorum};
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{

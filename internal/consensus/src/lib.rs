@@ -35,7 +35,7 @@ pub use log::{
     Completion, Demand, FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogState, LogStorage, LogUsage,
     LogWrite, Member, Membership, MemoryLog, Payload, Room, Vote, VoterSet,
 };
-pub use marks::{MemoryMark, SelfCheck, Sighting};
+pub use marks::{Clearance, MemoryMark, SelfCheck, Sighting};
 pub use offline::{OfflineState, WriteStateError, has_data_gone_back, read_state, write_state};
 pub use options::{
     FEATURE_LEVEL, ForwardedWrites, Limits, NoForwardedWrites, NoObserver, Observer, Options, Randomness,

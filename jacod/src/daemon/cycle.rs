@@ -72,7 +72,7 @@ impl Cycle {
         let cluster_id = cluster.trust.record.cluster_id.clone();
         if let Some(first) = self_check::until_cleared(&mut checks, config, &cluster_id).await {
             tasks::work::start(&self.parts);
-            self_check::until(&mut checks, |now| self_check::must_give_up(&first, now)).await;
+            self_check::until(&mut checks, |now| now.must_give_up(&first)).await;
         }
         End::Disowned { cluster_id }
     }

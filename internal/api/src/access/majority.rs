@@ -25,6 +25,16 @@ pub(crate) fn stale_ms(consensus: &dyn Consensus) -> Option<u64> {
     (silence > CUT_OFF_AFTER).then(|| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX))
 }
 
+/// Whether there is a leader, and this node had contact with a majority a moment ago. Both are needed: a node that is cut off goes on
+/// naming the leader that it followed last.
+pub fn has_quorum(leadership: Leadership, since_majority: Duration) -> bool {
+    let knows_leader = match leadership {
+        Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
+        Leadership::Follower { leader: None } => false,
+    };
+    knows_leader && since_majority <= CUT_OFF_AFTER
+}
+
 /// This node's contact with a majority of the cluster.
 pub(super) struct Majority {
     pub(super) store: Arc<dyn Store>,
@@ -32,17 +42,8 @@ pub(super) struct Majority {
 }
 
 impl Majority {
-    fn knows_leader(&self) -> bool {
-        match self.store.leadership() {
-            Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
-            Leadership::Follower { leader: None } => false,
-        }
-    }
-
-    /// Whether there is a leader, and this node had contact with a majority a moment ago. Both are needed: a node that is cut off goes on
-    /// naming the leader that it followed last.
     pub(super) fn has_leader(&self) -> bool {
-        self.knows_leader() && !self.is_cut_off()
+        has_quorum(self.store.leadership(), self.consensus.since_majority())
     }
 
     pub(super) fn is_cut_off(&self) -> bool {
@@ -101,5 +102,24 @@ fn corrected(error: &UserError, is_cut_off: bool) -> Option<UserError> {
         (ErrorCode::NoLeader, true) => Some(ProposeError::QuorumLost.user_error()),
         (ErrorCode::QuorumLost, false) => Some(ProposeError::NoLeader.user_error()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_quorum_needs_a_leader_and_contact_within_five_seconds() {
+        let leaderships = [
+            Leadership::Leader { term: 1 },
+            Leadership::Follower { leader: Some(NodeId(2)) },
+            Leadership::Follower { leader: None },
+        ];
+        let after = |millis: u64| leaderships.map(|leadership| has_quorum(leadership, Duration::from_millis(millis)));
+        assert_eq!(after(5_000), [true, true, false]);
+        assert_eq!(after(5_001), [false, false, false]);
     }
 }
