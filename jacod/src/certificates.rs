@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use jaco_certificates::Surroundings;
+use jaco_certificates::{Surroundings, nodes_to_confirm};
 use jaco_client::NodeClient;
 use jaco_controlplane::Sealing;
 use jaco_identity::Keyring;
 use jaco_ingress::{Ingress, Unseal};
 use jaco_state::{BoxFuture, Store, View};
-use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PORT, Node, NodeId, NodeStatus, RouteSpec,
-};
+use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PORT, NodeId, RouteSpec};
 
 /// A node that has not applied a challenge after this time counts as unreachable.
 pub(crate) const ROUTES_WAIT: Duration = Duration::from_secs(10);
@@ -30,9 +28,7 @@ impl Surroundings for ClusterSurroundings {
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let view = self.store.view();
-            let is_heard =
-                |node: &Node| !view.get::<NodeStatus>(&node.id.to_string()).is_none_or(NodeStatus::is_silent);
-            let others = view.list::<Node>().filter(|node| node.id != self.node && is_heard(node));
+            let others = nodes_to_confirm(&view, self.node).into_iter();
             let others = join_all(others.map(|node| async {
                 let question = jaco_proto::v1::RoutesAppliedRequest { index };
                 if let Err(error) = self.client.ask(node.id, &node.cluster_address, question, ROUTES_WAIT).await {

@@ -59,6 +59,11 @@ mod tests {
     }
 
     #[test]
+    fn the_reserve_is_a_tenth_of_the_disk_and_at_most_one_gib() {
+        assert_eq!([0, 5 << 30, 10 << 30, u64::MAX].map(reserve), [0, 512 << 20, 1 << 30, 1 << 30]);
+    }
+
+    #[test]
     fn the_error_for_a_folder_that_the_unit_keeps_closed_says_how_to_open_it() {
         let closed = advice_on(ErrorKind::ReadOnlyFilesystem, "/srv/jaco").unwrap();
         for part in ["systemctl edit jaco", "[Service]", "ReadWritePaths=/srv/jaco", "install -d -o jaco"] {

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::Sealing;
-use jaco_images::{BlobRequest, Cleanup, Cluster, Digest, Images, Login, Options, Origin, Pieces, Repository};
+use jaco_images::{
+    BlobRequest, Cleanup, Cluster, Digest, Images, Login, Options, Origin, Pieces, Repository, unless_cleanup_can_wait,
+};
 use jaco_runtime::engine::{EngineImages, Registries};
 use jaco_runtime::{DockerEngine, ImageOptions, Runtime, SpecOpener};
 use jaco_state::{BoxFuture, Clock, Store};
 use jaco_task::{LoopSpec, OnExit, Supervisor, TaskContext, Wake};
-use jaco_types::{ErrorCode, Node, NodeId, UserError};
+use jaco_types::{Node, NodeId, UserError};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -65,7 +67,7 @@ impl Cluster for Surroundings {
     fn origin<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Origin>> {
         Box::pin(async move {
             let registries = self.registries().await?;
-            if registries.has_mirror && repository.registry() == "docker.io" {
+            if registries.is_mirrored(repository.registry()) {
                 return None;
             }
             let login = self.logins.as_ref().and_then(|logins| logins.login(&repository.to_string()));
@@ -114,7 +116,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     let [_, copies, pulled, engine, cleanup, transfers] = IMAGE_TASKS;
     spawn_woken(supervisor, store, copies, &Arc::new(Arc::clone(images)), |images| Box::pin(images.make_copies()));
     spawn_woken(supervisor, store, engine, runtime, |runtime| {
-        Box::pin(async { runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(can_wait) })
+        Box::pin(async { runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(unless_cleanup_can_wait) })
     });
     // A service, as the push of a large image takes longer than a pass of a loop may.
     let of_pulled = Arc::clone(runtime);
@@ -128,7 +130,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     let of_cleanup = Arc::clone(images);
     supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_TICK), Wake::new(), move |context: TaskContext| {
         let images = Arc::clone(&of_cleanup);
-        let pass = async move { images.clean_up(Cleanup::Routine).await.map(drop).or_else(can_wait) };
+        let pass = async move { images.clean_up(Cleanup::Routine).await.map(drop).or_else(unless_cleanup_can_wait) };
         async move { context.shutdown.run_until_cancelled(pass).await.unwrap_or(Ok(())) }
     });
     let images = Arc::clone(images);
@@ -140,9 +142,4 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
             Ok::<(), UserError>(())
         }
     });
-}
-
-/// A cleanup just waits for its next pass while there is no leader or no engine, or while an image arrives. Other parts report those.
-fn can_wait(error: UserError) -> Result<(), UserError> {
-    if matches!(error.code, ErrorCode::ImagePullFailed | ErrorCode::DiskFull) { Err(error) } else { Ok(()) }
 }

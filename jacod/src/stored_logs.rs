@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use jaco_logs::{Answers, ExportSettings, LogServer, Logs, Options, Parts, Peers, Reading, Space};
+use jaco_logs::{Answers, ExportSettings, Followed, LogServer, Logs, Options, Parts, Peers, Reading, Space};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, LogOptions, StoredLogs};
 use jaco_state::{BoxFuture, Clock, Store};
@@ -95,13 +95,6 @@ pub(crate) struct OwnLogs {
     followed: std::sync::Mutex<Followed>,
 }
 
-#[derive(Default)]
-struct Followed {
-    /// `None` until the runtime knows them.
-    replicas: Option<Vec<LoggedContainer>>,
-    sandboxes: Vec<LoggedContainer>,
-}
-
 impl OwnLogs {
     pub(crate) fn new(logs: Logs) -> Arc<OwnLogs> {
         Arc::new(OwnLogs { logs, followed: Default::default() })
@@ -109,15 +102,8 @@ impl OwnLogs {
 
     pub(crate) fn follow_sandboxes(&self, containers: Vec<LoggedContainer>) {
         let mut followed = self.followed.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if followed.sandboxes != containers {
-            followed.sandboxes = containers;
-            self.pass_on(&followed);
-        }
-    }
-
-    fn pass_on(&self, followed: &Followed) {
-        if let Some(replicas) = &followed.replicas {
-            self.logs.follow([replicas.as_slice(), &followed.sandboxes].concat());
+        if let Some(all) = followed.set_sandboxes(containers) {
+            self.logs.follow(all);
         }
     }
 }
@@ -125,8 +111,7 @@ impl OwnLogs {
 impl StoredLogs for OwnLogs {
     fn follow(&self, containers: Vec<LoggedContainer>) {
         let mut followed = self.followed.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        followed.replicas = Some(containers);
-        self.pass_on(&followed);
+        self.logs.follow(followed.set_replicas(containers));
     }
 
     fn read_to_end<'a>(&'a self, container: &'a str) -> BoxFuture<'a, ()> {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use jaco_controlplane::Sealing;
-use jaco_state::{BoxFuture, Clock, Store};
-use jaco_types::{AcmeSettings, Domain};
+use jaco_state::{BoxFuture, Clock, Store, View};
+use jaco_types::{AcmeSettings, Domain, Node, NodeId, NodeStatus};
 
 use crate::acme::hook::DnsHook;
 use crate::plan::Staging;
@@ -18,6 +18,12 @@ pub trait Surroundings: Send + Sync {
 
     /// The addresses at which a CA would look for an HTTP-01 challenge. `NotFound` means that the name does not exist.
     fn resolve<'a>(&'a self, domain: &'a Domain) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
+}
+
+/// The other nodes that must serve a challenge before the CA is asked. A silent one would only hold up each order.
+pub fn nodes_to_confirm(view: &View, own: NodeId) -> Vec<&Node> {
+    let is_heard = |node: &Node| view.get::<NodeStatus>(&node.id.to_string()).is_some_and(|status| !status.is_silent());
+    view.list::<Node>().filter(|node| node.id != own && is_heard(node)).collect()
 }
 
 /// The parts that the leader needs to get certificates.
@@ -36,4 +42,23 @@ pub struct Issuer {
     pub dns_hook: Option<DnsHook>,
     /// Where new domains are tried first.
     pub staging: Staging,
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_types::NodeState;
+
+    use super::*;
+
+    #[test]
+    fn a_challenge_waits_for_the_other_nodes_that_the_leader_hears() {
+        let cluster = jaco_testkit::cluster_store(&["own", "ready", "unreachable", "down", "new"]);
+        for (id, state) in [(3, NodeState::Unreachable), (4, NodeState::Down)] {
+            let status = cluster.store.view().get::<NodeStatus>(&NodeId(id).to_string()).unwrap().clone();
+            cluster.write(|transaction| _ = transaction.put(NodeStatus { state, ..status })).unwrap();
+        }
+        cluster.write(|transaction| _ = transaction.delete::<NodeStatus>(NodeId(5).to_string())).unwrap();
+        let view = cluster.store.view();
+        assert_eq!(Vec::from_iter(nodes_to_confirm(&view, NodeId(1)).iter().map(|node| node.id)), [NodeId(2)]);
+    }
 }

@@ -90,7 +90,7 @@ mod work;
 pub use acme::hook::DnsHook;
 pub use change::Change;
 pub use dashboard_site::{dashboard_settings, end_logins};
-pub use issuer::{Issuer, Surroundings};
+pub use issuer::{Issuer, Surroundings, nodes_to_confirm};
 pub use issuer_loop::ISSUER;
 pub use plan::{LETS_ENCRYPT, Staging};
 pub use settings::{check_setting, settings_of};

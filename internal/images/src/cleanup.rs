@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use jaco_state::View;
-use jaco_types::{DeploymentRevision, PushedImage, Stored, UserError};
+use jaco_types::{DeploymentRevision, ErrorCode, PushedImage, Stored, UserError};
 
 use crate::copies::Tree;
 use crate::digest::Digest;
@@ -28,6 +28,15 @@ pub enum Cleanup {
     Prune,
     /// The same with `--dry-run`: nothing goes.
     Preview,
+}
+
+/// Drops the error of a routine cleanup that can wait for its next pass: while there is no leader or no engine, or while an image
+/// arrives. Other parts report those.
+///
+/// # Errors
+/// The same error, if it is `image_pull_failed` or `disk_full`.
+pub fn unless_cleanup_can_wait(error: UserError) -> Result<(), UserError> {
+    if matches!(error.code, ErrorCode::ImagePullFailed | ErrorCode::DiskFull) { Err(error) } else { Ok(()) }
 }
 
 /// What a cleanup has deleted, or would.
@@ -154,5 +163,20 @@ impl Sweep {
         }
         disk.forget_stand_ins(&deleted)?;
         Ok(freed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_routine_cleanup_reports_only_faults_of_images_and_of_the_disk() {
+        for code in [ErrorCode::ImagePullFailed, ErrorCode::DiskFull] {
+            assert_eq!(unless_cleanup_can_wait(UserError::new(code, "failed")).unwrap_err().code, code);
+        }
+        for code in [ErrorCode::NoLeader, ErrorCode::QuorumLost, ErrorCode::DockerError, ErrorCode::Conflict] {
+            unless_cleanup_can_wait(UserError::new(code, "failed")).unwrap();
+        }
     }
 }

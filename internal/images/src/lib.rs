@@ -30,7 +30,7 @@ mod transfer;
 mod upload;
 
 pub use backup::{Exported, restore_blobs};
-pub use cleanup::{Cleanup, Freed};
+pub use cleanup::{Cleanup, Freed, unless_cleanup_can_wait};
 pub use cluster::{BlobRequest, Cluster, Pieces};
 pub use digest::Digest;
 pub use error::ImageError;

@@ -22,6 +22,7 @@ mod copies;
 mod disk;
 mod error;
 mod export;
+mod followed;
 mod gaps;
 mod node_search;
 mod part;
@@ -46,6 +47,7 @@ use tokio::sync::{Mutex, Semaphore, watch};
 
 pub use disk::{Options, Space};
 pub use export::{ExportFailure, ExportSettings, LogServer, Receiver};
+pub use followed::Followed;
 pub use purge::check_purge;
 pub use record::Subject;
 pub use search::Search;

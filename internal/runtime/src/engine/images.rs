@@ -64,6 +64,11 @@ pub struct Registries {
 }
 
 impl Registries {
+    /// Whether the engine asks a mirror in place of this registry. The image store must then not ask the registry either.
+    pub fn is_mirrored(&self, registry: &str) -> bool {
+        self.has_mirror && registry == "docker.io"
+    }
+
     /// Whether a registry needs no TLS. A name that only resolves into an insecure range does not count.
     pub fn is_insecure(&self, registry: &str) -> bool {
         let host =
@@ -105,6 +110,14 @@ pub trait EngineImages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mirror_stands_in_for_docker_hub_only() {
+        let with_mirror = Registries { has_mirror: true, ..Default::default() };
+        assert!(with_mirror.is_mirrored("docker.io"));
+        assert!(!with_mirror.is_mirrored("r.test"));
+        assert!(!Registries::default().is_mirrored("docker.io"));
+    }
 
     #[test]
     fn only_listed_hosts_and_addresses_in_listed_ranges_need_no_tls() {
