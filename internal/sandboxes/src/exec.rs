@@ -133,14 +133,10 @@ impl Exec {
         Err(error.into())
     }
 
-    /// The kernel gives no reason for a kill, and this is the usual one.
     async fn explain_kill(&self, has_terminal: bool) {
         let line_end = if has_terminal { "\r\n" } else { "\n" };
         let Some(settings) = records::settings_of(&self.sandboxes.parts.store.view(), &self.sandbox) else { return };
-        let text = format!(
-            "The command was killed. That happens when the processes and files of the sandbox take more than its {} MiB of memory.{line_end}",
-            settings.memory_bytes >> 20
-        );
+        let text = reason_for_kill(settings.memory_bytes) + line_end;
         self.send(Event::Stderr(text.into())).await;
     }
 
@@ -211,6 +207,12 @@ impl Exec {
     }
 }
 
+/// The kernel gives no reason for a kill, and this is the usual one. It must fit a line of 80 columns: it travels as the command's
+/// standard error, which a client never wraps.
+fn reason_for_kill(memory_bytes: u64) -> String {
+    format!("The command was killed: processes and files may have filled {} MiB of memory.", memory_bytes >> 20)
+}
+
 /// The user knows nothing of the draft, whose name ends the path in the agent's words.
 fn copy_failed(error: AgentError) -> UserError {
     let AgentError::Failed(failure) = &error else { return error.into() };
@@ -256,4 +258,18 @@ async fn is_directory(agent: &mut Agent, path: &str) -> Result<bool, AgentError>
 
 async fn in_time(call: impl Future<Output = Result<Reply, AgentError>>) -> Result<Reply, AgentError> {
     timeout(START_LIMIT, call).await.map_err(std::io::Error::from)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_for_a_kill_is_one_line_that_fits_80_columns() {
+        for mebibytes in [64, 512, 65_536] {
+            let text = reason_for_kill(mebibytes << 20);
+            assert!(text.len() <= 80 && !text.contains('\n'), "{text}");
+            assert!(text.contains(&format!(" {mebibytes} MiB of memory")), "{text}");
+        }
+    }
 }
