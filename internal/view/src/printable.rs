@@ -14,7 +14,7 @@ pub trait Printable: Serialize {
     fn table(&self) -> String;
 
     /// The text for a terminal: by default that for a pipe, wrapped. A view with tables fits those and wraps the rest itself, and one with
-    /// the user's own text leaves that as it is. Only cells of tables may be cut: users copy commands, tokens and fingerprints.
+    /// the user's own text leaves that as it is. Nothing may be cut: users copy names, commands, tokens and fingerprints.
     fn on_screen(&self, screen: &Screen) -> String {
         screen.wrap(&self.table())
     }
@@ -25,7 +25,7 @@ pub trait Printable: Serialize {
 
 /// A result whose text is one table.
 pub trait Tabular: Serialize {
-    /// Whether a terminal gets the cells of the last column wrapped, and not cut.
+    /// Whether a terminal gets the cells of the last column wrapped in that column, and not below their rows.
     const WRAPS_LAST_COLUMN: bool = false;
 
     fn layout(&self) -> Table;

@@ -1,19 +1,31 @@
 //! Formats plain tables: a header line, and columns that are separated by blanks.
 //!
-//! There are no borders and no trailing blanks. In a pipe a table is as wide as it needs to be;
-//! on a terminal its cells are cut until it fits, or its last column is wrapped.
+//! There are no borders and no trailing blanks. No cell is ever cut, as users copy names, domains and addresses. In a pipe a table is as
+//! wide as it needs to be. On a terminal, a column for which there is no room is left out, and its cells stand below their rows:
+//!
+//! ```text
+//! DOMAIN            SERVICE  PORT
+//! shop.example.org  web      8080
+//!   hosts: node-1.example.org,node-2.example.org
+//! ```
 
-use console::{measure_text_width, truncate_str};
+use console::measure_text_width;
 
 use crate::screen::{Screen, Tone};
 use crate::text::one_line;
-use crate::wrap::wrap;
+use crate::wrap::{wrap, wrap_with_indent};
 
 /// Blanks between two columns in a pipe.
 const GAP: usize = 3;
 
 /// Blanks between two columns on a terminal, which has little room.
 const NARROW_GAP: usize = 2;
+
+/// Blanks before the cells that stand below their row.
+const INDENT: usize = 2;
+
+/// The cell for no value.
+const DASH: &str = "-";
 
 /// A table that is being filled.
 #[derive(Debug)]
@@ -43,44 +55,44 @@ impl Table {
         self.lines().map(|cells| line(cells.iter().map(|cell| (cell.clone(), None)), &widths, GAP, None)).collect()
     }
 
-    /// The text for a terminal: bold headings, coloured states, and no line longer than the screen is wide.
+    /// The text for a terminal, with bold headings and coloured states. A line is wider than the screen only if one word in it is.
     pub fn fit(&self, screen: &Screen) -> String {
-        self.painted(&self.fit_widths(&self.widths(), screen), screen)
+        self.painted(&fitted(&self.widths(), screen.columns), screen)
     }
 
-    /// The same for a table whose last column must be read whole: a long cell there goes on in the next lines.
+    /// The same for a table whose last column has sentences: a long cell there goes on in the next lines.
     pub fn fit_and_wrap(&self, screen: &Screen) -> String {
-        let mut wanted = self.widths();
-        let whole = wanted.pop();
-        wanted.extend(self.headings.last().map(|heading| measure_text_width(heading)));
-        let mut widths = self.fit_widths(&wanted, screen);
-        widths.pop();
-        widths.extend(whole);
-        wrap(&self.painted(&widths, screen), screen.columns)
+        let widths = self.widths();
+        let mut least = widths.clone();
+        least.pop();
+        least.extend(self.headings.last().map(|heading| measure_text_width(heading)));
+        if fitted(&least, screen.columns).contains(&None) {
+            return self.fit(screen);
+        }
+        wrap(&self.painted(&Vec::from_iter(widths.into_iter().map(Some)), screen), screen.columns)
     }
 
-    fn fit_widths(&self, wanted: &[usize], screen: &Screen) -> Vec<usize> {
-        let gaps = NARROW_GAP * self.headings.len().saturating_sub(1);
-        fitted(wanted, screen.columns.saturating_sub(gaps))
-    }
-
-    /// The lines for a terminal, with the cells cut to these widths.
-    fn painted(&self, widths: &[usize], screen: &Screen) -> String {
-        let tones = |row: usize, column: usize, cell: &str| {
-            let is_state =
-                self.headings.get(column).is_some_and(|heading| matches!(heading.as_str(), "STATE" | "STATUS"));
-            match row {
-                0 => Some(Tone::Heading),
-                _ if is_state => Tone::of_state(cell),
-                _ => None,
+    /// The lines for a terminal. The cells of a column without a width stand below their rows.
+    fn painted(&self, widths: &[Option<usize>], screen: &Screen) -> String {
+        let kept_widths = Vec::from_iter(widths.iter().flatten().copied());
+        let mut text = String::new();
+        for (row, cells) in self.lines().enumerate() {
+            let is_header = row == 0;
+            let mut kept = Vec::new();
+            let mut below = Vec::new();
+            for ((heading, cell), width) in self.headings.iter().zip(cells).zip(widths) {
+                let tone = if is_header { Some(Tone::Heading) } else { tone_of(heading, cell) };
+                let has_value = !is_header && !cell.is_empty() && cell != DASH;
+                if width.is_some() {
+                    kept.push((cell.clone(), tone));
+                } else if has_value {
+                    below.push(labelled(heading, cell, screen));
+                }
             }
-        };
-        let line = |(row, cells): (usize, &Vec<String>)| {
-            let cells = cells.iter().zip(widths).enumerate();
-            let cells = cells.map(|(column, (cell, width))| (clipped(cell, *width), tones(row, column, cell)));
-            line(cells, widths, NARROW_GAP, Some(screen))
-        };
-        self.lines().enumerate().map(line).collect()
+            text += &line(kept.into_iter(), &kept_widths, NARROW_GAP, Some(screen));
+            text += &lines_below(&below, screen.columns);
+        }
+        text
     }
 
     fn lines(&self) -> impl Iterator<Item = &Vec<String>> {
@@ -120,37 +132,55 @@ fn line(
     line
 }
 
-/// Column widths that fit into `room`. The widest column shrinks first; of equal ones the last. The first column has
-/// the names of the rows, so it may stay one and a half times as wide as the others.
-fn fitted(wanted: &[usize], room: usize) -> Vec<usize> {
-    let mut widths: Vec<usize> = wanted.iter().map(|width| (*width).min(room)).collect();
-    for _ in room..widths.iter().sum() {
-        let weight = |column: usize, width: usize| width * if column == 0 { 2 } else { 3 };
-        let widest = widths.iter_mut().enumerate().max_by_key(|(column, width)| weight(*column, **width));
-        if let Some((_, widest)) = widest.filter(|(_, width)| **width > 1) {
-            *widest -= 1;
+fn tone_of(heading: &str, cell: &str) -> Option<Tone> {
+    if matches!(heading, "STATE" | "STATUS") { Tone::of_state(cell) } else { None }
+}
+
+/// The widths of the columns that fit into `room`, from left to right, and `None` for the others. The first column always stays, as it
+/// names the rows.
+fn fitted(wanted: &[usize], room: usize) -> Vec<Option<usize>> {
+    let mut widths = Vec::new();
+    let mut begin = 0;
+    for width in wanted {
+        if !widths.is_empty() && begin + width > room {
+            widths.push(None);
+            continue;
         }
+        widths.push(Some(*width));
+        begin += width + NARROW_GAP;
     }
     widths
 }
 
-/// A cell cut to a width. Sentences lose their end. Names lose their middle, as they often
-/// differ only at the end: `-web-10`, `:1.27`.
-fn clipped(cell: &str, width: usize) -> String {
-    if measure_text_width(cell) <= width || cell.contains(' ') {
-        return truncate_str(cell, width, "…").into_owned();
+/// A cell after the name of its column. A list that is too long for a line gets blanks after its commas, so that it can break there.
+fn labelled(heading: &str, cell: &str, screen: &Screen) -> String {
+    let label = heading.to_lowercase().replace('_', " ") + ": ";
+    let is_too_long = INDENT + label.len() + measure_text_width(cell) > screen.columns;
+    let text = if is_too_long && !cell.contains(' ') { cell.replace(',', ", ") } else { cell.to_owned() };
+    match tone_of(heading, cell) {
+        Some(tone) => label + &screen.paint(tone, &text),
+        None => label + &text,
     }
-    let room = width.saturating_sub(1) / 2;
-    let begins = cell.char_indices().map(|(begin, _)| begin);
-    let tail = begins.filter_map(|begin| cell.get(begin..)).find(|tail| measure_text_width(tail) <= room);
-    let tail = tail.unwrap_or_default();
-    let head = truncate_str(cell, width.saturating_sub(1 + measure_text_width(tail)), "");
-    format!("{head}…{tail}")
+}
+
+/// The labelled cells of one row, with as many on each line as fit.
+fn lines_below(cells: &[String], room: usize) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for cell in cells {
+        match lines.last_mut() {
+            Some(last) if measure_text_width(last) + NARROW_GAP + measure_text_width(cell) <= room => {
+                last.push_str(&" ".repeat(NARROW_GAP));
+                last.push_str(cell);
+            }
+            Some(_) | None => lines.push(" ".repeat(INDENT) + cell),
+        }
+    }
+    lines.iter().map(|line| wrap_with_indent(line, 2 * INDENT, room) + "\n").collect()
 }
 
 /// The cell for a value, or `-` if there is none.
 pub fn or_dash<T: ToString>(value: Option<T>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+    value.map_or_else(|| DASH.to_owned(), |value| value.to_string())
 }
 
 #[cfg(test)]
@@ -178,20 +208,38 @@ mod tests {
     }
 
     #[test]
-    fn on_a_terminal_names_keep_their_ends_and_sentences_their_begin() {
-        let mut table = Table::new(&["NAME", "STATE", "REASON"]);
-        table.row(["a-very-long-project-name-web-10".into(), "RUNNING".into(), "it has ended again and again".into()]);
-        table.row(["b".into(), "FAILED".into(), "größer".into()]);
-        let text = table.fit(&Screen::plain(40, 24));
-        assert_eq!(
-            text,
-            "NAME                STATE    REASON\na-very-lo…e-web-10  RUNNING  it has end…\nb                   FAILED   größer\n"
-        );
-        assert!(table.fit(&Screen::plain(200, 24)).contains("a-very-long-project-name-web-10"));
-        // Narrower than any table: nothing to read, and nothing that fails.
-        for columns in 0..12 {
-            table.fit(&Screen::plain(columns, 1));
+    fn on_a_terminal_a_column_without_room_stands_below_its_rows() {
+        let mut table = Table::new(&["NAME", "LAST_ERROR", "STATE", "IMAGE", "PORTS"]);
+        let row =
+            ["a-very-long-project-name-web-10", "it has ended again and again and again", "FAILED", "web:1", "80"];
+        table.row(row.map(str::to_owned));
+        table.row(["größer", "-", "RUNNING", "", "-"].map(str::to_owned));
+        let expected = "\
+NAME                             STATE
+a-very-long-project-name-web-10  FAILED
+  last error: it has ended again and
+    again and again
+  image: web:1  ports: 80
+größer                           RUNNING
+";
+        assert_eq!(table.fit(&Screen::plain(40, 24)), expected);
+        assert_eq!(table.fit(&Screen::plain(200, 24)).lines().count(), 3);
+        for columns in 0..40 {
+            let screen = Screen::plain(columns, 1);
+            for text in [table.fit(&screen), table.fit_and_wrap(&screen)] {
+                assert!(row.iter().flat_map(|cell| cell.split(' ')).all(|word| text.contains(word)), "{text}");
+            }
         }
+    }
+
+    #[test]
+    fn a_list_that_is_too_long_for_a_line_breaks_between_its_names() {
+        let mut table = Table::new(&["NAME", "HOSTS"]);
+        table.row(["web".into(), "node-1.example,node-2.example,node-3.example".into()]);
+        assert_eq!(
+            table.fit(&Screen::plain(40, 24)),
+            "NAME\nweb\n  hosts: node-1.example, node-2.example,\n    node-3.example\n"
+        );
     }
 
     #[test]
@@ -212,5 +260,6 @@ mod tests {
         table.row(["FAILED".into(), "FAILED".into()]);
         let screen = Screen { colours: true, ..Screen::plain(80, 24) };
         assert_eq!(table.fit(&screen), "\x1b[1mNAME\x1b[0m    \x1b[1mSTATE\x1b[0m\nFAILED  \x1b[31mFAILED\x1b[0m\n");
+        assert!(table.fit(&Screen { columns: 13, ..screen }).contains("\x1b[31mFAILED\x1b[0m"));
     }
 }

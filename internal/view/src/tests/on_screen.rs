@@ -60,13 +60,17 @@ fn long_names_and_many_rows_fit_every_width_and_reasons_stay_whole() {
     for columns in [80, 120] {
         let text = view.on_screen(&Screen::plain(columns, 24));
         assert!(text.lines().all(|line| console::measure_text_width(line) <= columns), "{text}");
-        let rows: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("REPLICA ")).skip(1).take(4).collect();
+        assert!(!text.contains('…'), "{text}");
+        let rows = Vec::from_iter(text.lines().filter(|line| line.starts_with("storefront-production-web-")));
+        assert_eq!(rows.len(), 40, "{text}");
         for (row, (end, state)) in
             rows.iter().zip([("-web-39", "FAILED"), ("-web-0", "RUNNING"), ("-web-1", "RUNNING")])
         {
             let name = row.split_whitespace().next().unwrap();
-            assert!(name.ends_with(end) && row.contains(state) && row.contains("2.17"), "{row}");
+            assert!(name.ends_with(end) && row.contains(state), "{row}");
+            assert!(row.contains("node-1.eu-central.example.org"), "{row}");
         }
+        assert_eq!(text.matches("storefront-web:2026.12.17").count(), 40, "{text}");
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         for whole in [
             "backup PENDING 0/2",
@@ -85,6 +89,23 @@ fn long_names_and_many_rows_fit_every_width_and_reasons_stay_whole() {
     }
     let json = object(&view);
     assert_eq!(json["replicas"][10]["id"], "storefront-production-web-10", "JSON has the order of names alone");
+}
+
+#[test]
+fn domains_and_host_names_stay_whole_at_80_columns() {
+    let route = v1::Route {
+        domain: "storefront.staging.example.org".into(),
+        hosts: vec!["node-1.eu-central.example.org".into(), "node-2.eu-central.example.org".into()],
+        ..fixtures::route()
+    };
+    let view = status::Status::try_from(v1::StatusResponse { routes: vec![route], ..Default::default() }).unwrap();
+    let expected = "\
+Routes:
+DOMAIN                          PATH  DEPLOYMENT  SERVICE  PORT  TLS
+storefront.staging.example.org  /     shop        web      8080  OFF
+  hosts: node-1.eu-central.example.org,node-2.eu-central.example.org
+";
+    assert_eq!(view.on_screen(&Screen::plain(80, 24)), expected);
 }
 
 #[test]
