@@ -181,3 +181,14 @@ fn commands_and_secrets_are_whole_on_the_narrowest_terminal() {
     assert!(issued.on_screen(&screen).contains(&secret));
     assert!(join.on_screen(&screen).contains(&format!("--token={secret}\n")));
 }
+
+#[test]
+fn a_containers_id_is_whole_and_fits_80_columns() {
+    let id = "0123456789abcdef".repeat(4);
+    let view =
+        replica_detail::Detail::try_from(v1::Replica { container_id: Some(id.clone()), ..replica("shop-web-0") });
+    let view = view.unwrap();
+    let text = view.on_screen(&Screen::plain(80, 24));
+    assert!(text.contains(&format!("\nContainer:\n{:16}{id}\n", "")), "{text}");
+    assert!(view.table().contains(&format!("\nContainer:       {id}\n")), "a script gets one line");
+}
