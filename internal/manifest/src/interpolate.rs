@@ -35,6 +35,8 @@ pub struct Interpolator {
     pub(crate) used: BTreeSet<String>,
     /// Whether it is an error that the source of a mount begins with an unset variable.
     pub(crate) guards_mounts: bool,
+    /// The file in which messages advise to set a variable.
+    pub(crate) advised_file: String,
     /// Unset variables that have their warning already.
     warned: BTreeSet<String>,
     /// Mistakes found so far; only the first [`MAX_PROBLEMS`] are reported.
@@ -48,6 +50,7 @@ impl Default for Interpolator {
             implicit: Variables::new(),
             used: BTreeSet::new(),
             guards_mounts: false,
+            advised_file: ".env".to_owned(),
             warned: BTreeSet::new(),
             mistakes: 0,
             bytes_left: EXPANSION_BYTES,
@@ -70,7 +73,7 @@ impl Interpolator {
                 match self.expand(&scalar.text, variables, path) {
                     Ok(expanded) => {
                         if self.guards_mounts
-                            && let Some(error) = unset_source(&scalar.text, &expanded, path)
+                            && let Some(error) = unset_source(&scalar.text, &expanded, path, &self.advised_file)
                         {
                             diagnostics.push(error.at(&node.at).field(dotted(path)));
                             return;
@@ -122,9 +125,10 @@ impl Interpolator {
         for name in &expanded.unset {
             if self.warned.len() < MAX_PROBLEMS && self.warned.insert(name.clone()) {
                 let message = format!(
-                    "the variable {} is not set and becomes the empty string; set it in `.env`, write a default \
+                    "the variable {} is not set and becomes the empty string; set it in {}, write a default \
                      (`${{{name}:-value}}`), or `$${name}` if a shell in the container is to read it",
-                    quote(name)
+                    quote(name),
+                    quote(&self.advised_file)
                 );
                 let mut diagnostic = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
                 diagnostic.details.insert("variable".to_owned(), name.clone());
@@ -135,7 +139,7 @@ impl Interpolator {
 }
 
 /// The error for `${DATA}/etc:/config` without `DATA`, which would mount the node's `/etc`.
-fn unset_source(text: &str, expanded: &Expanded, path: &[String]) -> Option<Diagnostic> {
+fn unset_source(text: &str, expanded: &Expanded, path: &[String], advised_file: &str) -> Option<Diagnostic> {
     let keys: Vec<&str> = path.iter().map(String::as_str).collect();
     let (["services", service, "volumes", _] | ["services", service, "volumes", _, "source"]) = keys.as_slice() else {
         return None;
@@ -144,9 +148,10 @@ fn unset_source(text: &str, expanded: &Expanded, path: &[String]) -> Option<Diag
         |name: &&String| [format!("${{{name}}}/"), format!("${name}/")].iter().any(|start| text.starts_with(start));
     let name = expanded.unset.iter().find(begins_with)?;
     let message = format!(
-        "the variable {} is not set, so another path of the node would be mounted; set it in `.env`, or write `${{{name}:-}}` if \
+        "the variable {} is not set, so another path of the node would be mounted; set it in {}, or write `${{{name}:-}}` if \
          it may be empty",
-        quote(name)
+        quote(name),
+        quote(advised_file)
     );
     let mut error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).service(*service);
     error.details.insert("variable".to_owned(), name.clone());

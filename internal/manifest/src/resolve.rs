@@ -62,7 +62,7 @@ pub fn resolve(jaco_yaml: &str, compose_yaml: &str, names: &SourceNames, options
 }
 
 /// Reads a project and checks it. `apply` does this before it sends the texts; `validate` does nothing else. Checking goes on after a
-/// problem, so that all problems are reported at once.
+/// problem, so that all problems are reported at once, except those that may follow from a file that cannot be read.
 pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> Checked {
     match source::read(files, request) {
         Ok(mut project) => {

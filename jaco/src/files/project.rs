@@ -38,7 +38,8 @@ pub struct Project {
 
 /// Finds the files that the command line refers to, and tells `jaco.yaml` from compose files. Nothing else is checked here.
 ///
-/// Errors: `validation_failed` when there is nothing to read, for other kinds of files, and for the files of two deployments.
+/// Errors: `validation_failed` when there is nothing to read, for other kinds of files, and for the files of two deployments. With
+/// `-p`, also the first error of a `jaco.yaml` that cannot be parsed.
 pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Project, UserError> {
     let mut folder = None;
     let mut jaco = None;
@@ -84,7 +85,12 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
     };
     let mut files = Source::default();
     if let Some(name) = &selection.project_name {
-        let text = files.read(&path).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+        let bytes = files.read(&path).ok();
+        let problems = bytes.as_ref().and_then(|bytes| load(&path, bytes, Budget::default()).err());
+        if let Some(problem) = problems.iter().flatten().next() {
+            return Err(problem.to_user_error());
+        }
+        let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
         let renamed = text.and_then(|text| super::second_name::renamed(&text, name));
         let refusal = || wrong(&format!("-p needs a line such as `deployment: shop` in {}", quote(&path)), &path);
         files = Source::with_file(&path, renamed.ok_or_else(refusal)?);

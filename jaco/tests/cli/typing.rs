@@ -23,8 +23,8 @@ fn folder(files: &[(&str, &str)]) -> (tempfile::TempDir, std::path::PathBuf) {
 /// Wrong command lines, each with its exit code and with parts of its error message.
 ///
 /// The folder has `compose.yml`, `blog/compose.yml`, `blog/jaco.yaml`, `empty/`, `pod.yml`,
-/// `wrong/jaco.yaml` (a compose file), `named.yml` with an invalid name, and `broken.yml`. The
-/// deployment `shop` with the service `web` runs.
+/// `wrong/jaco.yaml` (a compose file), `twice/jaco.yaml` with a key twice, `named.yml` with an invalid
+/// name, and `broken.yml`. The deployment `shop` with the service `web` runs.
 const MISTAKES: &[(&str, i32, &[&str])] = &[
     ("", 2, &["a command is missing", "jaco help"]),
     ("frobnicate", 2, &["`jaco frobnicate` is no command", "jaco help"]),
@@ -70,6 +70,8 @@ const MISTAKES: &[(&str, i32, &[&str])] = &[
     ("apply -f https://example.org/compose.yml", 3, &["download it first"]),
     ("apply broken.yml", 3, &["broken.yml:3"]),
     ("apply compose.yml --compose nope.yml", 3, &["nope.yml"]),
+    ("apply twice", 3, &["jaco.yaml:2:1", "is already there"]),
+    ("apply twice -p second", 3, &["jaco.yaml:2:1", "is already there"]),
     ("apply named.yml", 3, &["named.yml:1:7", "`name` cannot name the deployment"]),
 ];
 
@@ -83,6 +85,7 @@ fn each_mistake_gets_a_one_line_error_that_says_what_to_do() {
         ("pod.yml", "apiVersion: v1\nkind: Pod\n---\napiVersion: v1\nkind: Pod\n"),
         ("wrong/jaco.yaml", COMPOSE),
         ("wrong/other.yaml", "deployment: other\n"),
+        ("twice/jaco.yaml", "deployment: twice\ndeployment: twice\n"),
         ("broken.yml", "services:\n  web: [\n"),
         ("named.yml", "name: a b\nservices: {web: {image: web:1}}\n"),
     ]);

@@ -31,6 +31,8 @@ pub(super) struct ProjectReader<'a> {
     pub(super) interpolator: Interpolator,
     /// For a preview: the original's files of variables.
     pub(super) withheld: Option<BTreeSet<String>>,
+    /// Whether a compose file could not be read, which was reported. Any service or key may then be missing for that reason alone.
+    pub(super) is_incomplete: bool,
     files_left: usize,
     /// The diagnostics of [`Self::push_once`].
     reported: HashSet<String>,
@@ -59,6 +61,7 @@ impl<'a> ProjectReader<'a> {
             diagnostics: Diagnostics::default(),
             interpolator,
             withheld: None,
+            is_incomplete: false,
             files_left: FILES,
             reported: HashSet::new(),
             values_left: Budget::default().nodes,

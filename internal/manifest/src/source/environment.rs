@@ -150,6 +150,7 @@ fn fold(
     let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
     let mut folded = Folded::default();
     let mut copied = 0;
+    let mut lacks_file = false;
     for reference in references(reader, &entry.value, &field) {
         if reader.is_exhausted() {
             return copied;
@@ -161,7 +162,14 @@ fn fold(
             continue;
         }
         let read = || reader.read(&path, "file of variables", Some((&reference.at, &field)));
-        let Some(text) = cache.entry(paths::normal(&path)).or_insert_with(read) else { continue };
+        let Some(text) = cache.entry(paths::normal(&path)).or_insert_with(read) else {
+            lacks_file = true;
+            continue;
+        };
+        // Its values may refer to those of the file that is missing.
+        if lacks_file {
+            continue;
+        }
         let outer = |name: &str| variables.get(name).cloned().or_else(|| text_of(explicit.get(name)));
         let values = parse(reader, (&path, text, reference.format), &outer, &|name| text_of(folded.get(name)))
             .unwrap_or_default();

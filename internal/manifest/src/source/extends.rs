@@ -91,9 +91,17 @@ impl Resolver<'_, '_> {
         }
         let base_file = match &reference.file {
             None => file.clone(),
-            Some(path) => self.open(file, path, &reference.at, &field)?,
+            Some(path) => {
+                let opened = self.open(file, path, &reference.at, &field);
+                self.reader.is_incomplete |= opened.is_none();
+                opened?
+            }
         };
         if base_file.services.get(&reference.service).is_none() {
+            let may_be_in_unread_include = reference.file.is_none() && self.reader.is_incomplete;
+            if may_be_in_unread_include {
+                return None;
+            }
             let path = &base_file.location.path;
             let message = format!("there is no service {} in {path}", quote(&reference.service));
             self.reader.error(&reference.at, &field, message);

@@ -38,7 +38,10 @@ pub(super) fn merged(
     let mut result: Option<Node> = None;
     let mut untouched = None;
     for location in locations {
-        let Some((mut document, text)) = reader.document(location, variables, at) else { continue };
+        let Some((mut document, text)) = reader.document(location, variables, at) else {
+            reader.is_incomplete = true;
+            continue;
+        };
         if locations.len() == 1 {
             untouched = yaml::load(&location.path, &text, Budget::default()).ok().map(|tree| (text, tree));
         }
@@ -73,8 +76,9 @@ fn apply(
     for (index, item) in items.iter().enumerate() {
         let field = format!("include[{index}]");
         let Some(reference) = reference(reader, item, &field) else { continue };
-        if let Some(included) = load(reader, location, &reference, variables, (chain, &field)) {
-            import(reader, document, included, &reference, &field);
+        match load(reader, location, &reference, variables, (chain, &field)) {
+            Some(included) => import(reader, document, included, &reference, &field),
+            None => reader.is_incomplete = true,
         }
     }
 }
@@ -163,7 +167,7 @@ fn load(
         reader.error(&reference.at, field, format!("more than {CHAIN} files include each other in a chain"));
         return None;
     }
-    let variables = included_variables(reader, from, reference, &base, variables);
+    let variables = included_variables(reader, from, reference, &base, variables)?;
     let depth = chain.len();
     chain.extend(locations.iter().map(|location| paths::normal(&location.path)));
     let included = merged(reader, &locations, &variables, chain, Some((&reference.at, field)));
@@ -174,14 +178,14 @@ fn load(
 }
 
 /// The variables for an included project. Those of the including project win over those of the reference's `env_file`, or else of the
-/// `.env` in the included project's directory.
+/// `.env` in the included project's directory. `None` if one of these files cannot be read.
 fn included_variables(
     reader: &mut ProjectReader<'_>,
     from: &Location,
     reference: &Reference,
     base: &str,
     variables: &Variables,
-) -> Variables {
+) -> Option<Variables> {
     let files: Vec<String> = match &reference.env_files {
         Some(files) => files.iter().map(|file| reader.real_path(&from.base, file)).collect(),
         None => {
@@ -195,12 +199,10 @@ fn included_variables(
     for file in files {
         let Some(file) = reader.variables_file(&file) else { continue };
         let outer = |name: &str| variables.get(name).cloned();
-        if let Some(read) = environment::read_variables(reader, &file, Some(&reference.at), &outer) {
-            result.extend(read);
-        }
+        result.extend(environment::read_variables(reader, &file, Some(&reference.at), &outer)?);
     }
     result.extend(variables.iter().map(|(name, value)| (name.clone(), value.clone())));
-    result
+    Some(result)
 }
 
 /// Adds the included resources. Two different resources with the same name are an error.

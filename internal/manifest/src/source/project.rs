@@ -49,7 +49,8 @@ pub struct Project {
 }
 
 /// The diagnostics of a failed reading, and the parts of the project that could still be read: they are checked, too, so that all
-/// problems are reported at once.
+/// problems are reported at once. The compose tree is left out if a file that it depends on could not be read: its check would report
+/// what only follows from that.
 pub(crate) struct Failure {
     pub(crate) diagnostics: Diagnostics,
     /// Path and text.
@@ -71,7 +72,13 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
     reader.withheld = request.is_preview.then(BTreeSet::new);
     let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
     let jaco_tree = jaco.as_ref().map(|(_, node)| node);
-    let (found, mut variables) = files_and_variables(&mut reader, jaco_tree, request);
+    // `jaco.yaml` names the file of variables and may stand in for a compose file, and the variables may choose the compose files.
+    let lacks_jaco = request.jaco_path.is_some() && jaco.is_none();
+    let found = if lacks_jaco { None } else { files_and_variables(&mut reader, jaco_tree, request) };
+    let Some((found, mut variables)) = found else {
+        let jaco_yaml = jaco.map(|(text, _)| (jaco_path, text));
+        return Err(Box::new(Failure { diagnostics: reader.diagnostics, jaco_yaml, compose: None }));
+    };
     let locations: Vec<Location> = found.into_iter().map(|path| Location { path, base: String::new() }).collect();
     let mut chain = locations.iter().map(|location| paths::normal(&location.path)).collect();
     let mut merged = merged(&mut reader, &locations, &variables, &mut chain, None);
@@ -83,7 +90,8 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
             .iter_mut()
             .for_each(|merged| sandboxes::add_services(&mut reader, &mut merged.tree, templates, &variables));
     }
-    let finished = merged.and_then(|merged| finish(&mut reader, merged, &mut variables, jaco_tree, request));
+    let complete = if reader.is_incomplete { None } else { merged };
+    let finished = complete.and_then(|merged| finish(&mut reader, merged, &mut variables, jaco_tree, request));
     let (compose, compose_yaml) = finished.unzip();
     let jaco_yaml = jaco.map(|(text, _)| text);
     match compose {
@@ -124,35 +132,36 @@ fn read_jaco(reader: &mut ProjectReader<'_>, path: &str) -> Option<(String, Node
 }
 
 /// The paths of the compose files, and the variables. Each may name the other: `.env` lies beside the files, and has `COMPOSE_FILE`.
+/// `None` if a file of variables cannot be read, or `COMPOSE_FILE` names a missing file; that was reported.
 fn files_and_variables(
     reader: &mut ProjectReader<'_>,
     jaco: Option<&Node>,
     request: &ProjectRequest,
-) -> (Vec<String>, Variables) {
+) -> Option<(Vec<String>, Variables)> {
     let first = request.compose.first().or(request.jaco_path.as_ref());
     let directory = paths::directory(first.map_or("", String::as_str));
     reader.enter(directory, request);
-    let mut variables = variables::collect(reader, jaco, request);
+    let mut variables = variables::collect(reader, jaco, request)?;
     if !request.compose.is_empty() {
-        return (request.compose.clone(), variables);
+        return Some((request.compose.clone(), variables));
     }
     let named = if request.reading == Reading::Compose { variables::compose_files(&variables) } else { Vec::new() };
     let named: Vec<String> = named.into_iter().map(|path| paths::join(directory, &path)).collect();
     if let Some(missing) = named.iter().find(|path| !reader.files.exists(path)) {
         let message = format!("COMPOSE_FILE names {}, which does not exist; `:` separates its paths", quote(missing));
         reader.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));
-        return (Vec::new(), variables);
+        return None;
     }
     let Some(own_directory) = named.first().map(|first| paths::directory(first)) else {
-        return (discover(reader, jaco, request), variables);
+        return Some((discover(reader, jaco, request), variables));
     };
     if paths::normal(own_directory) != paths::normal(directory) {
         reader.enter(own_directory, request);
         let outer = std::mem::take(&mut variables);
-        variables = variables::collect(reader, jaco, request);
+        variables = variables::collect(reader, jaco, request)?;
         variables.extend(outer);
     }
-    (named, variables)
+    Some((named, variables))
 }
 
 /// The compose files with default names. A project of sandboxes needs none.

@@ -3,6 +3,7 @@ mod extends;
 mod include;
 mod projects;
 mod received;
+mod unreadable;
 
 use super::*;
 use crate::yaml::{Budget, emit, load};

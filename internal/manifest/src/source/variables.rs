@@ -4,7 +4,7 @@ use jaco_types::ErrorCode;
 
 use super::documents::{ProjectReader, located};
 use super::reading::Reading;
-use super::request::{PROJECT_VARIABLE, ProjectRequest};
+use super::request::{PREVIEW_ENDING, PROJECT_VARIABLE, ProjectRequest};
 use super::{environment, paths};
 use crate::diagnostic::{Diagnostic, INFORMS, Severity};
 use crate::interpolate::Variables;
@@ -30,33 +30,49 @@ pub(super) fn compose_files(variables: &Variables) -> Vec<String> {
     list(variables, FILE, variables.get(SEPARATOR).filter(|text| !text.is_empty()).map_or(":", String::as_str))
 }
 
-/// The project's variables. Those given by name win over those of the shell, and those over files.
-pub(super) fn collect(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &ProjectRequest) -> Variables {
+/// The project's variables. Those given by name win over those of the shell, and those over files. `None` if a file cannot be read,
+/// which was reported.
+pub(super) fn collect(
+    reader: &mut ProjectReader<'_>,
+    jaco: Option<&Node>,
+    request: &ProjectRequest,
+) -> Option<Variables> {
     let mut given = Variables::new();
     if reader.reading == Reading::Compose {
         given.extend(request.compose_variables.clone().into_iter().chain(request.variables.clone()));
     }
     let mut variables = Variables::new();
-    for (path, at) in files(reader, jaco, request, &given) {
+    let files = files(reader, jaco, request, &given)?;
+    if let Some((last, _)) = files.last().filter(|(path, _)| *path != default_file(reader)) {
+        let is_read_as_named =
+            !request.is_preview || request.env_files.contains(last) || last.ends_with(PREVIEW_ENDING);
+        reader.interpolator.advised_file =
+            if is_read_as_named { last.clone() } else { format!("{last}{PREVIEW_ENDING}") };
+    }
+    for (path, at) in files {
         let chosen = if request.env_files.contains(&path) { Some(path) } else { reader.variables_file(&path) };
         let Some(path) = chosen else { continue };
         let outer = |name: &str| given.get(name).or_else(|| variables.get(name)).cloned();
-        let read = environment::read_variables(reader, &path, at.as_ref(), &outer);
-        variables.extend(read.unwrap_or_default());
+        let read = environment::read_variables(reader, &path, at.as_ref(), &outer)?;
+        variables.extend(read);
     }
     variables.extend(given.into_iter().chain(request.variables.clone()));
-    variables
+    Some(variables)
 }
 
-/// The files of variables, each with the place that names it.
+fn default_file(reader: &ProjectReader<'_>) -> String {
+    paths::join(&reader.project_directory, ".env")
+}
+
+/// The files of variables, each with the place that names it. `None` if `environment` is no path, which was reported.
 fn files(
     reader: &mut ProjectReader<'_>,
     jaco: Option<&Node>,
     request: &ProjectRequest,
     given: &Variables,
-) -> Vec<(String, Option<Position>)> {
-    let unplaced = |paths: Vec<String>| paths.into_iter().map(|path| (path, None)).collect();
-    let default = paths::join(&reader.project_directory, ".env");
+) -> Option<Vec<(String, Option<Position>)>> {
+    let unplaced = |paths: Vec<String>| Some(Vec::from_iter(paths.into_iter().map(|path| (path, None))));
+    let default = default_file(reader);
     if let Some(withheld) = &mut reader.withheld {
         withheld.insert(default.clone());
     }
@@ -66,10 +82,10 @@ fn files(
     if let Some(node) = jaco.and_then(|jaco| jaco.get("environment")).filter(|node| !node.is_null()) {
         let Some(path) = node.as_str().filter(|path| !path.is_empty()) else {
             reader.diagnostics.push(located(node.mismatch("the path of a file"), "environment"));
-            return Vec::new();
+            return None;
         };
         let directory = paths::directory(request.jaco_path.as_deref().unwrap_or_default());
-        return vec![(paths::join(directory, path), Some(node.at.clone()))];
+        return Some(vec![(paths::join(directory, path), Some(node.at.clone()))]);
     }
     let named = list(given, ENV_FILES, ",");
     if !named.is_empty()
@@ -82,7 +98,7 @@ fn files(
     }
     // A Python environment often has this name.
     if !reader.files.exists(&default) || reader.files.is_directory(&default) {
-        return Vec::new();
+        return Some(Vec::new());
     }
     if request.jaco_path.is_some() {
         let message = format!("variables come from {}; `environment:` in jaco.yaml chooses the file", quote(&default));

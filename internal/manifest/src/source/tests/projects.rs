@@ -123,6 +123,24 @@ fn warnings_of_variables_come_once_for_the_project() {
 }
 
 #[test]
+fn the_advice_for_an_unset_variable_names_the_file_that_is_read() {
+    let compose = ("compose.yml", "services: {web: {image: a, user: $X}}");
+    let advises = |case: &Case, file: &str| {
+        let found = warnings(&case.ok());
+        assert!(found.iter().any(|text| text.contains(&format!("set it in `{file}`,"))), "{file}: {found:?}");
+    };
+    advises(&Case::new(&[compose]), ".env");
+    let mut case = Case::new(&[compose, ("vars.env", ""), ("given.env", "")]);
+    advises(&case, "vars.env");
+    case.request.is_preview = true;
+    advises(&case, "vars.env.preview");
+    case.request.env_files = vec!["given.env".to_owned()];
+    advises(&case, "given.env");
+    Case::new(&[("compose.yml", "services: {web: {image: a, volumes: ['$X/a:/a']}}"), ("vars.env", "")])
+        .fails("set it in `vars.env`,");
+}
+
+#[test]
 fn every_problem_is_reported() {
     let errors = Case::new(&[(
         "compose.yml",

@@ -1,0 +1,67 @@
+//! Tests that a file which cannot be read gets its own error, and none that only follows from it.
+
+use super::*;
+
+/// Without its variables, each key of this service gets a warning, a note or an error.
+const NEEDS_VARIABLES: (&str, &str) =
+    ("compose.yml", "services: {web: {image: 'web:${TAG}', environment: [A, 'B=${B:?}'], volumes: ['${DATA}/x:/x']}}");
+
+const ROUTE_TO_API: (&str, &str) =
+    ("jaco.yaml", "deployment: d\nroutes: [{domain: a.example, service: api, port: 80}]");
+
+/// Asserts all diagnostics of reading and checking, by a part of each.
+#[track_caller]
+fn reports(case: &Case, expected: &[&str]) {
+    let checked = crate::check(&MapFiles::new(case.files.clone()), &case.request, &Default::default());
+    let found = Vec::from_iter(checked.resolution.diagnostics.iter().map(ToString::to_string));
+    assert_eq!(found.len(), expected.len(), "{found:#?}");
+    assert!(found.iter().zip(expected).all(|(text, part)| text.contains(part)), "{found:#?}");
+}
+
+#[test]
+fn a_file_of_variables_that_cannot_be_read_is_the_only_error() {
+    let missing = "`staging.env`: there is no such file";
+    reports(&Case::new(&[NEEDS_VARIABLES, ("jaco.yaml", "deployment: d\nenvironment: staging.env")]), &[missing]);
+    let mut by_flag = Case::new(&[NEEDS_VARIABLES, ("later.env", "C=${TAG:?}")]);
+    by_flag.request.env_files = vec!["staging.env".to_owned(), "later.env".to_owned()];
+    reports(&by_flag, &[missing]);
+    reports(&Case::new(&[NEEDS_VARIABLES, ("vars.env", "TAG=\"1\n")]), &["has no closing quote"]);
+    let including = ("compose.yml", "include: [{path: web.yml, env_file: staging.env}]");
+    reports(&Case::new(&[including, ("web.yml", NEEDS_VARIABLES.1)]), &[missing]);
+    let of_service = ("compose.yml", "services: {web: {image: a, env_file: [staging.env, later.env, no.env]}}");
+    reports(&Case::new(&[of_service, ("later.env", "C=${TAG:?}")]), &[missing, "`no.env`: there is no such file"]);
+}
+
+#[test]
+fn jaco_yaml_is_still_checked_without_its_variables() {
+    let jaco = ("jaco.yaml", "deployment: d\nenvironment: staging.env\nnonsense: 1");
+    reports(&Case::new(&[NEEDS_VARIABLES, jaco]), &["there is no such file", "`nonsense`"]);
+}
+
+#[test]
+fn a_jaco_yaml_that_cannot_be_read_is_the_only_error() {
+    let twice = ["the key `deployment` is already there"];
+    let of_sandboxes = ("jaco.yaml", "deployment: d\ndeployment: d\nsandboxes: {templates: {base: {image: a}}}");
+    reports(&Case::new(&[of_sandboxes]), &twice);
+    let with_variables = ("jaco.yaml", "deployment: d\ndeployment: d\nenvironment: vars.env");
+    reports(&Case::new(&[with_variables, NEEDS_VARIABLES]), &twice);
+}
+
+#[test]
+fn the_services_of_a_compose_file_that_cannot_be_read_are_not_missed() {
+    let over = ("compose.override.yml", "services: {web: {init: true}}");
+    reports(&Case::new(&[ROUTE_TO_API, ("compose.yml", "services: ["), over]), &["not valid YAML"]);
+    for compose in [
+        "include: [api.yml]\nservices: {web: {image: a, depends_on: [api]}}",
+        "include: [api.yml]\nservices: {web: {extends: api}}",
+        "services: {api: {extends: {file: api.yml, service: api}}}",
+    ] {
+        reports(&Case::new(&[ROUTE_TO_API, ("compose.yml", compose)]), &["`api.yml`: there is no such file"]);
+    }
+}
+
+#[test]
+fn each_compose_file_that_cannot_be_read_is_reported() {
+    let case = Case::new(&[("b.yml", "services: [")]).compose(&["a.yml", "b.yml"]);
+    reports(&case, &["`a.yml`: there is no such file", "not valid YAML"]);
+}
