@@ -170,6 +170,28 @@ fn restore_runs_jacod_and_prints_its_result_in_every_format() {
 }
 
 #[test]
+fn a_restore_from_a_repository_refuses_a_running_daemon_before_it_reads_or_asks() {
+    let script = r#"echo '{"error":{"code":"usage","message":"it was read","details":{}}}'; exit 2"#;
+    let mut fake = Fake::start();
+    let socket = fake.socket();
+    let restore = |flags: &[&str]| {
+        let words =
+            ["restore", "--repository", "/r", "--recovery-key-file", "/k", "--socket", socket.to_str().unwrap()];
+        with_jacod(script, &[&words[..], flags].concat())
+    };
+    let end = restore(&[]);
+    assert!(end.code == 7 && end.stderr.starts_with("Error: conflict: this machine belongs to the cluster"), "{end:?}");
+    *fake.script.beginning.lock().unwrap() = 1;
+    let end = restore(&["--no-systemd-enable"]);
+    assert!(end.code == 7 && end.stderr.starts_with("Error: conflict: jacod is running"), "{end:?}");
+    let end = restore(&["--dry-run"]);
+    assert!(end.stderr.contains("it was read"), "a plan needs no stopped daemon: {end:?}");
+    fake.stop();
+    let end = restore(&[]);
+    assert!(end.stderr.contains("it was read"), "{end:?}");
+}
+
+#[test]
 fn a_recovery_warns_and_is_refused_without_yes() {
     let script =
         r#"echo '{"result":{"data_dir":"/d","cluster_id":"c","state_index":7,"hostname":"a","old_nodes":["b"]}}'"#;

@@ -60,8 +60,8 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
     let own = &all.from_repository;
     let login = own.login.read()?.encode_to_vec();
     let has_unit = !all.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
-    if has_unit && !own.dry_run {
-        refuse_member(invocation).await?;
+    if !own.dry_run {
+        refuse_daemon(has_unit, invocation).await?;
     }
     invocation.note("Reading the repository.");
     let plan: ClusterPlan = ask_with_input(words(all, own.at, true), Some(&login)).await?;
@@ -129,9 +129,29 @@ fn words(all: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<Os
     words
 }
 
+/// Refuses a daemon that this command will not stop. `jacod` refuses it too, but only after the question and the download.
+async fn refuse_daemon(has_unit: bool, invocation: &Invocation<'_>) -> Result<(), UserError> {
+    let unit_runs = is_active(UNIT).await;
+    if has_unit && unit_runs {
+        return refuse_member(invocation).await;
+    }
+    let connection_would_start_it = !unit_runs && is_active(SOCKET).await;
+    if connection_would_start_it {
+        return Ok(());
+    }
+    let Ok(client) = invocation.connect_locally().await else { return Ok(()) };
+    let status = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL)).await;
+    let text = match status {
+        Ok(status) if status.initialized => advice_for_member(&status.cluster_name),
+        _ if unit_runs => format!("jacod is running; stop it first: systemctl stop {SOCKET} {UNIT}"),
+        _ => "jacod is running; stop it first".to_owned(),
+    };
+    Err(UserError::new(ErrorCode::Conflict, text))
+}
+
 /// The daemon of a node must not be stopped for a restore that would be refused.
 async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
-    if systemd::property(UNIT, "ActiveState").await != "active" {
+    if !is_active(UNIT).await {
         return Ok(());
     }
     let status = invocation
@@ -142,12 +162,18 @@ async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
     if !status.initialized {
         return Ok(());
     }
-    let text = format!(
-        "this machine belongs to the cluster {}; restore a lost cluster on a fresh host, or the volumes of this one with \
-         `jaco backup restore`",
-        status.cluster_name
-    );
-    Err(UserError::new(ErrorCode::RestoreNotEmpty, text))
+    Err(UserError::new(ErrorCode::RestoreNotEmpty, advice_for_member(&status.cluster_name)))
+}
+
+fn advice_for_member(cluster_name: &str) -> String {
+    format!(
+        "this machine belongs to the cluster {cluster_name}; restore a lost cluster on a fresh host, or the volumes of this one with \
+         `jaco backup restore`"
+    )
+}
+
+async fn is_active(unit: &str) -> bool {
+    systemd::property(unit, "ActiveState").await == "active"
 }
 
 /// Only a ready node is given volumes.
