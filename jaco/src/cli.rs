@@ -1,6 +1,7 @@
 //! Parses the command line, and explains what is wrong with an invalid one.
 
 mod advice;
+mod options;
 mod overview;
 mod usage;
 

@@ -14,3 +14,4 @@ mod spelling;
 pub const MAX_PORTS: usize = 1_000;
 
 pub use scalar::parse_bool;
+pub use spelling::nearest;

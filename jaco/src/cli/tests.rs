@@ -249,6 +249,39 @@ fn destructive_commands_are_never_suggested() {
 }
 
 #[test]
+fn an_argument_that_is_written_as_an_option_gets_the_usage() {
+    assert_eq!(
+        refused("jaco volume move shop/db --to n2"),
+        "`jaco volume move` has no option --to; write its value alone: `jaco volume move <VOLUME> <NODE>`"
+    );
+    for (line, usage) in [
+        ("jaco volume mv shop/db --to=n2", "`jaco volume move <VOLUME> <NODE>`"),
+        ("jaco delete --deployment shop", "`jaco delete <DEPLOYMENT>`"),
+        ("jaco logs shop --service web", "DEPLOYMENT[/SERVICE]|REPLICA"),
+    ] {
+        assert!(refused(line).contains(usage), "{}", refused(line));
+    }
+}
+
+#[test]
+fn a_global_option_is_suggested_only_for_its_misspelling_or_its_beginning() {
+    for (line, meant) in [
+        ("jaco status --sever a:1", "--server"),
+        ("jaco status --tokn t", "--token"),
+        ("jaco status --tok t", "--token"),
+        ("jaco status --time 5s", "--timeout"),
+        ("jaco status --server-n a", "--server-name"),
+        ("jaco status --fromat json", "--format"),
+        ("jaco get replicas --ser web", "--service"),
+    ] {
+        assert!(refused(line).ends_with(&format!("did you mean {meant}?")), "{}", refused(line));
+    }
+    for line in ["jaco --to a", "jaco backup --to a", "jaco apply --conf a", "jaco history shop --service web"] {
+        assert!(refused(line).ends_with("--help` lists the options"), "{}", refused(line));
+    }
+}
+
+#[test]
 fn json_is_recognised_on_a_broken_line() {
     let json = |line: &str| asks_for_json(&line.split_whitespace().map(OsString::from).collect::<Vec<_>>());
     assert!(json("jaco -o json nonsense") && json("jaco nonsense --format=json") && json("jaco -ojson x"));

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use super::advice;
+use super::{advice, options};
 
 /// Commands and options that are never suggested: a typo in a harmless command must not lead to a destructive one.
 const HARMFUL: [&str; 12] = [
@@ -96,12 +96,21 @@ fn unknown_command(command: &str, word: &str, suggestion: Option<String>) -> Str
 }
 
 fn unknown_option(command: &str, word: &str, suggestion: Option<String>) -> String {
-    let way_out = match (advice::option_of_grep(command, word).or(advice::option(word)), suggestion) {
-        (Some(known), _) => known.to_owned(),
-        (None, Some(suggestion)) => format!("did you mean {suggestion}?"),
-        (None, None) => format!("`{command} --help` lists the options"),
-    };
+    let known = advice::option_of_grep(command, word).or(advice::option(word)).map(str::to_owned);
+    let way_out = known
+        .or_else(|| instead_of_option(command, word, suggestion))
+        .unwrap_or_else(|| format!("`{command} --help` lists the options"));
     format!("`{command}` has no option {word}; {way_out}")
+}
+
+/// Says what the command has in place of an unknown option.
+fn instead_of_option(command: &str, word: &str, suggestion: Option<String>) -> Option<String> {
+    let definition = options::definition_of(command)?;
+    if let Some(arguments) = options::arguments_for(&definition, word) {
+        return Some(format!("write its value alone: `{command} {arguments}`"));
+    }
+    let meant = options::meant(&definition, word, suggestion).filter(|meant| !HARMFUL.contains(&meant.as_str()))?;
+    Some(format!("did you mean {meant}?"))
 }
 
 /// Explains a word that the command has no argument for. Often it is a service, which must

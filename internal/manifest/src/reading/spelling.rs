@@ -2,7 +2,7 @@
 
 /// The candidate closest to `word`. At most a third of the letters may differ, but one letter always may. Of equally close candidates,
 /// the first is returned.
-pub(crate) fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     // A longer word is no misspelling of a key, and computing the distance takes quadratic time.
     if word.len() > 64 {
         return None;
