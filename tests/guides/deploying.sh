@@ -64,16 +64,30 @@ ci_and_previews() {
     as_operator
 
     page docs/guides/previews.md
-    block 'domain: previews.example.org' >>jaco.yaml
-    apply
+    block 'external: true' 'image: nginx:1.22' 'image: nginx:1.22
+    pull_policy: never' >compose.yaml
+    block 'domain: previews.example.org' 'port: 80' 'port: 80, tls: off' >jaco.yaml
+    echo MAIL_HOST=mail.example.org >.env
+    printf of-production >session_key.txt
+    printf of-production | jaco secret set stripe
+    follow 'jaco secret set stripe-test' < <(printf of-previews)
+    follow '.env.preview'
     follow '--ttl 3d'
     printed 'http://pr-42.previews.example.org'
+    says test-mail.example.org jaco exec shop--pr-42/web printenv MAIL_HOST
+    says "$(cat session_key.txt.preview)" jaco exec shop--pr-42/web cat /run/secrets/session_key
+    says of-previews jaco exec shop--pr-42/web cat /run/secrets/stripe
+    follow 'jaco delete shop--pr-42'
     follow '--previews-of'
     as_job "$(grep -E '^[0-9a-f]{64}$' "$said")"
-    NUMBER=43 follow 'for each push'
+    NUMBER=43 follow '.preview.urls'
     printed 'http://pr-43.previews.example.org'
+    NUMBER=43 follow 'it has expired'
     as_operator
     soon lacks shop--pr jaco ls
+    jaco delete shop --wait
+    jaco secret remove stripe
+    jaco secret remove stripe-test
 }
 
 sandboxes() {
