@@ -49,6 +49,7 @@ certificates_and_the_dashboard() {
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN=shop.example.org \
         -addext subjectAltName=DNS:shop.example.org -addext basicConstraints=critical,CA:false -keyout key.pem -out fullchain.pem
     follow 'jaco certificate add'
+    follow 'jaco certificate remove'
 
     page docs/guides/dashboard.md
     follow 'prints a link' 'jaco ui' 'for_a_moment jaco ui'
