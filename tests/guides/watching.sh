@@ -25,8 +25,9 @@ alerts() {
     tested_by 'jaco alert add ntfy' ntfy_and_a_mail_server_hear_once_of_a_dead_node_and_victorialogs_gets_the_lines
     follow 'jaco alert add heartbeat' <<<"http://${node1:?}:2586/beat"
     follow 'the problems, each with what to do'
-    follow 'jaco alert silence'
+    follow '--for 2h'
     printed heartbeat
+    follow 'host3 --end'
 }
 
 scripts_and_scrapers() {
