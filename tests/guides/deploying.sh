@@ -96,6 +96,7 @@ sandboxes() {
     block 'image: python:3.11' >jaco.yaml
     follow 'answer.py'
     printed 42
+    follow 'jaco sandbox remove'
     follow '--role sandbox'
     page docs/guides/e2b.md
     tested_by 'pip install e2b' the_sdks_of_e2b_work_unchanged
