@@ -23,6 +23,7 @@ getting_started() {
     printed 'GET / HTTP*shop-web-0'
     sed -i 's/replicas: 3/replicas: 2/' jaco.yaml
     follow 'after an edit'
+    follow 'jaco rollback shop'
     says 3 jq '.replicas | length' <(jaco status shop/web -o json)
 
     page README.md
