@@ -66,7 +66,7 @@ one_server_is_lost() {
     soon says 'first order' sql shop 'TABLE orders'
     tested_by 'sudo jaco restore' postgres_has_every_row_after_a_dropped_table_a_dead_server_and_a_lost_cluster
 
-    page docs/guides/recovery.md
+    page docs/guides/leaked-keys.md
     follow 'jaco cluster rotate-key'
     follow 'lists what ends' 'remove host3' "remove --force $1" 'jaco cluster rotate-ca  ' "refuses --yes jaco cluster rotate-ca"
     lacks "$1" jaco node list
@@ -80,6 +80,7 @@ what_other_suites_run() {
     page docs/guides/recovery.md
     tested_by 'jaco cluster recover' the_only_survivor_recovers_the_cluster
     not_run 'jaco.old' 'it needs systemd on a node of an old incarnation'
+    page docs/guides/leaked-keys.md
     not_run '--drop-old' 'it needs a fourth node that is off'
     page docs/guides/server-snapshots.md
     tested_by 'jaco node reset' a_server_is_copied_and_put_back
