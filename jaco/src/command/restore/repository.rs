@@ -126,6 +126,8 @@ fn words(all: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<Os
     words.extend(at_ms.map(|at_ms| format!("--at-ms={at_ms}").into()));
     words.extend(all.old_nodes_are_off.then(|| "--old-nodes-are-off".into()));
     words.extend(is_dry_run.then(|| "--dry-run".into()));
+    let is_plan_of_real_restore = is_dry_run && !all.from_repository.dry_run;
+    words.extend(is_plan_of_real_restore.then(|| "--check-data-dir".into()));
     words
 }
 
