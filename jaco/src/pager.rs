@@ -1,6 +1,6 @@
 //! Scrolls and filters a text that may be longer than the terminal. Pure.
 
-use console::{measure_text_width, truncate_str};
+use console::{measure_text_width, strip_ansi_codes, truncate_str};
 
 use crate::terminal::Screen;
 
@@ -152,16 +152,12 @@ impl Pager {
     }
 }
 
-/// Breaks a line into lines that fit the terminal. A line with colours is cut instead: it is
-/// from a table, and tables fit already.
+/// Breaks a line into lines that fit the terminal. Such a line loses its colours, as a break may fall into their codes.
 fn fitting(line: &str, columns: usize) -> Vec<String> {
     if measure_text_width(line) <= columns {
         return vec![line.to_owned()];
     }
-    if line.contains('\x1b') {
-        return vec![truncate_str(line, columns, "…").into_owned()];
-    }
-    fold(line, columns)
+    fold(&strip_ansi_codes(line), columns)
 }
 
 /// Breaks a line into lines that are no longer than `width`, between words where that is possible. A longer word is broken
@@ -278,6 +274,7 @@ mod tests {
         let frame = Pager::default().draw("  more: jaco logs a-long-name/web\n", Some("n1 does not answer"), &screen);
         assert!(frame.contains("  more: jaco logs\x1b[K\na-long-name/web"), "{frame:?}");
         assert!(frame.ends_with("\x1b[5;1H\x1b[7m n1 does not answer \x1b[0m"), "{frame:?}");
+        assert_eq!(fitting("\x1b[1ma-long-name.example.org\x1b[0m", 20), ["a-long-name.example.", "org"]);
         Pager::default().draw(&text(9), None, &Screen::plain(0, 0));
     }
 }
