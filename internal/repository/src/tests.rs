@@ -2,6 +2,7 @@
 
 mod backups;
 mod disk;
+mod labels;
 mod lost_cluster;
 mod program;
 mod repository;

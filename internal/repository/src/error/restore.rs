@@ -18,6 +18,11 @@ pub(crate) enum RestoreError {
     #[error("on {host} the volume of {name} belongs to deployment {owner}, so it stays as it is; rename one of them")]
     OfOtherDeployment { name: String, host: String, owner: String },
     #[error(
+        "{host} has not listed its volumes ({reason}), so it is not known whose data {name} has there, and nothing \
+         was restored; run the command again once {host} answers or is down"
+    )]
+    NodeIsSilent { name: String, host: String, reason: String },
+    #[error(
         "{host} is not down, and misses no volume; wait until `jaco node list` shows it as down, or name a \
          deployment or a volume to take that back in time"
     )]
@@ -56,6 +61,7 @@ impl From<RestoreError> for UserError {
             | RestoreError::SharedByNodes { .. }
             | RestoreError::OfOtherDeployment { .. }
             | RestoreError::NodeIsUp { .. } => coded(ErrorCode::Conflict),
+            RestoreError::NodeIsSilent { host, .. } => coded(ErrorCode::Unreachable).with("host", host),
             RestoreError::NoData { .. } => coded(ErrorCode::VolumeNotFound),
             RestoreError::NotAwaited { .. } | RestoreError::External { .. } | RestoreError::NoNewNode { .. } => {
                 coded(ErrorCode::DataMissing)

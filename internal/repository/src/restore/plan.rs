@@ -115,6 +115,13 @@ impl<'a> Facts<'a> {
         Some(owner.to_string())
     }
 
+    /// Without a node's list its labels are not known. The whole restore waits, so that a deployment's volumes stay of one moment.
+    fn check_has_answered(&self, copy: &VolumeCopy, node: NodeId) -> Result<(), RestoreError> {
+        let host = node_name(self.view, node);
+        let Some(reason) = self.listed.unanswered.get(&host).cloned() else { return Ok(()) };
+        Err(RestoreError::NodeIsSilent { name: copy.name(), host, reason })
+    }
+
     /// A node that is only silent may still have its copy.
     fn is_missing(&self, copy: &VolumeCopy) -> bool {
         let is_silent = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
@@ -242,6 +249,7 @@ impl<'a> Facts<'a> {
         let placed = if copies::is_lost(self.view, copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
         match placed {
             Ok(node) => {
+                self.check_has_answered(copy, node)?;
                 if let Some(owner) = self.other_owner(copy, node) {
                     let host = copies::host_of(self.view, node);
                     plan.unmet.push(RestoreError::OfOtherDeployment { name: copy.name(), host, owner }.into());

@@ -24,7 +24,7 @@ fn of_dead_b(request: &mut RestoreBackupRequest) {
 }
 
 /// With one backup, and more writes after it.
-async fn backed_up() -> Rig {
+pub(super) async fn backed_up() -> Rig {
     let mut rig = Rig::new().await;
     rig.back_up().await.unwrap();
     rig.shop = None;
@@ -372,33 +372,4 @@ async fn a_restore_does_not_hide_that_the_last_backup_has_failed() {
     rig.disk("b").lock().is_full = false;
     rig.restore(of_shop).await.1.unwrap();
     assert!(rig.status().warnings[0].starts_with("the last backup of shop has failed"));
-}
-
-/// Restores `shop` while b reports that `owner` has made the volume of the database.
-async fn restore_with_label(rig: &Rig, owner: &str) -> super::rig::Ended {
-    let volume = |name: &str, host: &str, deployment: &str| jaco_proto::v1::Volume {
-        engine_name: name.into(),
-        host: host.into(),
-        deployment: deployment.into(),
-        ..Default::default()
-    };
-    let volumes = vec![volume(DB, "b", owner), volume(FILES, "c", "shop")];
-    let listed = ListVolumesResponse { volumes, ..Default::default() };
-    let request = RestoreBackupRequest { name: "shop".into(), ..Default::default() };
-    end_of(rig.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))).await.1
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_volume_that_another_deployment_has_made_is_overwritten_only_if_it_is_declared_external() {
-    let rig = backed_up().await;
-    let before = rig.content("b", DB);
-    let error = restore_with_label(&rig, "blog").await.unwrap_err();
-    assert_eq!(error.code, ErrorCode::Conflict);
-    assert!(error.message.starts_with("on b the volume of shop/db belongs to deployment blog"), "{error}");
-    assert_eq!([rig.content("b", DB), rig.content("c", FILES)], [before, rig.saved(FILES)]);
-
-    let external = jaco_types::VolumeSpec { literal_name: Some(DB.into()), external: true, ..Default::default() };
-    apply(&rig, |spec| _ = spec.volumes.insert("db".parse().unwrap(), external));
-    restore_with_label(&rig, "blog").await.unwrap();
-    assert_eq!(rig.content("b", DB), rig.saved(DB));
 }
