@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use jaco_scheduler::intent::{is_awaited_by, is_of_host, needs_copy};
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, DeploymentName, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume, ServiceName,
-    ServiceSpec, Tombstone, VolumeCopy,
+    BackupSettings, DeploymentName, DeploymentSpec, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume,
+    ServiceName, ServiceSpec, Tombstone, VolumeCopy,
 };
 
 /// The valid copies that hold data of the cluster's own, with those that are left out. That of previews is thrown away.
@@ -50,6 +50,16 @@ pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(copy.current_deployment()) else { return false };
     let is_left_by_run = copy.owner.is_some() && copy.writers.is_empty();
     !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
+}
+
+/// Whether a spec has a volume that it makes itself.
+pub(crate) fn is_own_in(spec: &DeploymentSpec, volume: &str) -> bool {
+    spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume))
+}
+
+/// Whether a spec declares a volume external, and so may use another deployment's.
+pub(crate) fn is_external_in(spec: &DeploymentSpec, volume: &str) -> bool {
+    spec.volumes.iter().any(|(key, own)| own.external && spec.is_volume_of(key, volume))
 }
 
 /// Whether a replica waits while it is missing.

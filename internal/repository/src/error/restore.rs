@@ -18,6 +18,11 @@ pub(crate) enum RestoreError {
     #[error("on {host} the volume of {name} belongs to deployment {owner}, so it stays as it is; rename one of them")]
     OfOtherDeployment { name: String, host: String, owner: String },
     #[error(
+        "backups have {name} of {host} under deployment {other}, which has a volume of the same name, so it is left \
+         out; {advice}"
+    )]
+    SavedUnderOther { name: String, host: String, other: DeploymentName, advice: String },
+    #[error(
         "{host} has not listed its volumes ({reason}), so it is not known whose data {name} has there, and nothing \
          was restored; run the command again once {host} answers or is down"
     )]
@@ -60,6 +65,7 @@ impl From<RestoreError> for UserError {
             | RestoreError::CopyLeft { .. }
             | RestoreError::SharedByNodes { .. }
             | RestoreError::OfOtherDeployment { .. }
+            | RestoreError::SavedUnderOther { .. }
             | RestoreError::NodeIsUp { .. } => coded(ErrorCode::Conflict),
             RestoreError::NodeIsSilent { host, .. } => coded(ErrorCode::Unreachable).with("host", host),
             RestoreError::NoData { .. } => coded(ErrorCode::VolumeNotFound),

@@ -95,17 +95,21 @@ impl<'a> Facts<'a> {
         self.listed.volumes.iter().any(|found| found.engine_name == volume && found.host == host)
     }
 
+    /// The deployment that has made a volume on a host, as that reports it.
+    pub(super) fn label_on(&self, volume: &str, host: &str) -> Option<DeploymentName> {
+        let found = self.listed.volumes.iter().find(|found| found.engine_name == volume && found.host == host)?;
+        DeploymentName::new(&found.deployment).ok()
+    }
+
     /// The deployment whose data a restore of this copy would overwrite on a node, if the restore is not for that one.
     ///
     /// Placeholders can give two deployments one name. The record then has writers of both, and only the label tells whose it is.
     fn other_owner(&self, copy: &VolumeCopy, node: NodeId) -> Option<String> {
-        let host = node_name(self.view, node);
-        let found = self.listed.volumes.iter().find(|found| found.engine_name == copy.volume && found.host == host)?;
-        let owner = DeploymentName::new(&found.deployment).ok()?;
+        let owner = self.label_on(&copy.volume, &node_name(self.view, node))?;
         let meant = copy.current_deployment();
         let is_named_as_owners = owner == copy.deployment && self.request.name == copy.name();
         let is_taken_over = match self.view.active_spec(meant) {
-            Some(spec) => spec.volumes.iter().any(|(key, own)| own.external && spec.is_volume_of(key, &copy.volume)),
+            Some(spec) => copies::is_external_in(spec, &copy.volume),
             // No spec tells any more, so only a deployment that still exists is protected.
             None => self.view.active_spec(&owner).is_none(),
         };
@@ -113,6 +117,32 @@ impl<'a> Facts<'a> {
             return None;
         }
         Some(owner.to_string())
+    }
+
+    /// The error for a copy that may have a deployment's data, although backups have it under another: that of its first writer.
+    fn saved_under_other(&self, copy: &VolumeCopy, deployment: &DeploymentName) -> Option<UserError> {
+        let view = self.view;
+        let other = copy.current_deployment();
+        if other == deployment {
+            return None;
+        }
+        let host = copies::host_of(view, copy.node);
+        let may_have_made_it = match self.label_on(&copy.volume, &host) {
+            Some(owner) => owner == *deployment,
+            None => copy.writers.iter().any(|writer| writer.deployment == *deployment),
+        };
+        let still_has_it = view.active_spec(deployment).is_none_or(|spec| copies::is_own_in(spec, &copy.volume));
+        let is_taken_over = view.active_spec(other).is_some_and(|spec| copies::is_external_in(spec, &copy.volume));
+        if !may_have_made_it || !still_has_it || is_taken_over {
+            return None;
+        }
+        let name = copy.name();
+        let advice = if copy.deployment == *deployment {
+            format!("restore it with `jaco backup restore {name}`, and rename the volume of {other}")
+        } else {
+            format!("rename the volume of {other}")
+        };
+        Some(RestoreError::SavedUnderOther { name, host, other: other.clone(), advice }.into())
     }
 
     /// Without a node's list its labels are not known. The whole restore waits, so that a deployment's volumes stay of one moment.
@@ -146,10 +176,12 @@ impl<'a> Facts<'a> {
         } else {
             let deployment = settings::known_deployment(view, settings::settings(view)?, name)?;
             let is_deleted = view.active_spec(&deployment).is_none();
+            let on_node = copies::with_data(view).filter(is_on_node);
+            plan.unmet.extend(on_node.filter_map(|copy| self.saved_under_other(copy, &deployment)));
             let of_deployment = all.filter(|copy| *copy.current_deployment() == deployment);
             Vec::from_iter(of_deployment.filter(|copy| is_deleted || copies::is_used(view, copy)))
         };
-        if named.is_empty() && !name.is_empty() {
+        if named.is_empty() && !name.is_empty() && plan.unmet.is_empty() {
             return Err(RestoreError::NoData { name: name.clone(), node: node.clone() }.into());
         }
         let (wanted, unneeded): (Vec<_>, Vec<_>) =

@@ -40,6 +40,17 @@ impl Second {
         let spec = beside(&revision.spec, &name)?;
 
         for (snapshot, volume) in &saved.volumes {
+            // Placeholders can give two deployments one name, and the backup may then have the other's data.
+            if let Some(owner) = facts.label_on(&volume.volume, &volume.host)
+                && owner != first
+                && copies::is_own_in(&revision.spec, &volume.volume)
+            {
+                plan.notes.push(format!(
+                    "On {} the volume {} belongs to deployment {owner}, so its backup is left out.",
+                    volume.host, volume.volume
+                ));
+                continue;
+            }
             let Some(copy) = copy_for(facts, &plan, (&revision.spec, &spec), volume)? else { continue };
             let node = copy.node;
             let snapshot = snapshot.clone();

@@ -1,10 +1,11 @@
 //! Tests that a restore goes by the labels that the nodes report, where two deployments have a volume of one name.
 
 use jaco_proto::v1::{self, ListVolumesResponse, RestoreBackupRequest};
-use jaco_types::{ErrorCode, Requester};
+use jaco_testkit::{deployed, deployment_name, service_name};
+use jaco_types::{DeploymentSpec, ErrorCode, NodeState, Requester, VolumeSpec, Writer};
 
 use super::restores::{apply, backed_up};
-use super::rig::{DB, Ended, FILES, Rig, end_of};
+use super::rig::{DB, Ended, FILES, Rig, end_of, node, shop};
 
 /// The list in which b reports that `owner` has made the volume of the database.
 fn labelled(owner: &str) -> ListVolumesResponse {
@@ -42,7 +43,7 @@ async fn a_volume_that_another_deployment_has_made_is_overwritten_only_if_it_is_
     assert!(error.message.starts_with("on b the volume of shop/db belongs to deployment blog"), "{error}");
     assert_eq!([rig.content("b", DB), rig.content("c", FILES)], [before, rig.saved(FILES)]);
 
-    let external = jaco_types::VolumeSpec { literal_name: Some(DB.into()), external: true, ..Default::default() };
+    let external = VolumeSpec { literal_name: Some(DB.into()), external: true, ..Default::default() };
     apply(&rig, |spec| _ = spec.volumes.insert("db".parse().unwrap(), external));
     restore(&rig, of("shop"), labelled("blog")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
@@ -61,7 +62,57 @@ async fn nothing_is_overwritten_while_the_node_of_a_copy_has_not_listed_its_volu
     }
     restore(&rig, of("shop/files"), without_b()).await.1.unwrap();
 
-    rig.set_state("b", jaco_types::NodeState::Down);
+    rig.set_state("b", NodeState::Down);
     restore(&rig, of("shop/db"), without_b()).await.1.unwrap();
     assert_eq!(rig.content("c", DB), rig.saved(DB), "a node that is down never answers");
+}
+
+/// `app` has the database's volume too, and is its first writer. So the one backup has the volume under `app`.
+async fn saved_under_app(external: bool) -> Rig {
+    let mut rig = Rig::new().await;
+    let mut app = DeploymentSpec { name: deployment_name("app"), ..shop() };
+    let volume = VolumeSpec { literal_name: Some(DB.into()), external, ..Default::default() };
+    app.volumes.insert("db".parse().unwrap(), volume);
+    let mut copy = rig.view().copy_on(DB, node("b")).unwrap().clone();
+    copy.writers.insert(Writer { deployment: deployment_name("app"), service: service_name("db"), number: 0 });
+    rig.cluster.write(|transaction| deployed(app).put_into(transaction)).unwrap();
+    rig.cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
+    rig.back_up().await.unwrap();
+    rig.shop = None;
+    rig
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_names_the_volume_that_backups_have_under_another_deployment() {
+    let rig = saved_under_app(false).await;
+    let text = "backups have shop/db of b under deployment app, which has a volume of the same name, so it is left \
+                out; restore it with `jaco backup restore shop/db`, and rename the volume of app";
+    let (plan, ended) = restore(&rig, of("shop"), labelled("shop")).await;
+    assert_eq!(plan.unmet, [text]);
+    assert_eq!((ended.unwrap_err().code, rig.content("c", FILES)), (ErrorCode::Conflict, rig.saved(FILES)));
+    let only_on_b = RestoreBackupRequest { node: "b".into(), ..of("shop") };
+    assert_eq!(restore(&rig, only_on_b, labelled("shop")).await.1.unwrap_err().message, text);
+
+    restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
+    assert_eq!(rig.content("b", DB), rig.saved(DB));
+
+    // The data is that of app.
+    restore(&rig, of("shop"), labelled("app")).await.1.unwrap();
+    rig.set_state("b", NodeState::Down);
+    assert_eq!(restore(&rig, of("shop"), without_b()).await.0.unmet, [text], "no label tells");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_deployment_gets_the_data_of_another_only_if_the_first_declares_it_external() {
+    let beside = || RestoreBackupRequest { second: "old".into(), dry_run: true, ..of("app") };
+    let rig = saved_under_app(false).await;
+    let (plan, ended) = restore(&rig, beside(), labelled("shop")).await;
+    ended.unwrap();
+    assert_eq!(plan.volumes.len(), 0);
+    assert_eq!(plan.notes[0], "On b the volume jaco_shop_db belongs to deployment shop, so its backup is left out.");
+    assert_eq!(restore(&rig, beside(), labelled("app")).await.0.volumes.len(), 1);
+
+    let rig = saved_under_app(true).await;
+    assert_eq!(restore(&rig, beside(), labelled("shop")).await.0.volumes.len(), 1);
+    restore(&rig, of("shop"), labelled("shop")).await.1.unwrap();
 }
