@@ -41,7 +41,7 @@ pub(crate) fn target<'v>(
     {
         return Err(TargetError::UnknownPath { name: copy.name(), ways_out: copy.ways_out() });
     }
-    if let Some(spec) = VolumeMove::owner(view, named) {
+    if let Some(spec) = meant_spec(view, named, deployment).or_else(|| VolumeMove::owner(view, named)) {
         return Ok(Target { spec: Some(with_name_filled(view, spec, named, &volume)), volume });
     }
     // The client takes the volume for a new one if the node that has it did not answer the list.
@@ -54,6 +54,27 @@ pub(crate) fn target<'v>(
     }
     let spec = deployment.and_then(|deployment| before_first_apply(view, named, deployment));
     Ok(Target { volume, spec: spec.map(Cow::Owned) })
+}
+
+/// Placeholders can give two specs one name, and the spec decides a new volume's label. The named deployment goes first. A restore
+/// from the repository names none, so the records decide if they agree.
+fn meant_spec<'v>(view: &'v View, volume: &str, named: Option<&DeploymentName>) -> Option<&'v DeploymentSpec> {
+    if view.unnamed_copy(volume).is_some() {
+        return None;
+    }
+    let spec_with_it = |deployment: &DeploymentName| {
+        let spec = view.active_spec(deployment)?;
+        spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume)).then_some(spec)
+    };
+    if let Some(spec) = named.and_then(spec_with_it) {
+        return Some(spec);
+    }
+    let mut valid = view.copies_of(volume).filter(|copy| !copy.is_older);
+    let recorded = &valid.next()?.deployment;
+    if valid.any(|copy| copy.deployment != *recorded) {
+        return None;
+    }
+    spec_with_it(recorded)
 }
 
 /// A name with placeholders stands for many volumes. Only one that has a record is made, under the name that it has on this node.
@@ -122,6 +143,28 @@ mod tests {
         let lost = VolumeCopy::new("db-1".into(), NodeId(9), deployment_name("shop"), "db-1".into());
         cluster.write(|transaction| _ = transaction.put(lost)).unwrap();
         assert_eq!(["db-1", "db-2"].map(|volume| is_made(&cluster.store.view(), volume, "shop")), [true, false]);
+    }
+
+    #[test]
+    fn a_name_that_two_specs_have_is_made_for_the_named_deployment_or_else_for_the_recorded_one() {
+        let cluster = cluster_store(&["a"]);
+        for name in ["blog", "shop"] {
+            let mut spec = deployment_spec(name, [("db", service("db:1", 1))]);
+            let each_its_own = VolumeSpec { literal_name: Some("db-{{.Task.Slot}}".into()), ..VolumeSpec::default() };
+            spec.volumes.insert(VolumeName::new("data").unwrap(), each_its_own);
+            cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
+        }
+        let made_for = |named: Option<&str>| {
+            let view = cluster.store.view();
+            let spec = target(&view, "db-0", NodeId(1), named.map(deployment_name).as_ref()).unwrap().spec.unwrap();
+            spec.name.to_string()
+        };
+        for recorded in ["blog", "shop"] {
+            let lost = VolumeCopy::new("db-0".into(), NodeId(9), deployment_name(recorded), "db-0".into());
+            cluster.write(|transaction| _ = transaction.put(lost)).unwrap();
+            let made = [Some("blog"), Some("shop"), Some("gone"), None].map(made_for);
+            assert_eq!(made, ["blog", "shop", recorded, recorded]);
+        }
     }
 
     #[test]
