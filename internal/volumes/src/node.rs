@@ -37,9 +37,7 @@ pub trait Disk: Send + Sync + 'static {
     /// The volumes that docker compose has made for this key, in any project. `is_in_use` is not set.
     fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// The deployment that the label of a volume names. `None` if the node lacks the volume, or that has no such label.
-    fn deployment_of<'a>(&'a self, _name: &'a str) -> Call<'a, Option<String>> {
-        Box::pin(async { Ok(None) })
-    }
+    fn deployment_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
     /// Opens a volume. One command at a time has it open.
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Makes an empty volume for a move, and pulls the images of its services. It erases the old end of an earlier move, and

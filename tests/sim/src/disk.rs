@@ -100,6 +100,10 @@ impl Drop for Held {
 }
 
 impl Disk for HostDisk {
+    fn deployment_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn open<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         Box::pin(async { self.with_volume(|_| ()).await.and_then(|()| self.lock()) })
     }

@@ -43,6 +43,10 @@ impl Disk for FakeDaemon {
         refused()
     }
 
+    fn deployment_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn open<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         refused()
     }

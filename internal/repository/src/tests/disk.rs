@@ -86,6 +86,10 @@ impl Disk for MemoryDisk {
         )
     }
 
+    fn deployment_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
+        done(None)
+    }
+
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         assert!(self.lock().volumes.contains_key(name), "{name}");
         done(Box::new(self.volume(name)))

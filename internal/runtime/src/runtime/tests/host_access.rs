@@ -79,6 +79,18 @@ async fn another_deployment_cannot_mount_the_volume_of_a_deleted_one_by_its_name
     fixture.bench.until("thief-web-0", SOON, running).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_volume_with_the_label_has_a_deployment() {
+    let fixture = Fixture::new();
+    want_with_volume(&fixture, "shop", "books");
+    fixture.running().await;
+    let plain = crate::engine::NewVolume { name: "plain".to_owned(), ..Default::default() };
+    fixture.engine.create_volume(plain).await.unwrap();
+    for (volume, deployment) in [("books", Some("shop")), ("plain", None), ("missing", None)] {
+        assert_eq!(fixture.runtime.deployment_of_volume(volume).await.unwrap().as_deref(), deployment, "{volume}");
+    }
+}
+
 /// Wants one replica of a deployment whose service writes to a volume with this `name`.
 fn want_with_volume(fixture: &Fixture, deployment: &str, name: &str) {
     let key = jaco_types::VolumeName::new("data").unwrap();
