@@ -6,7 +6,7 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use jaco_controlplane::{Reader, foresee_not_empty, open_with_recovery_key, read_backup};
+use jaco_controlplane::{Reader, foresee_in_use, foresee_not_empty, open_with_recovery_key, read_backup};
 use jaco_proto::v1::RepositoryLogin;
 use jaco_repository::{IMAGES_FOLDER, LostCluster, STORE_FILE};
 use jaco_types::{ErrorCode, UserError};
@@ -41,6 +41,9 @@ pub(crate) struct Arguments {
     /// First refuse a data directory that has a cluster, as a restore is to follow the dry run.
     #[arg(long)]
     check_data_dir: bool,
+    /// First refuse a data directory that a daemon uses, as none will be stopped before the restore.
+    #[arg(long)]
+    check_lock: bool,
     /// Print the result, or the error, as one JSON object on standard output.
     #[arg(long)]
     pub(crate) json: bool,
@@ -74,6 +77,9 @@ impl std::fmt::Display for Outcome {
 }
 
 pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcome, UserError> {
+    if arguments.check_lock {
+        foresee_in_use(&config.data_dir)?;
+    }
     if arguments.check_data_dir {
         foresee_not_empty(&config.data_dir)?;
     }

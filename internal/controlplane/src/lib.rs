@@ -61,7 +61,8 @@ pub use move_aside::{finish_moving_aside, move_aside};
 pub use networks::NetworkChange;
 pub use renewal::{CERTIFICATE, Renewal, Signers};
 pub use restore::{
-    FoundRepository, Recovered, Recovery, Restore, Staging, foresee_not_empty, open_with_recovery_key, rehearse_restore,
+    FoundRepository, Recovered, Recovery, Restore, Staging, foresee_in_use, foresee_not_empty, open_with_recovery_key,
+    rehearse_restore,
 };
 pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};
 pub use scheduler_command::SchedulerCommand;

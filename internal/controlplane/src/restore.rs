@@ -20,7 +20,7 @@ mod recover;
 mod rehearsal;
 mod staging;
 
-pub use from_backup::{Restore, foresee_not_empty};
+pub use from_backup::{Restore, foresee_in_use, foresee_not_empty};
 pub use new_incarnation::{FoundRepository, open_with_recovery_key};
 pub use recover::{Recovered, Recovery};
 pub use rehearsal::rehearse_restore;

@@ -170,25 +170,20 @@ fn restore_runs_jacod_and_prints_its_result_in_every_format() {
 }
 
 #[test]
-fn a_restore_from_a_repository_refuses_a_running_daemon_before_it_reads_or_asks() {
-    let script = r#"echo '{"error":{"code":"usage","message":"it was read","details":{}}}'; exit 2"#;
-    let mut fake = Fake::start();
+fn a_restore_from_a_repository_goes_by_its_data_directory_and_not_by_the_daemon_at_the_socket() {
+    let script = r#"printf '{"error":{"code":"usage","message":"%s","details":{}}}' "$*"; exit 2"#;
+    let fake = Fake::start();
     let socket = fake.socket();
     let restore = |flags: &[&str]| {
         let words =
             ["restore", "--repository", "/r", "--recovery-key-file", "/k", "--socket", socket.to_str().unwrap()];
         with_jacod(script, &[&words[..], flags].concat())
     };
-    let end = restore(&[]);
-    assert!(end.code == 7 && end.stderr.starts_with("Error: conflict: this machine belongs to the cluster"), "{end:?}");
-    *fake.script.beginning.lock().unwrap() = 1;
-    let end = restore(&["--no-systemd-enable"]);
-    assert!(end.code == 7 && end.stderr.starts_with("Error: conflict: jacod is running"), "{end:?}");
+    for end in [restore(&[]), restore(&["--no-systemd-enable"])] {
+        assert!(end.code == 2 && end.stderr.contains("--dry-run --check-data-dir --check-lock --json"), "{end:?}");
+    }
     let end = restore(&["--dry-run"]);
-    assert!(end.stderr.contains("it was read"), "a plan needs no stopped daemon: {end:?}");
-    fake.stop();
-    let end = restore(&[]);
-    assert!(end.stderr.contains("it was read"), "{end:?}");
+    assert!(end.stderr.contains("--dry-run --json"), "a plan needs no stopped daemon: {end:?}");
 }
 
 #[test]

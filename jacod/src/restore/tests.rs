@@ -292,3 +292,17 @@ async fn the_plan_before_a_restore_from_a_repository_refuses_a_stopped_member_an
     let _daemon = DataDirLock::acquire(&data_dir).unwrap();
     assert_eq!(error_of_plan(&fresh, CHECK).await, ErrorCode::ValidationFailed, "it is stopped after the question");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plan_before_a_restore_refuses_a_daemon_only_in_its_own_data_directory() {
+    const CHECK: &[&str] = &["--check-data-dir", "--check-lock"];
+    let folder = tempfile::tempdir().unwrap();
+    let (used_dir, other_dir) = (folder.path().join("used"), folder.path().join("other"));
+    let (used, other) = (config(&used_dir, "node-z"), config(&other_dir, "node-z"));
+    let daemon = DataDirLock::acquire(&used_dir).unwrap();
+    assert_eq!(error_of_plan(&used, CHECK).await, ErrorCode::Conflict);
+    assert_eq!(error_of_plan(&other, CHECK).await, ErrorCode::ValidationFailed);
+    assert!(!other_dir.exists());
+    drop(daemon);
+    assert_eq!(error_of_plan(&used, CHECK).await, ErrorCode::ValidationFailed);
+}

@@ -101,6 +101,21 @@ pub fn foresee_not_empty(data_dir: &Path) -> Result<(), UserError> {
     }
 }
 
+/// Finds out before a restore whether it would be refused for a daemon that uses the data directory. Blocks.
+///
+/// # Errors
+/// `conflict`. The restore itself reports other failures of the lock.
+pub fn foresee_in_use(data_dir: &Path) -> Result<(), UserError> {
+    // The lock would make the directory.
+    if !data_dir.exists() {
+        return Ok(());
+    }
+    match lock(data_dir) {
+        Err(error) if error.code == ErrorCode::Conflict => Err(error),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
 /// Refuses a data directory that holds the state of a cluster.
 fn refuse_state(lock: &DataDirLock) -> Result<(), UserError> {
     let data_dir = lock.path();

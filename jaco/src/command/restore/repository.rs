@@ -60,11 +60,18 @@ pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> 
     let own = &all.from_repository;
     let login = own.login.read()?.encode_to_vec();
     let has_unit = !all.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
+    if has_unit && !own.dry_run {
+        refuse_member(invocation).await?;
+    }
+    let mut plan_words = words(all, own.at, true);
     if !own.dry_run {
-        refuse_daemon(has_unit, invocation).await?;
+        plan_words.push("--check-data-dir".into());
+        // The lock tells whether a daemon is in the way. The one at the socket may have another data directory.
+        let will_stop_daemon = has_unit && unit_may_run().await;
+        plan_words.extend((!will_stop_daemon).then(|| "--check-lock".into()));
     }
     invocation.note("Reading the repository.");
-    let plan: ClusterPlan = ask_with_input(words(all, own.at, true), Some(&login)).await?;
+    let plan: ClusterPlan = ask_with_input(plan_words, Some(&login)).await?;
     if own.dry_run {
         return invocation.printer().show(&plan);
     }
@@ -126,34 +133,17 @@ fn words(all: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<Os
     words.extend(at_ms.map(|at_ms| format!("--at-ms={at_ms}").into()));
     words.extend(all.old_nodes_are_off.then(|| "--old-nodes-are-off".into()));
     words.extend(is_dry_run.then(|| "--dry-run".into()));
-    let is_plan_of_real_restore = is_dry_run && !all.from_repository.dry_run;
-    words.extend(is_plan_of_real_restore.then(|| "--check-data-dir".into()));
     words
 }
 
-/// Refuses a daemon that this command will not stop. `jacod` refuses it too, but only after the question and the download.
-async fn refuse_daemon(has_unit: bool, invocation: &Invocation<'_>) -> Result<(), UserError> {
-    let unit_runs = is_active(UNIT).await;
-    if has_unit && unit_runs {
-        return refuse_member(invocation).await;
-    }
-    let connection_would_start_it = !unit_runs && is_active(SOCKET).await;
-    if connection_would_start_it {
-        return Ok(());
-    }
-    let Ok(client) = invocation.connect_locally().await else { return Ok(()) };
-    let status = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL)).await;
-    let text = match status {
-        Ok(status) if status.initialized => advice_for_member(&status.cluster_name),
-        _ if unit_runs => format!("jacod is running; stop it first: systemctl stop {SOCKET} {UNIT}"),
-        _ => "jacod is running; stop it first".to_owned(),
-    };
-    Err(UserError::new(ErrorCode::Conflict, text))
+/// A unit that is starting or stopping may have a process too.
+async fn unit_may_run() -> bool {
+    !matches!(systemd::property(UNIT, "ActiveState").await.as_str(), "inactive" | "failed")
 }
 
 /// The daemon of a node must not be stopped for a restore that would be refused.
 async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
-    if !is_active(UNIT).await {
+    if systemd::property(UNIT, "ActiveState").await != "active" {
         return Ok(());
     }
     let status = invocation
@@ -164,18 +154,12 @@ async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
     if !status.initialized {
         return Ok(());
     }
-    Err(UserError::new(ErrorCode::RestoreNotEmpty, advice_for_member(&status.cluster_name)))
-}
-
-fn advice_for_member(cluster_name: &str) -> String {
-    format!(
-        "this machine belongs to the cluster {cluster_name}; restore a lost cluster on a fresh host, or the volumes of this one with \
-         `jaco backup restore`"
-    )
-}
-
-async fn is_active(unit: &str) -> bool {
-    systemd::property(unit, "ActiveState").await == "active"
+    let text = format!(
+        "this machine belongs to the cluster {}; restore a lost cluster on a fresh host, or the volumes of this one with \
+         `jaco backup restore`",
+        status.cluster_name
+    );
+    Err(UserError::new(ErrorCode::RestoreNotEmpty, text))
 }
 
 /// Only a ready node is given volumes.
