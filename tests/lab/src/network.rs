@@ -64,6 +64,11 @@ impl Network {
         self.apply(&rules::isolate(host.name()))
     }
 
+    /// Undoes [`Network::isolate`], and nothing else. It returns as soon as frames pass, while [`Network::heal`] has more to do then.
+    pub fn plug_in(&self, host: &Host) -> anyhow::Result<()> {
+        self.apply(&rules::plug_in(host.name()))
+    }
+
     /// Cuts every link between two groups of hosts.
     pub fn partition(&self, left: &[&Host], right: &[&Host]) -> anyhow::Result<()> {
         let pairs = left.iter().flat_map(|a| right.iter().map(move |b| (a.name(), b.name())));

@@ -43,6 +43,11 @@ pub(crate) fn isolate(host: &str) -> String {
     format!("add element bridge {TABLE} isolated {{ \"{host}\" }}\n")
 }
 
+/// Undoes [`isolate`], also when there was none.
+pub(crate) fn plug_in(host: &str) -> String {
+    isolate(host) + &format!("delete element bridge {TABLE} isolated {{ \"{host}\" }}\n")
+}
+
 /// Drops frames at random. Replaces an earlier loss of the same host.
 pub(crate) fn loss(host: &str, percent: u8) -> String {
     let mut text = format!("flush chain bridge {TABLE} from_{host}\nflush chain bridge {TABLE} to_{host}\n");

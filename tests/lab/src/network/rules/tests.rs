@@ -24,3 +24,9 @@ fn a_loss_replaces_the_one_before_and_zero_ends_it() {
     assert!(text.contains("to_host1 oifname \"host1\" numgen random mod 100 < 30 drop"), "{text}");
     assert!(text.starts_with("flush chain"), "{text}");
 }
+
+#[test]
+fn plugging_in_needs_no_isolation_before_it() {
+    let element = "element bridge lab isolated { \"host1\" }\n";
+    assert_eq!(plug_in("host1"), format!("add {element}delete {element}"));
+}
