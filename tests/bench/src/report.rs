@@ -1,160 +1,64 @@
-//! Shows the figures, each beside its floor or peer, as a table and as JSON. Pure except for [`Report::write`].
+//! Collects the results of a run, and shows them as tables and as JSON. Pure except for [`Report::write`].
+
+mod figure;
+mod stages;
 
 use std::path::Path;
 
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-/// A measured value, with its details.
-#[derive(Debug, Clone)]
-pub(crate) struct Measure {
-    /// The value, in the figure's unit.
-    pub(crate) value: f64,
-    /// More text for the table, such as latencies.
-    pub(crate) detail: String,
-    /// More numbers for the result file.
-    pub(crate) numbers: Value,
+pub(crate) use figure::{Bar, Figure, Measure, Row};
+pub(crate) use stages::{Mark, Stages};
+
+/// Most characters of a failed round's reason in the table. The result file has all of it.
+const REASON_WIDTH: usize = 300;
+
+/// A round in which a candidate has failed.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct FailedRound {
+    /// The measurement.
+    pub(crate) what: String,
+    /// From 1 on.
+    pub(crate) round: usize,
+    /// The candidate's name.
+    pub(crate) candidate: &'static str,
+    /// Whether the candidate is JACO, whose failure fails the run.
+    pub(crate) is_ours: bool,
+    /// The error.
+    pub(crate) reason: String,
 }
 
-impl Measure {
-    /// A value without details.
-    pub(crate) fn of(value: f64) -> Self {
-        Measure { value, detail: String::new(), numbers: Value::Null }
+impl FailedRound {
+    fn line(&self) -> String {
+        let FailedRound { what, round, candidate, is_ours, reason } = self;
+        let verdict = if *is_ours { "FAILED" } else { "LEFT OUT" };
+        let reason: String = reason.replace('\n', " ").chars().take(REASON_WIDTH).collect();
+        format!("{verdict} {what}, round {round} of {candidate}: {reason}\n")
     }
-
-    /// Adds text for the table.
-    pub(crate) fn detail(mut self, detail: impl Into<String>) -> Self {
-        self.detail = detail.into();
-        self
-    }
-
-    /// Adds numbers for the result file.
-    pub(crate) fn numbers(mut self, numbers: Value) -> Self {
-        self.numbers = numbers;
-        self
-    }
-}
-
-/// The limit that a figure must meet.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Bar {
-    /// At least this many times the floor or peer.
-    RatioAtLeast(f64),
-    /// At most this many times the floor or peer.
-    RatioAtMost(f64),
-    /// At most this, in the figure's unit.
-    AtMost(f64),
-}
-
-/// One line of the table.
-#[derive(Debug, Clone)]
-pub(crate) struct Figure {
-    /// Part of the benchmark, `a` to `y`.
-    pub(crate) part: char,
-    /// The name of the measurement.
-    pub(crate) name: String,
-    /// Unit of all its values.
-    pub(crate) unit: &'static str,
-    /// Our value.
-    pub(crate) ours: Measure,
-    /// Name and value of the floor or peer.
-    pub(crate) floor: Option<(String, Measure)>,
-    /// Our value divided by that of the floor or peer. If rounds were paired, the median of their ratios.
-    pub(crate) ratio: Option<f64>,
-    /// The limit, if there is one.
-    pub(crate) bar: Option<Bar>,
-    /// Information that a reader needs to understand the figure.
-    pub(crate) note: String,
-}
-
-impl Figure {
-    /// One with a bar, and without a floor or a note.
-    pub(crate) fn with_bar(part: char, name: &str, unit: &'static str, ours: Measure, bar: Bar) -> Figure {
-        Figure {
-            part,
-            name: name.to_owned(),
-            unit,
-            ours,
-            floor: None,
-            ratio: None,
-            bar: Some(bar),
-            note: String::new(),
-        }
-    }
-
-    /// Whether the bar is met; `None` without one.
-    pub(crate) fn is_met(&self) -> Option<bool> {
-        Some(match self.bar? {
-            Bar::RatioAtLeast(least) => self.ratio? >= least,
-            Bar::RatioAtMost(most) => self.ratio? <= most,
-            Bar::AtMost(most) => self.ours.value <= most,
-        })
-    }
-
-    fn cells(&self, note: Option<usize>) -> [String; 6] {
-        let bar = match self.bar {
-            None => String::new(),
-            Some(Bar::RatioAtLeast(least)) => format!(">= {least} x"),
-            Some(Bar::RatioAtMost(most)) => format!("<= {most} x"),
-            Some(Bar::AtMost(most)) => format!("<= {most} {}", self.unit),
-        };
-        let verdict = match self.is_met() {
-            None => "",
-            Some(true) => "met",
-            Some(false) => "MISSED",
-        };
-        let mark = note.map(|number| format!(" [{number}]")).unwrap_or_default();
-        [
-            format!("({}) {}{mark}", self.part, self.name),
-            shown(&self.ours, self.unit),
-            self.floor.as_ref().map(|(name, floor)| format!("{name}: {}", shown(floor, self.unit))).unwrap_or_default(),
-            self.ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default(),
-            bar,
-            verdict.to_owned(),
-        ]
-    }
-
-    fn json(&self) -> Value {
-        let bar = self.bar.map(|bar| match bar {
-            Bar::RatioAtLeast(least) => json!({ "ratio_at_least": least }),
-            Bar::RatioAtMost(most) => json!({ "ratio_at_most": most }),
-            Bar::AtMost(most) => json!({ "at_most": most }),
-        });
-        let measure = |measure: &Measure| json!({ "value": measure.value, "numbers": measure.numbers });
-        json!({
-            "part": self.part.to_string(),
-            "name": self.name,
-            "unit": self.unit,
-            "ours": measure(&self.ours),
-            "floor": self.floor.as_ref().map(|(name, floor)| json!({ "name": name, "measured": measure(floor) })),
-            "ratio": self.ratio,
-            "bar": bar,
-            "met": self.is_met(),
-            "note": self.note,
-        })
-    }
-}
-
-fn shown(measure: &Measure, unit: &str) -> String {
-    let value = measure.value;
-    let digits = if value.abs() >= 100.0 { 0 } else { 2 };
-    let detail = if measure.detail.is_empty() { String::new() } else { format!(" ({})", measure.detail) };
-    format!("{value:.digits$} {unit}{detail}")
 }
 
 /// All results of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    figures: Vec<Figure>,
+    rows: Vec<Row>,
+    stages: Vec<Stages>,
     /// Measurements that could not run, with the reason.
     skipped: Vec<(String, String)>,
     /// Parts that failed, with the reason.
     failed: Vec<(String, String)>,
+    failed_rounds: Vec<FailedRound>,
 }
 
 impl Report {
     /// Adds a figure.
-    pub(crate) fn add(&mut self, figure: Figure) {
-        self.figures.push(figure);
+    pub(crate) fn add(&mut self, row: impl Into<Row>) {
+        self.rows.push(row.into());
+    }
+
+    /// Adds a table of where the time of an operation goes.
+    pub(crate) fn add_stages(&mut self, stages: Stages) {
+        self.stages.push(stages);
     }
 
     /// Adds a measurement that cannot run here.
@@ -167,46 +71,46 @@ impl Report {
         self.failed.push((what.into(), reason.into()));
     }
 
-    /// Whether a part failed.
-    pub(crate) fn has_failures(&self) -> bool {
-        !self.failed.is_empty()
+    /// Adds a round that a candidate has failed.
+    pub(crate) fn fail_round(&mut self, round: FailedRound) {
+        self.failed_rounds.push(round);
     }
 
-    /// The table with its notes.
+    /// Whether a part has failed, or a round of JACO.
+    pub(crate) fn has_failures(&self) -> bool {
+        !self.failed.is_empty() || self.failed_rounds.iter().any(|round| round.is_ours)
+    }
+
+    /// The table of figures with its notes, the tables of stages, and what was skipped or has failed.
     pub(crate) fn table(&self) -> String {
-        let header = ["figure", "ours", "floor or peer", "ratio", "bar", "verdict"].map(str::to_owned);
-        let mut notes: Vec<&str> = Vec::new();
-        let mut rows = vec![header];
-        for figure in &self.figures {
-            let note = (!figure.note.is_empty()).then(|| match notes.iter().position(|known| *known == figure.note) {
-                Some(known) => known + 1,
-                None => {
-                    notes.push(&figure.note);
-                    notes.len()
-                }
-            });
-            rows.push(figure.cells(note));
+        let mut text = self.figures();
+        for stages in &self.stages {
+            text.push_str(&format!("\n{}\n{}", stages.title, aligned(&stages.lines())));
         }
-        let mut widths = [0; 6];
-        for row in &rows {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = cell.chars().count().max(*width);
-            }
-        }
-        let mut text = String::new();
-        for row in &rows {
-            let cells: Vec<String> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-            text.push_str(cells.join("  ").trim_end());
-            text.push('\n');
-        }
-        for (number, note) in notes.iter().enumerate() {
-            text.push_str(&format!("[{}] {note}\n", number + 1));
-        }
+        text.push('\n');
         for (what, reason) in &self.skipped {
             text.push_str(&format!("SKIPPED {what}: {reason}\n"));
         }
+        text.extend(self.failed_rounds.iter().map(FailedRound::line));
         for (what, reason) in &self.failed {
             text.push_str(&format!("FAILED {what}: {reason}\n"));
+        }
+        text
+    }
+
+    fn figures(&self) -> String {
+        let mut notes: Vec<&str> = Vec::new();
+        let mut lines = vec![figure::HEADER.map(str::to_owned)];
+        for row in &self.rows {
+            let note = row.figure.note.as_str();
+            if !note.is_empty() && !notes.contains(&note) {
+                notes.push(note);
+            }
+            lines.extend(row.lines(notes.iter().position(|known| *known == note).map(|position| position + 1)));
+        }
+        let mut text = aligned(&lines);
+        for (number, note) in notes.iter().enumerate() {
+            text.push_str(&format!("[{}] {note}\n", number + 1));
         }
         text
     }
@@ -217,46 +121,40 @@ impl Report {
             list.iter().map(|(what, reason)| json!({ "what": what, "reason": reason })).collect()
         };
         let mut all = about;
-        all.insert("figures".to_owned(), self.figures.iter().map(Figure::json).collect());
+        all.insert("figures".to_owned(), self.rows.iter().map(Row::json).collect());
+        all.insert("stages".to_owned(), self.stages.iter().map(Stages::json).collect());
         all.insert("skipped".to_owned(), named(&self.skipped).into());
         all.insert("failed".to_owned(), named(&self.failed).into());
+        all.insert("failed_rounds".to_owned(), json!(self.failed_rounds));
         std::fs::write(path, format!("{:#}\n", Value::Object(all)))
     }
+}
+
+fn aligned<const COLUMNS: usize>(lines: &[[String; COLUMNS]]) -> String {
+    let mut widths = [0; COLUMNS];
+    for line in lines {
+        for (width, cell) in widths.iter_mut().zip(line) {
+            *width = cell.chars().count().max(*width);
+        }
+    }
+    let mut text = String::new();
+    for line in lines {
+        let cells: Vec<String> = line.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        text.push_str(cells.join("  ").trim_end());
+        text.push('\n');
+    }
+    text
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn figure(ratio: f64, bar: Option<Bar>) -> Figure {
-        Figure {
-            part: 'a',
-            name: "commits".to_owned(),
-            unit: "/s",
-            ours: Measure::of(70.0),
-            floor: Some(("append".to_owned(), Measure::of(100.0))),
-            ratio: Some(ratio),
-            bar,
-            note: String::new(),
-        }
-    }
-
-    #[test]
-    fn each_kind_of_bar_is_compared_in_its_direction() {
-        assert_eq!(figure(0.7, None).is_met(), None);
-        assert_eq!(figure(0.7, Some(Bar::RatioAtLeast(0.5))).is_met(), Some(true));
-        assert_eq!(figure(0.4, Some(Bar::RatioAtLeast(0.5))).is_met(), Some(false));
-        assert_eq!(figure(1.2, Some(Bar::RatioAtMost(1.25))).is_met(), Some(true));
-        assert_eq!(figure(1.3, Some(Bar::RatioAtMost(1.25))).is_met(), Some(false));
-        assert_eq!(figure(1.0, Some(Bar::AtMost(70.0))).is_met(), Some(true));
-        assert_eq!(figure(1.0, Some(Bar::AtMost(69.0))).is_met(), Some(false));
-    }
-
     #[test]
     fn the_table_names_misses_skips_and_failures_and_has_each_note_once() {
         let mut report = Report::default();
         for _ in 0..2 {
-            report.add(Figure { note: "same disk".to_owned(), ..figure(0.4, Some(Bar::RatioAtLeast(0.5))) });
+            report.add(Row::new('a', "commits", "ms", Measure::of(70.0)).bar(Bar::AtMost(50.0)).note("same disk"));
         }
         report.skip("f", "no corpus");
         report.fail("b", "no engine");

@@ -1,7 +1,8 @@
-//! Calculates medians, quantiles and paired ratios. Pure.
+//! Calculates medians, quantiles, spreads and paired ratios. Pure.
 
 use std::time::Duration;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// The quantile of these values at `share` (0 to 1), by the nearest rank; 0 without values.
@@ -29,6 +30,30 @@ pub(crate) fn paired_ratio(ours: &[f64], floor: &[f64]) -> f64 {
     let ratios: Vec<f64> =
         ours.iter().zip(floor).filter(|(_, floor)| **floor > 0.0).map(|(ours, floor)| ours / floor).collect();
     median(&ratios)
+}
+
+/// The ratio of each round in which both sides have a value.
+pub(crate) fn pair_ratios(ours: &[Option<f64>], theirs: &[Option<f64>]) -> Vec<f64> {
+    let pairs = ours.iter().zip(theirs).filter_map(|(ours, theirs)| ours.zip(*theirs));
+    pairs.filter(|(_, theirs)| *theirs > 0.0).map(|(ours, theirs)| ours / theirs).collect()
+}
+
+/// The middle and the ends of some values.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+pub(crate) struct Spread {
+    pub(crate) median: f64,
+    pub(crate) least: f64,
+    pub(crate) greatest: f64,
+    /// The number of values.
+    pub(crate) count: usize,
+}
+
+impl Spread {
+    /// `None` without values.
+    pub(crate) fn of(values: &[f64]) -> Option<Spread> {
+        let least = values.iter().copied().reduce(f64::min)?;
+        Some(Spread { median: median(values), least, greatest: quantile(values, 1.0), count: values.len() })
+    }
 }
 
 /// Operations of one round.

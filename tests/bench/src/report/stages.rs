@@ -1,0 +1,72 @@
+//! Shows where the time of an operation goes: the median time at which it reaches each stage. Pure.
+
+use serde_json::{Value, json};
+
+use crate::stats::Spread;
+
+/// The time at which one operation has reached a stage.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Mark {
+    /// What has happened.
+    pub(crate) stage: &'static str,
+    /// Seconds after an origin.
+    pub(crate) at: f64,
+}
+
+/// The marks of many operations of one kind.
+#[derive(Debug, Clone)]
+pub(crate) struct Stages {
+    /// Names the operation, and the origin of the times.
+    pub(crate) title: String,
+    /// In any order.
+    pub(crate) marks: Vec<Mark>,
+}
+
+impl Stages {
+    /// The milliseconds of each stage, in the order of their medians.
+    fn spreads(&self) -> Vec<(&'static str, Spread)> {
+        let mut spreads: Vec<(&'static str, Spread)> = Vec::new();
+        for Mark { stage, .. } in &self.marks {
+            if spreads.iter().any(|(known, _)| known == stage) {
+                continue;
+            }
+            let of_stage = self.marks.iter().filter(|mark| mark.stage == *stage);
+            let times: Vec<f64> = of_stage.map(|mark| mark.at * 1e3).collect();
+            spreads.extend(Spread::of(&times).map(|spread| (*stage, spread)));
+        }
+        spreads.sort_by(|(_, one), (_, other)| one.median.total_cmp(&other.median));
+        spreads
+    }
+
+    /// Its table, with the header.
+    pub(super) fn lines(&self) -> Vec<[String; 5]> {
+        let mut lines = vec![["stage", "median, ms", "since the row above", "spread", "samples"].map(str::to_owned)];
+        let mut above = 0.0;
+        for (stage, Spread { median, least, greatest, count }) in self.spreads() {
+            let (at, since) = (format!("{median:.0}"), format!("{:+.0}", median - above));
+            lines.push([stage.to_owned(), at, since, format!("{least:.0} to {greatest:.0}"), count.to_string()]);
+            above = median;
+        }
+        lines
+    }
+
+    /// Its entry in the result file.
+    pub(super) fn json(&self) -> Value {
+        let stages: Vec<Value> =
+            self.spreads().iter().map(|(stage, spread)| json!({ "stage": stage, "ms": spread })).collect();
+        json!({ "title": self.title, "stages": stages })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stages_are_listed_in_the_order_of_their_medians() {
+        let marks = [("started", 0.5), ("created", 0.125), ("started", 0.25), ("started", 1.0)];
+        let stages = Stages { title: String::new(), marks: marks.map(|(stage, at)| Mark { stage, at }).to_vec() };
+        let expected = [["created", "125", "+125", "125 to 125", "1"], ["started", "500", "+375", "250 to 1000", "3"]];
+        assert_eq!(stages.lines()[1..], expected);
+    }
+}
