@@ -14,8 +14,9 @@ use jaco_lab::{JacodOptions, Lab, Process};
 
 use crate::hosts::{form, start_lab};
 use crate::idle::wait;
-use crate::network::{comparison, serve};
+use crate::network::serve;
 use crate::report::{Bar, Figure, Measure, Report};
+use crate::rounds::comparison;
 use crate::{Settings, say};
 
 const TITLE: &str = "(w) alerts";

@@ -9,8 +9,9 @@ use jaco_lab::{Host, Lab};
 use serde_json::Value;
 
 use crate::hosts::{form_with_key, start_lab};
-use crate::network::{comparison, serve};
+use crate::network::serve;
 use crate::report::{Bar, Figure, Report};
+use crate::rounds::comparison;
 use crate::{Settings, say};
 
 const TITLE: &str = "(u) backups";

@@ -11,9 +11,10 @@ use jaco_lab::{Host, Lab, LabOptions, NEWEST_PROGRAMS};
 
 use crate::Settings;
 use crate::hosts::{form, start_lab_with};
-use crate::network::{comparison, serve, when_ready};
+use crate::network::{serve, when_ready};
 use crate::process::{memory, peak_memory, reset_peak_memory};
 use crate::report::{Bar, Figure, Measure, Report};
+use crate::rounds::comparison;
 use crate::stats::quantile;
 
 const TITLE: &str = "(s) images and builds";

@@ -12,10 +12,10 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{Engine, WEB_IMAGE, build_web_image, eventually};
 
 use crate::idle::wait;
-use crate::network::comparison;
 use crate::node::{Node, free_addresses};
 use crate::process::{Process, peak_memory, reset_peak_memory};
 use crate::report::{Bar, Figure, Measure, Report};
+use crate::rounds::comparison;
 use crate::stats::median;
 use crate::{Settings, say};
 

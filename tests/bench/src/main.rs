@@ -1,12 +1,13 @@
 //! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
 //!
-//! Usage: `jaco-bench [a b c d e f g h i j k l m n o p q r s t u v w x y]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
-//! whether a part runs, but gives no useful figures. The programs under test come from `JACO_BIN_DIR`. The table goes to standard output,
-//! and the same as JSON to the file that `BENCH_JSON` names.
+//! Usage: `jaco-bench [PART | PART:MEASUREMENT]...`. The parts are `a` to `y`, and without arguments all of them run. [`MEASUREMENTS`]
+//! has the parts whose measurements can run alone, such as `l:resolver`. `BENCH_ROUNDS` sets the number of paired rounds. `BENCH_QUICK=1`
+//! takes fewer and shorter rounds. That shows whether a part runs, but gives no useful figures. The programs under test come from
+//! `JACO_BIN_DIR`. The table goes to standard output, and the same as JSON to the file that `BENCH_JSON` names.
 //!
-//! A part that fails or cannot run is named in the table, and the others still run. A missed bar is no failure of the
-//! run. Everything that a part starts ends with it. Apart from the result file, only the temporary directory is written
-//! to.
+//! A part that fails or cannot run is named in the table, and the others still run. So is a failed round: one of a peer is only left out,
+//! and one of JACO also fails the run. A missed bar is no failure of the run. Everything that a part starts ends with it. Apart from the
+//! result file, only the temporary directory is written to.
 
 mod about;
 mod alerts;
@@ -35,7 +36,9 @@ mod projects;
 mod quiet;
 mod report;
 mod rollouts;
+mod rounds;
 mod sandboxes;
+mod settings;
 mod stats;
 mod swarm;
 mod watchers;
@@ -43,30 +46,13 @@ mod writes;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use report::Report;
+use settings::{Settings, check_argument};
 
 /// The allocator of the daemon, as its commits are also measured in this process.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// The settings of a run.
-pub(crate) struct Settings {
-    quick: bool,
-}
-
-impl Settings {
-    /// A number of rounds, or fewer in a quick run.
-    pub(crate) fn rounds(&self, full: usize, quick: usize) -> usize {
-        if self.quick { quick } else { full }
-    }
-
-    /// A length in seconds, or a shorter one in a quick run.
-    pub(crate) fn seconds(&self, full: f64, quick: f64) -> Duration {
-        Duration::from_secs_f64(if self.quick { quick } else { full })
-    }
-}
 
 type Part = fn(&Settings, &mut Report) -> anyhow::Result<()>;
 
@@ -98,6 +84,10 @@ const PARTS: &[(char, &str, Part)] = &[
     ('y', "sandboxes", sandboxes::run),
 ];
 
+/// The parts whose measurements can run alone, with the names of those.
+const MEASUREMENTS: &[(char, &[&str])] = &[
+];
+
 fn main() -> ExitCode {
     let wanted: Vec<String> = std::env::args().skip(1).collect();
     if let [member, folder] = wanted.as_slice()
@@ -105,17 +95,19 @@ fn main() -> ExitCode {
     {
         return run_member(Path::new(folder));
     }
-    if let Some(unknown) = wanted.iter().find(|name| !PARTS.iter().any(|(part, ..)| part.to_string() == **name)) {
-        say(&format!("there is no part {unknown}: the parts are a to y"));
-        return ExitCode::from(2);
-    }
-    let settings = Settings { quick: std::env::var_os("BENCH_QUICK").is_some_and(|value| value != "0") };
+    let parts: Vec<char> = PARTS.iter().map(|(part, ..)| *part).collect();
+    let checked = wanted.iter().try_for_each(|argument| check_argument(argument, &parts, MEASUREMENTS));
+    let settings = match checked.and_then(|()| Settings::from_environment()) {
+        Ok(settings) => settings,
+        Err(error) => {
+            say(&format!("{error:#}"));
+            return ExitCode::from(2);
+        }
+    };
     let about = about::begin(settings.quick);
     let mut report = Report::default();
     for (part, title, run) in PARTS {
-        if !wanted.is_empty() && !wanted.contains(&part.to_string()) {
-            continue;
-        }
+        let Some(settings) = settings.of_part(*part, &wanted) else { continue };
         say(&format!("== ({part}) {title}"));
         if let Err(error) = run(&settings, &mut report) {
             report.fail(format!("({part}) {title}"), format!("{error:#}"));

@@ -8,8 +8,9 @@ use jaco_lab::{Host, Lab};
 
 use crate::Settings;
 use crate::hosts::{form, start_lab};
-use crate::network::{comparison, serve, shell, when_ready};
+use crate::network::{serve, shell, when_ready};
 use crate::report::{Bar, Figure, Report};
+use crate::rounds::comparison;
 
 const FILES: usize = 1_000;
 const LONG: Duration = Duration::from_secs(600);

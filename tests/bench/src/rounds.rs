@@ -1,0 +1,205 @@
+//! Measures JACO, its peers and its floor in paired rounds. Pure except for the progress that it prints.
+//!
+//! In each round every candidate has one turn, and the order rotates from round to round, so that no candidate always follows the start
+//! of a round. A turn that fails is recorded and leaves a hole: the values of one round keep the same position in every [`Series`].
+
+use serde_json::json;
+
+use crate::report::{Bar, FailedRound, Figure, Measure, Report, Row};
+use crate::say;
+
+/// Rounds for a bar within a fifth of the peer, which is as much as the speed of a shared machine varies.
+pub(crate) const MANY: usize = 9;
+/// Rounds for any other bar.
+pub(crate) const FEW: usize = 5;
+
+/// The number of rounds that a measurement with these bars needs.
+pub(crate) fn needed(bars: &[Bar]) -> usize {
+    let is_close = |bar: &Bar| match *bar {
+        Bar::RatioAtLeast(ratio) | Bar::RatioAtMost(ratio) | Bar::RatioOrFloorAtMost { ratio, .. } => {
+            (0.8..=1.2).contains(&ratio)
+        }
+        Bar::AtMost(_) => false,
+    };
+    if bars.iter().any(is_close) { MANY } else { FEW }
+}
+
+/// The positions of `count` candidates in the order of their turns in a round.
+pub(crate) fn order(round: usize, count: usize) -> impl Iterator<Item = usize> {
+    (0..count).map(move |turn| (turn + round) % count)
+}
+
+/// One of the things that are compared. Its subject tells the measurement what to measure, such as a port.
+pub(crate) struct Candidate<C> {
+    name: &'static str,
+    /// Whether its failure fails the run.
+    is_ours: bool,
+    subject: Option<C>,
+}
+
+impl<C> Candidate<C> {
+    /// JACO.
+    pub(crate) fn ours(name: &'static str, subject: C) -> Self {
+        Candidate { name, is_ours: true, subject: Some(subject) }
+    }
+
+    /// A peer or a floor.
+    pub(crate) fn other(name: &'static str, subject: C) -> Self {
+        Candidate::optional(name, Some(subject))
+    }
+
+    /// A peer that a machine may lack. Without a subject it has no turns.
+    pub(crate) fn optional(name: &'static str, subject: Option<C>) -> Self {
+        Candidate { name, is_ours: false, subject }
+    }
+}
+
+/// The values of one candidate.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Series<V> {
+    /// The candidate's name.
+    pub(crate) name: &'static str,
+    /// One entry for each round; `None` for a round without a value.
+    pub(crate) rounds: Vec<Option<V>>,
+}
+
+impl<V> Series<V> {
+    /// The values of the rounds that have one.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+        self.rounds.iter().flatten()
+    }
+
+    /// One number of the values: its median and its rounds.
+    pub(crate) fn measure(&self, number: impl Fn(&V) -> f64) -> Measure {
+        let measure = Measure::over(self.rounds.iter().map(|round| round.as_ref().map(&number)).collect());
+        let rounds = measure.values();
+        measure.numbers(json!({ "rounds": rounds }))
+    }
+
+    /// What `both` makes of the two values of each round. It has a hole where either series has one.
+    pub(crate) fn paired<W>(&self, other: &Series<V>, both: impl Fn(&V, &V) -> W) -> Series<W> {
+        let pairs = self.rounds.iter().zip(&other.rounds);
+        let rounds = pairs.map(|(own, theirs)| Some(both(own.as_ref()?, theirs.as_ref()?))).collect();
+        Series { name: self.name, rounds }
+    }
+}
+
+impl Series<f64> {
+    /// A series without holes.
+    pub(crate) fn whole(name: &'static str, values: &[f64]) -> Self {
+        Series { name, rounds: values.iter().copied().map(Some).collect() }
+    }
+
+    /// The median and the rounds.
+    pub(crate) fn plain(&self) -> Measure {
+        self.measure(|value| *value)
+    }
+}
+
+/// Gives the candidates their turns, round after round. Failed turns go into the report under the name `what`.
+pub(crate) fn alternate<C, V, const COUNT: usize>(
+    report: &mut Report,
+    what: &str,
+    rounds: usize,
+    candidates: &[Candidate<C>; COUNT],
+    mut turn: impl FnMut(&C) -> anyhow::Result<V>,
+) -> [Series<V>; COUNT] {
+    let mut all = candidates.each_ref().map(|candidate| Series { name: candidate.name, rounds: Vec::new() });
+    for round in 0..rounds {
+        say(&format!("  {what}: round {} of {rounds}", round + 1));
+        for position in order(round, COUNT) {
+            let Candidate { name, is_ours, subject } = &candidates[position];
+            let value = subject.as_ref().map(&mut turn).transpose().unwrap_or_else(|error| {
+                let reason = format!("{error:#}");
+                say(&format!("  {name} has failed: {reason}"));
+                let (what, round) = (what.to_owned(), round + 1);
+                report.fail_round(FailedRound { what, round, candidate: name, is_ours: *is_ours, reason });
+                None
+            });
+            all[position].rounds.push(value);
+        }
+    }
+    all
+}
+
+/// The figure of a part that pairs its rounds itself. The caller sets [`Figure::part`].
+pub(crate) fn comparison(
+    name: &str,
+    unit: &'static str,
+    ours: &[f64],
+    (peer, theirs): (&'static str, &[f64]),
+    bar: Option<Bar>,
+) -> Figure {
+    let [ours, theirs] = [ours, theirs].map(|values| Series::whole("", values).plain());
+    let figure = Row::new('?', name, unit, ours).beside(peer, theirs).bar(bar).figure;
+    say(&format!("  {name}: {:.2} x {peer}", figure.ratio.unwrap_or(f64::NAN)));
+    figure
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::ensure;
+
+    use super::*;
+
+    fn three() -> [Candidate<char>; 3] {
+        [Candidate::ours("jaco", 'j'), Candidate::other("peer", 'p'), Candidate::other("floor", 'f')]
+    }
+
+    /// Three rounds whose values count the turns, and in which one turn fails.
+    fn with_failed_turn(report: &mut Report, failed: u32) -> [Series<f64>; 3] {
+        let mut turns = 0_u32;
+        alternate(report, "(p) start", 3, &three(), |_| {
+            turns += 1;
+            ensure!(turns != failed, "no answer");
+            Ok(f64::from(turns))
+        })
+    }
+
+    #[test]
+    fn a_bar_within_a_fifth_of_the_peer_needs_nine_rounds() {
+        let rounds = [0.6, 0.8, 1.05, 1.2, 1.25].map(|ratio| needed(&[Bar::RatioAtMost(ratio)]));
+        assert_eq!(rounds, [5, 9, 9, 9, 5]);
+        assert_eq!(needed(&[Bar::RatioAtLeast(1.5), Bar::RatioAtMost(1.0)]), 9);
+        assert_eq!(needed(&[Bar::AtMost(1.0)]), 5);
+    }
+
+    #[test]
+    fn the_order_rotates_with_each_round() {
+        let mut turns = String::new();
+        alternate(&mut Report::default(), "", 4, &three(), |letter| {
+            turns.push(*letter);
+            Ok(())
+        });
+        assert_eq!(turns, ["jpf", "pfj", "fjp", "jpf"].concat());
+    }
+
+    #[test]
+    fn a_failed_turn_of_a_peer_is_left_out_of_the_pairs_and_fails_nothing() {
+        let mut report = Report::default();
+        let [ours, peer, floor] = with_failed_turn(&mut report, 4);
+        assert_eq!(ours.rounds, [Some(1.0), Some(6.0), Some(8.0)]);
+        assert_eq!(peer.rounds, [Some(2.0), None, Some(9.0)]);
+        assert_eq!(floor.rounds, [Some(3.0), Some(5.0), Some(7.0)]);
+        assert_eq!(ours.paired(&peer, |own, theirs| theirs - own).rounds, [Some(1.0), None, Some(1.0)]);
+        assert_eq!(report.table().lines().last(), Some("LEFT OUT (p) start, round 2 of peer: no answer"));
+        assert!(!report.has_failures());
+    }
+
+    #[test]
+    fn a_failed_turn_of_ours_fails_the_run_and_keeps_the_other_rounds() {
+        let mut report = Report::default();
+        let [ours, ..] = with_failed_turn(&mut report, 1);
+        assert_eq!(ours.rounds, [None, Some(6.0), Some(8.0)]);
+        assert_eq!(ours.plain().value, 7.0);
+        assert_eq!(report.table().lines().last(), Some("FAILED (p) start, round 1 of jaco: no answer"));
+        assert!(report.has_failures());
+    }
+
+    #[test]
+    fn a_peer_that_is_not_installed_has_no_turns() {
+        let candidates = [Candidate::ours("jaco", 1), Candidate::optional("peer", None)];
+        let [ours, peer] = alternate(&mut Report::default(), "", 2, &candidates, |subject| Ok(*subject));
+        assert_eq!((ours.rounds, peer.rounds), (vec![Some(1), Some(1)], vec![None, None]));
+    }
+}

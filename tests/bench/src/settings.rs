@@ -1,0 +1,107 @@
+//! Reads what a run is to measure, and in how many rounds. Pure except for [`Settings::from_environment`].
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+/// The settings of one part of a run.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Settings {
+    /// `BENCH_QUICK`: fewer and shorter rounds.
+    pub(crate) quick: bool,
+    /// `BENCH_ROUNDS`: the number of paired rounds.
+    pairs: Option<NonZeroUsize>,
+    /// The measurements of the part that are to run; empty for all.
+    chosen: Vec<String>,
+}
+
+impl Settings {
+    /// The settings that all parts share.
+    pub(crate) fn from_environment() -> anyhow::Result<Settings> {
+        let pairs = std::env::var("BENCH_ROUNDS").ok().map(|text| text.parse::<NonZeroUsize>()).transpose();
+        Ok(Settings {
+            quick: std::env::var_os("BENCH_QUICK").is_some_and(|value| value != "0"),
+            pairs: pairs.context("BENCH_ROUNDS must be a number of at least 1")?,
+            chosen: Vec::new(),
+        })
+    }
+
+    /// The settings of a part; `None` when the arguments leave the part out.
+    pub(crate) fn of_part(&self, part: char, arguments: &[String]) -> Option<Settings> {
+        if arguments.is_empty() || arguments.contains(&part.to_string()) {
+            return Some(self.clone());
+        }
+        let prefix = format!("{part}:");
+        let chosen: Vec<String> =
+            arguments.iter().filter_map(|argument| argument.strip_prefix(&prefix)).map(str::to_owned).collect();
+        (!chosen.is_empty()).then(|| Settings { chosen, ..self.clone() })
+    }
+
+    /// Whether this measurement of the part is to run.
+    pub(crate) fn wants(&self, measurement: &str) -> bool {
+        self.chosen.is_empty() || self.chosen.iter().any(|chosen| chosen == measurement)
+    }
+
+    /// A count, or a smaller one in a quick run.
+    pub(crate) fn rounds(&self, full: usize, quick: usize) -> usize {
+        if self.quick { quick } else { full }
+    }
+
+    /// The same for paired rounds, whose number `BENCH_ROUNDS` overrides.
+    pub(crate) fn pairs(&self, full: usize, quick: usize) -> usize {
+        self.pairs.map_or(self.rounds(full, quick), NonZeroUsize::get)
+    }
+
+    /// A length in seconds, or a shorter one in a quick run.
+    pub(crate) fn seconds(&self, full: f64, quick: f64) -> Duration {
+        Duration::from_secs_f64(if self.quick { quick } else { full })
+    }
+}
+
+/// Refuses an argument that names neither one of the `parts`, nor one of the `measurements` of a part.
+pub(crate) fn check_argument(argument: &str, parts: &[char], measurements: &[(char, &[&str])]) -> anyhow::Result<()> {
+    let letter = argument.split(':').next().unwrap_or_default();
+    let part = parts.iter().find(|part| part.to_string() == letter);
+    let part = part.with_context(|| format!("there is no part {letter}: the parts are a to y"))?;
+    let Some((_, name)) = argument.split_once(':') else { return Ok(()) };
+    let known = measurements.iter().find(|(of, _)| of == part).map(|(_, names)| *names);
+    let known = known.with_context(|| format!("there is no {argument}: part {part} runs only as a whole"))?;
+    ensure!(known.contains(&name), "there is no {argument}: part {part} has {}", known.join(", "));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_choose_parts_and_single_measurements() {
+        let arguments = ["c", "p:start", "p:one", "l:ports", "l"].map(str::to_owned);
+        let of = |part| Settings::default().of_part(part, &arguments);
+        assert!(of('a').is_none());
+        assert!(of('c').is_some());
+        assert!(of('l').unwrap().wants("resolver"));
+        let swarm = of('p').unwrap();
+        assert_eq!(["start", "start-first", "one"].map(|name| swarm.wants(name)), [true, false, true]);
+        assert!(Settings::default().of_part('a', &[]).is_some());
+    }
+
+    #[test]
+    fn an_unknown_part_or_measurement_is_refused() {
+        let measurements: &[(char, &[&str])] = &[('p', &["start", "one"])];
+        let check = |argument| check_argument(argument, &['c', 'p'], measurements).map_err(|error| error.to_string());
+        assert_eq!(["c", "p", "p:one"].map(check), [Ok(()), Ok(()), Ok(())]);
+        assert_eq!(check("z:one").unwrap_err(), "there is no part z: the parts are a to y");
+        assert_eq!(check("c:one").unwrap_err(), "there is no c:one: part c runs only as a whole");
+        assert_eq!(check("p:").unwrap_err(), "there is no p:: part p has start, one");
+    }
+
+    #[test]
+    fn a_given_number_of_rounds_counts_for_pairs_alone() {
+        let quick = Settings { quick: true, ..Settings::default() };
+        assert_eq!([Settings::default().pairs(9, 1), quick.pairs(9, 1)], [9, 1]);
+        let given = Settings { pairs: NonZeroUsize::new(3), ..quick };
+        assert_eq!([given.pairs(9, 1), given.rounds(1000, 20)], [3, 20]);
+    }
+}
