@@ -8,10 +8,11 @@ use jaco_e2e::{Engine, program};
 
 use crate::cluster::Ours;
 use crate::node::Node;
-use crate::report::{Bar, Figure, Measure, Report};
-use crate::stats::{median, paired_ratio};
-use crate::{Settings, image, ingress, say, writes};
+use crate::report::{Bar, Report, Row};
+use crate::rounds::{Candidate, alternate, needed};
+use crate::{Settings, image, ingress, writes};
 
+const BAR: Bar = Bar::RatioAtLeast(0.95);
 const NOTE: &str = "both builds in turn, and each pair in the other order than the one before; the ratio is the median of the pairs' ratios";
 
 #[derive(Clone, Copy)]
@@ -36,7 +37,7 @@ fn compare_ingress(settings: &Settings, other: &Path, report: &mut Report) -> an
     let mut node = Node::start(&engine.socket())?;
     ingress::publish(&node, &engine, "off")?;
     let url = format!("http://{}/", node.http());
-    report.add(compare(settings, "ingress", "req/s", |build| {
+    compare(settings, report, "ingress", "req/s", |build| {
         node.restart_as(&match build {
             Build::This => program("jacod"),
             Build::Other => other.join("jacod"),
@@ -45,51 +46,35 @@ fn compare_ingress(settings: &Settings, other: &Path, report: &mut Report) -> an
         // This opens the connections to the upstream.
         ingress::wrk(&url, Duration::from_secs(1))?;
         Ok(ingress::wrk(&url, settings.seconds(4.0, 1.0))?.per_second)
-    })?);
+    });
     Ok(())
 }
 
 fn compare_writes(settings: &Settings, other: &Path, report: &mut Report) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let (ours, others) = (Ours::start()?, Ours::start_with(&other.join("jaco-bench"))?);
-    for row in writes::rows() {
-        report.add(compare(settings, &format!("writes, {}", row.name()), "/s", |build| {
+    for case in writes::cases() {
+        compare(settings, report, &format!("writes, {}", case.name()), "/s", |build| {
             let cluster = match build {
                 Build::This => &ours,
                 Build::Other => &others,
             };
-            Ok(writes::measure(&runtime, cluster, &row, settings.seconds(2.0, 0.5))?.load.per_second)
-        })?);
+            Ok(writes::measure(&runtime, cluster, &case, settings.seconds(2.0, 0.5))?.load.per_second)
+        });
     }
     Ok(())
 }
 
-/// Measures a rate of both builds in alternating pairs.
+/// Measures a rate of both builds in paired rounds.
 fn compare(
     settings: &Settings,
+    report: &mut Report,
     name: &str,
     unit: &'static str,
     mut rate: impl FnMut(Build) -> anyhow::Result<f64>,
-) -> anyhow::Result<Figure> {
-    let (mut ours, mut others) = (Vec::new(), Vec::new());
-    for pair in 0..settings.rounds(9, 2) {
-        let order = if pair % 2 == 0 { [Build::This, Build::Other] } else { [Build::Other, Build::This] };
-        for build in order {
-            match build {
-                Build::This => ours.push(rate(build)?),
-                Build::Other => others.push(rate(build)?),
-            }
-        }
-    }
-    say(&format!("  {name}: this build {ours:.0?}, the other {others:.0?}"));
-    Ok(Figure {
-        part: 'r',
-        name: name.to_owned(),
-        unit,
-        ours: Measure::of(median(&ours)),
-        floor: Some(("the other build".to_owned(), Measure::of(median(&others)))),
-        ratio: Some(paired_ratio(&ours, &others)),
-        bar: Some(Bar::RatioAtLeast(0.95)),
-        note: NOTE.to_owned(),
-    })
+) {
+    let builds = [Candidate::ours("this build", Build::This), Candidate::other("the other build", Build::Other)];
+    let rounds = settings.pairs(needed(&[BAR]), 2);
+    let [ours, other] = alternate(report, &format!("(r) {name}"), rounds, &builds, |build| rate(*build));
+    report.add(Row::new('r', name, unit, ours.plain()).beside(other.name, other.plain()).bar(BAR).note(NOTE));
 }

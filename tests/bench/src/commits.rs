@@ -200,7 +200,8 @@ impl PreallocatedFile {
     }
 }
 
-fn growing_floor(path: &Path, bytes: usize, length: Duration) -> anyhow::Result<Load> {
+/// Appends this many bytes to a new file and syncs them, again and again.
+pub(crate) fn growing_floor(path: &Path, bytes: usize, length: Duration) -> anyhow::Result<Load> {
     let file = File::create(path)?;
     let (load, _) = append(&file, 0, u64::MAX, bytes, length)?;
     drop(file);

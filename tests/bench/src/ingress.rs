@@ -10,23 +10,17 @@ use serde_json::{Value, json};
 
 use crate::image::{ANSWER, UPSTREAM_IMAGE, UPSTREAM_PORT};
 use crate::node::{Node, free_addresses};
-use crate::process::Process;
-use crate::report::{Bar, Figure, Measure, Report};
-use crate::stats::{Load, median, micros, paired_ratio};
-use crate::{Settings, image, peers, say};
+use crate::report::{Bar, Measure, Report, Row};
+use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::stats::{Load, micros};
+use crate::{Settings, image, peers};
 
+const BAR: Bar = Bar::RatioAtLeast(1.05);
 const CONNECTIONS: &str = "64";
 const DOMAIN: &str = "localhost";
 const NOTE: &str = "ours is the ingress of a released jacod with a route to the upstream's container; wrk with 2 threads and 64 kept \
                     connections, 256-byte answers; the order changes with every round; ratios are medians of the rounds' ratios; the \
                     load generator and the upstream share the cores with whoever is measured";
-
-/// One of the ways to the upstream.
-struct Way {
-    name: &'static str,
-    address: SocketAddr,
-    rounds: Vec<Load>,
-}
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     if jaco_e2e::need_engine().is_err() {
@@ -45,40 +39,23 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let upstream = publish(&node, &engine, "off")?;
     let folder = tempfile::Builder::new().prefix("peers-").tempdir()?;
     let [nginx_address, haproxy_address] = free_addresses::<2>()?;
-    let _nginx: Process = peers::nginx(folder.path(), nginx_address, upstream, None)?;
-    let _haproxy: Process = peers::haproxy(folder.path(), haproxy_address, upstream, None)?;
-    let way = |name, address| Way { name, address, rounds: Vec::new() };
-    let mut ways = vec![
-        way("jaco", node.http()),
-        way("nginx", nginx_address),
-        way("haproxy", haproxy_address),
-        way("direct", upstream),
+    let _nginx = peers::nginx(folder.path(), nginx_address, upstream, None)?;
+    let _haproxy = peers::haproxy(folder.path(), haproxy_address, upstream, None)?;
+    let ways = [
+        Candidate::ours("jaco", node.http()),
+        Candidate::other("nginx", nginx_address),
+        Candidate::other("haproxy", haproxy_address),
+        Candidate::other("direct", upstream),
     ];
-    for way in &ways {
-        answers(way.name, way.address)?;
-    }
-    let length = settings.seconds(6.0, 2.0);
-    // The first round opens connections and fills caches, and is not counted.
-    for round in 0..=settings.rounds(7, 2) {
-        let count = ways.len();
-        for turn in 0..count {
-            let Some(way) = ways.get_mut((turn + round) % count) else { continue };
-            let load =
-                wrk(&format!("http://{}/", way.address), if round == 0 { Duration::from_secs(1) } else { length })
-                    .with_context(|| way.name.to_owned())?;
-            if round > 0 {
-                way.rounds.push(load);
-            }
-        }
-        let latest: Vec<String> = ways
-            .iter()
-            .filter_map(|way| way.rounds.last().map(|load| format!("{} {:.0}", way.name, load.per_second)))
-            .collect();
-        if round > 0 {
-            say(&format!("  round {round}: requests/s {}", latest.join(", ")));
-        }
-    }
-    add_figures(report, &ways);
+    let load = |address: &SocketAddr, length: Duration| {
+        answers("the upstream answers", *address)?;
+        wrk(&format!("http://{address}/"), length)
+    };
+    // This opens the connections to the upstream, and fills caches.
+    alternate(report, "(c) warming up", 1, &ways, |address| load(address, Duration::from_secs(1)));
+    let (rounds, length) = (settings.pairs(needed(&[BAR]), 2), settings.seconds(2.0, 1.0));
+    let loads = alternate(report, "(c) requests", rounds, &ways, |address| load(address, length));
+    add_figures(report, &loads);
     Ok(())
 }
 
@@ -142,43 +119,32 @@ fn wrk_micros(text: &str) -> anyhow::Result<f64> {
     bail!("{text:?} is no time of wrk's")
 }
 
-fn add_figures(report: &mut Report, ways: &[Way]) {
-    let [jaco, nginx, haproxy, direct] = ways else { return };
-    let rates = |way: &Way| way.rounds.iter().map(|load| load.per_second).collect::<Vec<_>>();
-    let tails = |way: &Way| way.rounds.iter().map(|load| load.p99).collect::<Vec<_>>();
-    for (peer, bar) in [(nginx, Some(Bar::RatioAtLeast(1.0))), (haproxy, None), (direct, None)] {
-        report.add(Figure {
-            part: 'c',
-            name: format!("ingress, beside {}", peer.name),
-            unit: "req/s",
-            ours: measure(jaco),
-            floor: Some((peer.name.to_owned(), measure(peer))),
-            ratio: Some(paired_ratio(&rates(jaco), &rates(peer))),
-            bar,
-            note: NOTE.to_owned(),
-        });
-    }
+fn add_figures(report: &mut Report, [jaco, nginx, haproxy, direct]: &[Series<Load>; 4]) {
+    let rate_beside = |other: &Series<Load>| {
+        let row = Row::new('c', &format!("ingress, beside {}", other.name), "req/s", rate(jaco));
+        row.beside(other.name, rate(other)).note(NOTE)
+    };
+    report.add(rate_beside(nginx).floor(direct.name, rate(direct)).bar(BAR));
+    report.add(rate_beside(haproxy).floor(direct.name, rate(direct)));
+    report.add(rate_beside(direct));
     for peer in [nginx, haproxy] {
-        let milliseconds = |way: &Way| Measure::of(median(&tails(way)) / 1e3);
-        report.add(Figure {
-            part: 'c',
-            name: format!("ingress p99, beside {}", peer.name),
-            unit: "ms",
-            ours: milliseconds(jaco),
-            floor: Some((peer.name.to_owned(), milliseconds(peer))),
-            ratio: Some(paired_ratio(&tails(jaco), &tails(peer))),
-            bar: None,
-            note: String::new(),
-        });
+        let row = Row::new('c', &format!("ingress p99, beside {}", peer.name), "ms", tail(jaco));
+        report.add(row.beside(peer.name, tail(peer)).floor(direct.name, tail(direct)));
     }
 }
 
-fn measure(way: &Way) -> Measure {
-    let over = Load::over(&way.rounds);
-    let rounds: Vec<Value> = way.rounds.iter().map(Load::json).collect();
-    Measure::of(over.per_second)
+fn rate(way: &Series<Load>) -> Measure {
+    let loads: Vec<Load> = way.values().copied().collect();
+    let over = Load::over(&loads);
+    let rounds: Vec<Value> = loads.iter().map(Load::json).collect();
+    way.measure(|load| load.per_second)
         .detail(format!("p99 {}", micros(over.p99)))
         .numbers(json!({ "p50_us": over.p50, "p99_us": over.p99, "rounds": rounds }))
+}
+
+/// The p99 of the latencies, milliseconds.
+pub(crate) fn tail(way: &Series<Load>) -> Measure {
+    way.measure(|load| load.p99 / 1e3)
 }
 
 #[cfg(test)]

@@ -14,11 +14,13 @@ mod alerts;
 mod apply;
 mod backups;
 mod builds;
+mod clock;
 mod cluster;
 mod commits;
 mod corpus;
 mod dashboard;
 mod failover;
+mod floor;
 mod hosts;
 mod https;
 mod idle;
@@ -86,6 +88,7 @@ const PARTS: &[(char, &str, Part)] = &[
 
 /// The parts whose measurements can run alone, with the names of those.
 const MEASUREMENTS: &[(char, &[&str])] = &[
+    ('g', writes::MEASUREMENTS),
 ];
 
 fn main() -> ExitCode {

@@ -9,13 +9,21 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
+use crate::Settings;
 use crate::cluster::{Cluster, Etcd, MEMBERS, Ours, VALUE};
+use crate::commits::growing_floor;
 use crate::process::processor_seconds;
-use crate::report::{Bar, Figure, Measure, Report};
-use crate::stats::{Load, median, paired_ratio};
-use crate::{Settings, say};
+use crate::report::{Bar, Measure, Report, Row};
+use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::stats::{Load, median};
 
+/// The names of the [`cases`], in their order.
+pub(crate) const MEASUREMENTS: &[&str] = &["leader1", "leader16", "leader64", "follower1", "follower16", "follower64"];
 const CLIENTS: [usize; 3] = [1, 16, 64];
+const RATE_BAR: Bar = Bar::RatioAtLeast(1.5);
+const TAIL_BAR: Bar = Bar::RatioAtMost(1.0);
+/// Long enough for hundreds of syncs.
+const FLOOR_LENGTH: Duration = Duration::from_millis(500);
 
 /// The member that the clients write to.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -43,62 +51,64 @@ pub(crate) struct Round {
     clients_micros: f64,
 }
 
-/// All rounds of one row.
-pub(crate) struct Row {
+/// How many clients write to which member.
+pub(crate) struct Case {
     at: At,
     clients: usize,
-    ours: Vec<Round>,
-    etcd: Vec<Round>,
 }
 
-impl Row {
+impl Case {
     pub(crate) fn name(&self) -> String {
         format!("{} client{} {}", self.clients, if self.clients == 1 { "" } else { "s" }, self.at.name())
     }
 }
 
-/// All rows, without rounds yet.
-pub(crate) fn rows() -> Vec<Row> {
-    [At::Leader, At::Follower]
-        .into_iter()
-        .flat_map(|at| CLIENTS.map(|clients| Row { at, clients, ours: Vec::new(), etcd: Vec::new() }))
-        .collect()
+/// All cases.
+pub(crate) fn cases() -> Vec<Case> {
+    [At::Leader, At::Follower].into_iter().flat_map(|at| CLIENTS.map(|clients| Case { at, clients })).collect()
+}
+
+/// What is written to.
+enum Target<'a> {
+    Cluster(&'a dyn Cluster),
+    Disk,
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let ours = Ours::start()?;
-    let etcd = Etcd::start(runtime.handle())?;
-    if etcd.is_none() {
-        report.skip("(g) etcd's writes", "etcd is not installed");
+    let etcd = Etcd::start(runtime.handle()).and_then(|etcd| etcd.context("etcd is not installed"));
+    if let Err(error) = &etcd {
+        report.skip("(g) etcd's writes", format!("{error:#}"));
     }
-    let length = settings.seconds(4.0, 1.5);
-    let mut rows = rows();
-    for round in 0..settings.rounds(5, 1) {
-        for row in &mut rows {
-            row.ours.push(measure(&runtime, &ours, row, length)?);
-            if let Some(etcd) = &etcd {
-                row.etcd.push(measure(&runtime, etcd, row, length)?);
+    let folder = tempfile::Builder::new().prefix("floor-").tempdir()?;
+    let candidates = [
+        Candidate::ours("jaco", Target::Cluster(&ours)),
+        Candidate::optional("etcd", etcd.as_ref().ok().map(|etcd| Target::Cluster(etcd))),
+        Candidate::other("append + fdatasync", Target::Disk),
+    ];
+    let (rounds, length) = (settings.pairs(needed(&[RATE_BAR, TAIL_BAR]), 1), settings.seconds(2.0, 1.0));
+    for (case, _) in cases().iter().zip(MEASUREMENTS).filter(|(_, name)| settings.wants(name)) {
+        let all = alternate(report, &format!("(g) {}", case.name()), rounds, &candidates, |target| match target {
+            Target::Cluster(cluster) => measure(&runtime, *cluster, case, length),
+            Target::Disk => {
+                let load = growing_floor(&folder.path().join("log"), VALUE, FLOOR_LENGTH)?;
+                Ok(Round { load, members_micros: 0.0, clients_micros: 0.0 })
             }
-            let rate = |rounds: &[Round]| rounds.last().map_or(0, |round| round.load.per_second as u64);
-            let (clients, at) = (row.clients, row.at.name());
-            say(&format!(
-                "  round {}: {clients} clients {at}: {}/s, etcd {}/s",
-                round + 1,
-                rate(&row.ours),
-                rate(&row.etcd)
-            ));
-        }
-    }
-    for row in &rows {
-        add_figures(report, row);
+        });
+        add_figures(report, case, &all);
     }
     Ok(())
 }
 
-pub(crate) fn measure(runtime: &Runtime, cluster: &dyn Cluster, row: &Row, length: Duration) -> anyhow::Result<Round> {
+pub(crate) fn measure(
+    runtime: &Runtime,
+    cluster: &dyn Cluster,
+    case: &Case,
+    length: Duration,
+) -> anyhow::Result<Round> {
     let leader = cluster.leader()?;
-    let which = match row.at {
+    let which = match case.at {
         At::Leader => leader,
         At::Follower => (leader + 1) % MEMBERS,
     };
@@ -106,7 +116,7 @@ pub(crate) fn measure(runtime: &Runtime, cluster: &dyn Cluster, row: &Row, lengt
         || -> anyhow::Result<f64> { cluster.processes().iter().map(|process| processor_seconds(process.id())).sum() };
     let clients = || processor_seconds(std::process::id());
     // Every connection is open and has carried a write before the measurement begins.
-    let writers = (0..row.clients).map(|_| cluster.writer(which)).collect::<anyhow::Result<Vec<_>>>()?;
+    let writers = (0..case.clients).map(|_| cluster.writer(which)).collect::<anyhow::Result<Vec<_>>>()?;
     runtime.block_on(async {
         for writer in &writers {
             writer.write(0).await?;
@@ -134,7 +144,7 @@ pub(crate) fn measure(runtime: &Runtime, cluster: &dyn Cluster, row: &Row, lengt
         }
         anyhow::Ok(Load::of(&latencies, begun.elapsed()))
     });
-    let load = load.with_context(|| format!("{}, {} clients {}", cluster.name(), row.clients, row.at.name()))?;
+    let load = load.with_context(|| format!("{}, {} clients {}", cluster.name(), case.clients, case.at.name()))?;
     let writes = (load.per_second * length.as_secs_f64()).max(1.0);
     Ok(Round {
         load,
@@ -143,55 +153,44 @@ pub(crate) fn measure(runtime: &Runtime, cluster: &dyn Cluster, row: &Row, lengt
     })
 }
 
-fn per_second(rounds: &[Round]) -> Vec<f64> {
-    rounds.iter().map(|round| round.load.per_second).collect()
-}
-
-fn p99(rounds: &[Round]) -> Vec<f64> {
-    rounds.iter().map(|round| round.load.p99 / 1e3).collect()
-}
-
-fn throughput(rounds: &[Round]) -> Measure {
-    let loads: Vec<Load> = rounds.iter().map(|round| round.load).collect();
+fn throughput(series: &Series<Round>) -> Measure {
+    let loads: Vec<Load> = series.values().map(|round| round.load).collect();
     let over = Load::over(&loads);
-    let micros = |of: fn(&Round) -> f64| median(&rounds.iter().map(of).collect::<Vec<_>>());
+    let micros = |of: fn(&Round) -> f64| median(&series.values().map(of).collect::<Vec<_>>());
     let (members, clients) = (micros(|round| round.members_micros), micros(|round| round.clients_micros));
-    Measure::of(over.per_second).detail(format!("{}; cpu {members:.0} + {clients:.0} us", over.latencies())).numbers(
-        json!({
-            "p50_us": over.p50,
-            "p99_us": over.p99,
-            "members_cpu_us_per_write": members,
-            "clients_cpu_us_per_write": clients,
-            "rounds": loads.iter().map(Load::json).collect::<Vec<_>>(),
-        }),
-    )
+    let numbers = json!({
+        "p50_us": over.p50,
+        "p99_us": over.p99,
+        "members_cpu_us_per_write": members,
+        "clients_cpu_us_per_write": clients,
+        "rounds": loads.iter().map(Load::json).collect::<Vec<_>>(),
+    });
+    let detail = format!("{}; cpu {members:.0} + {clients:.0} us", over.latencies());
+    series.measure(|round| round.load.per_second).detail(detail).numbers(numbers)
 }
 
-fn add_figures(report: &mut Report, row: &Row) {
-    let clients = row.name();
-    let has_peer = !row.etcd.is_empty();
-    report.add(Figure {
-        part: 'g',
-        name: format!("writes, {clients}"),
-        unit: "/s",
-        ours: throughput(&row.ours),
-        floor: has_peer.then(|| ("etcd".to_owned(), throughput(&row.etcd))),
-        ratio: has_peer.then(|| paired_ratio(&per_second(&row.ours), &per_second(&row.etcd))),
-        bar: Some(Bar::RatioAtLeast(1.5)),
-        note: format!(
-            "{MEMBERS} members and their clients on this machine, {VALUE} bytes a write, client and peer TLS, one \
-             connection per client, data on one disk; cpu: processor time per write of the members, and of the \
-             clients"
-        ),
-    });
-    report.add(Figure {
-        part: 'g',
-        name: format!("p99 of writes, {clients}"),
-        unit: "ms",
-        ours: Measure::of(median(&p99(&row.ours))),
-        floor: has_peer.then(|| ("etcd".to_owned(), Measure::of(median(&p99(&row.etcd))))),
-        ratio: has_peer.then(|| paired_ratio(&p99(&row.ours), &p99(&row.etcd))),
-        bar: Some(Bar::RatioAtMost(1.0)),
-        note: String::new(),
-    });
+fn add_figures(report: &mut Report, case: &Case, [ours, etcd, disk]: &[Series<Round>; 3]) {
+    let note = format!(
+        "{MEMBERS} members and their clients on this machine, {VALUE} bytes a write, client and peer TLS, one \
+         connection per client, data on one disk; cpu: processor time per write of the members, and of the \
+         clients; floor: one thread appends as many bytes to a file on that disk, and syncs each write"
+    );
+    let rates = Row::new('g', &format!("writes, {}", case.name()), "/s", throughput(ours))
+        .beside(etcd.name, throughput(etcd))
+        .floor(disk.name, disk.measure(|round| round.load.per_second));
+    report.add(rates.bar(RATE_BAR).note(&note));
+    let p99 = |series: &Series<Round>| series.measure(|round| round.load.p99 / 1e3);
+    let tails = Row::new('g', &format!("p99 of writes, {}", case.name()), "ms", p99(ours));
+    report.add(tails.beside(etcd.name, p99(etcd)).floor(disk.name, p99(disk)).bar(TAIL_BAR));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_case_has_its_name_for_the_command_line() {
+        let name = |case: &Case| format!("{:?}{}", case.at, case.clients).to_lowercase();
+        assert_eq!(cases().iter().map(name).collect::<Vec<_>>(), MEASUREMENTS);
+    }
 }

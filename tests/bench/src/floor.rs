@@ -1,0 +1,115 @@
+//! Starts and stops containers through an engine's API alone, which is the floor for starts and rollouts.
+//!
+//! The requests are those that the daemon builds for a replica, except that the engine chooses the address and the resolver.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::Context;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_manifest::model::Options;
+use jaco_manifest::{SourceNames, resolve};
+use jaco_runtime::container::{CreateInput, CreateRequest, DEFAULT_GRACE, config};
+use jaco_runtime::engine::{ApiVersion, EngineContainers, EngineNetworks, NewNetwork};
+use jaco_runtime::{DockerEngine, Engine};
+use jaco_testkit::{ready_node, replica_desired, revision_of, service_name};
+use jaco_types::{DeploymentRevision, NetworkName, Node, Scope, label};
+
+/// Containers that are created at once, as in the daemon's runtime.
+const AT_ONCE: usize = 8;
+/// No daemon has this id, so none touches the containers.
+const CLUSTER_ID: &str = "bench-floor";
+/// A daemon on the same host would filter the packets of a bridge that is named like its own, and remove it while it is empty.
+const BRIDGE: &str = "bench-floor";
+
+/// One engine, and the service whose containers are started on it.
+pub(crate) struct Floor {
+    engine: DockerEngine,
+    api: ApiVersion,
+    revision: DeploymentRevision,
+    node: Node,
+    network: String,
+    /// Gives each container a name of its own.
+    next_index: Cell<u32>,
+}
+
+impl Floor {
+    /// Connects to an engine. The compose file must have a service `web`.
+    pub(crate) async fn connect(socket: &Path, compose_yaml: &str) -> anyhow::Result<Floor> {
+        let engine = DockerEngine::new(socket.display().to_string());
+        let api = engine.version().await?.api;
+        let revision = revision(compose_yaml)?;
+        let network = Scope::of(&revision.deployment, &NetworkName::new("default")?).engine_name();
+        Ok(Floor { engine, api, revision, node: ready_node(1, "bench-node").node, network, next_index: Cell::new(0) })
+    }
+
+    /// Makes the bridge network of the containers.
+    pub(crate) async fn create_network(&self) -> anyhow::Result<()> {
+        let options = [("com.docker.network.bridge.name".to_owned(), BRIDGE.to_owned())].into();
+        let (subnet, gateway) = ("10.197.0.0/24".parse()?, "10.197.0.1".parse()?);
+        let network = NewNetwork { name: self.network.clone(), labels: BTreeMap::new(), options, subnet, gateway };
+        Ok(self.engine.create_network(network).await?)
+    }
+
+    /// Creates and starts containers, eight at a time. Returns their ids.
+    pub(crate) async fn start(&self, count: u32) -> anyhow::Result<Vec<String>> {
+        stream::iter(0..count).map(|_| self.start_one()).buffer_unordered(AT_ONCE).try_collect().await
+    }
+
+    /// Creates and starts one container. Returns its id.
+    pub(crate) async fn start_one(&self) -> anyhow::Result<String> {
+        let request = self.next_request()?;
+        let id = self.engine.create_container(&request.name, request.platform.as_deref(), request.body).await?;
+        for (network, endpoint) in request.connect {
+            self.engine.connect(&network, &id, endpoint).await?;
+        }
+        self.engine.start(&id).await?;
+        Ok(id)
+    }
+
+    /// Stops a container with its stop signal.
+    pub(crate) async fn stop(&self, id: &str) -> anyhow::Result<()> {
+        Ok(self.engine.stop(id, DEFAULT_GRACE).await?)
+    }
+
+    /// Stops a container and removes it.
+    pub(crate) async fn retire(&self, id: &str) -> anyhow::Result<()> {
+        self.stop(id).await?;
+        self.remove(id).await
+    }
+
+    /// Removes all containers and the network, also those that a failed round has left.
+    pub(crate) async fn clear(&self) -> anyhow::Result<()> {
+        let containers = self.engine.list(label::CLUSTER_ID, CLUSTER_ID).await?;
+        stream::iter(&containers).map(|id| self.remove(id)).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+        Ok(self.engine.remove_network(&self.network).await?)
+    }
+
+    async fn remove(&self, id: &str) -> anyhow::Result<()> {
+        Ok(self.engine.remove(id, &BTreeSet::new()).await?)
+    }
+
+    fn next_request(&self) -> anyhow::Result<CreateRequest> {
+        let index = self.next_index.replace(self.next_index.get() + 1);
+        let service = self.revision.spec.services.get(&service_name("web")).context("the floor has no service")?;
+        let input = CreateInput {
+            cluster_id: CLUSTER_ID,
+            desired: &replica_desired(&self.revision, "web", index, &self.node),
+            raft_index: 1,
+            deployment: &self.revision.spec,
+            service,
+            peers: &BTreeMap::new(),
+            addressing: &Default::default(),
+            epoch: None,
+            api: self.api,
+        };
+        Ok(config(input)?)
+    }
+}
+
+/// The deployment `floor` with this compose file.
+pub(crate) fn revision(compose_yaml: &str) -> anyhow::Result<DeploymentRevision> {
+    let resolved = resolve("deployment: floor\n", compose_yaml, &SourceNames::default(), &Options::default());
+    Ok(revision_of(resolved.spec.context("the floor's manifests are refused")?, 1))
+}
