@@ -1,24 +1,55 @@
 //! (m) Measures HTTPS beside nginx, haproxy and caddy. All have the same P-256 certificate, TLS 1.3, and two workers.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::Engine;
+use jaco_e2e::{Engine, program};
 
-use crate::ingress::{publish, wrk};
-use crate::network::{comparison, in_turn, when_ready};
+use crate::ingress::{publish, tail, wrk};
+use crate::network::when_ready;
 use crate::node::{Node, free_addresses};
-use crate::process::{memory, processor_seconds};
-use crate::report::{Bar, Figure, Report};
+use crate::process::{Process, memory, processor_seconds};
+use crate::report::{Bar, Measure, Report, Row};
+use crate::rounds::{Candidate, Series, alternate, needed};
+use crate::stats::Load;
 use crate::{Settings, image, peers};
 
+/// The measurements that can run alone.
+pub(crate) const MEASUREMENTS: &[&str] = &["requests", "handshakes", "idle"];
 const PEERS: [&str; 3] = ["nginx", "haproxy", "caddy"];
-const HANDSHAKES: u32 = 3000;
+const HANDSHAKES: u32 = 1000;
 const IDLE: u32 = 10_000;
-const NOTE: &str =
+const HANDSHAKES_NOTE: &str =
     "connections with one request each, per second of the server's processor time: the client is the slower side";
+const IDLE_NOTE: &str = "growth of the anonymous memory of a server that was started anew for each round";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Proxy {
+    Jaco,
+    Nginx,
+    Haproxy,
+    Caddy,
+}
+
+/// The proxies in front of one upstream. A peer is started for its first turn.
+struct Proxies {
+    peers: BTreeMap<Proxy, Peer>,
+    node: Node,
+    upstream: SocketAddr,
+    pem: String,
+    // The last field, as the peers must end before their folder is removed.
+    folder: tempfile::TempDir,
+}
+
+struct Peer {
+    address: SocketAddr,
+    process: Process,
+}
 
 struct Server {
     address: SocketAddr,
@@ -34,50 +65,132 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     image::build(&engine)?;
     let (node, folder) = (Node::start(&engine.socket())?, tempfile::tempdir()?);
     let pem = folder.path().join("tls.pem").display().to_string();
-    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -addext subjectAltName=DNS:localhost -keyout -";
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
+                   -addext subjectAltName=DNS:localhost -keyout -";
     std::fs::write(&pem, Command::new("openssl").args(request.split(' ')).output()?.stdout)?;
     node.cli().run(&["certificate", "add", &pem])?;
     let upstream = publish(&node, &engine, "auto")?;
-    let addresses @ [nginx, haproxy, caddy] = free_addresses()?;
-    let peers = [
-        peers::nginx(folder.path(), nginx, upstream, Some(&pem))?,
-        peers::haproxy(folder.path(), haproxy, upstream, Some(&pem))?,
-        peers::caddy(folder.path(), caddy, upstream, &pem)?,
-    ];
-    let mut servers = vec![Server { address: node.https, pid: node.pid() }];
-    servers.extend(addresses.into_iter().zip(&peers).map(|(address, peer)| Server { address, pid: peer.id() }));
-    servers.iter().try_for_each(|server| when_ready(|| server.growth(1, "full", processor_seconds).map(drop)))?;
-    measure(settings, report, &servers)
-}
-
-fn measure(settings: &Settings, report: &mut Report, servers: &[Server]) -> anyhow::Result<()> {
-    let mut add = |name: &str, unit, values: Vec<Vec<f64>>, bars: [Option<Bar>; 3], note: &str| {
-        for ((peer, theirs), bar) in PEERS.into_iter().zip(&values[1..]).zip(bars) {
-            report.add(Figure {
-                part: 'm',
-                note: note.to_owned(),
-                ..comparison(name, unit, &values[0], (peer, theirs), bar)
-            });
-        }
-    };
-    let (rounds, least) = (settings.rounds(5, 2), |ratio| Some(Bar::RatioAtLeast(ratio)));
-    // This comes first and has one round, because a server reuses the memory that it has had before.
-    let idle = in_turn(1, servers, |server| server.growth(IDLE, "idle", |pid| Ok(memory(pid)?.anonymous)))?;
-    add("10,000 idle TLS connections", "MiB", idle, [Some(Bar::RatioAtMost(1.2)), None, None], "");
-    let loads = in_turn(rounds, servers, |server| {
-        wrk(&format!("https://localhost:{}/", server.address.port()), settings.seconds(4.0, 2.0))
-    })?;
-    let (rates, tails) =
-        loads.iter().map(|rounds| rounds.iter().map(|load| (load.per_second, load.p99 / 1e3)).unzip()).unzip();
-    add("HTTPS keep-alive", "req/s", rates, [least(1.0), None, least(3.0)], "");
-    add("HTTPS keep-alive, p99", "ms", tails, [None; 3], "");
-    for (mode, bar) in [("full", least(0.9)), ("resumed", None)] {
-        let rates = in_turn(settings.rounds(3, 1), servers, |server| {
-            Ok(f64::from(HANDSHAKES) / server.growth(HANDSHAKES, mode, processor_seconds)?)
-        })?;
-        add(&format!("{mode} handshakes"), "per core-second", rates, [bar, None, None], NOTE);
+    let mut proxies = Proxies { peers: BTreeMap::new(), node, upstream, pem, folder };
+    if settings.wants("requests") {
+        requests(settings, report, &mut proxies);
+    }
+    if settings.wants("handshakes") {
+        handshakes(settings, report, &mut proxies);
+    }
+    if settings.wants("idle") {
+        idle(settings, report, &mut proxies);
     }
     Ok(())
+}
+
+fn candidates() -> [Candidate<Proxy>; 4] {
+    [
+        Candidate::ours("jaco", Proxy::Jaco),
+        Candidate::other("nginx", Proxy::Nginx),
+        Candidate::other("haproxy", Proxy::Haproxy),
+        Candidate::other("caddy", Proxy::Caddy),
+    ]
+}
+
+/// One row for each peer.
+fn rows<V>(
+    name: &str,
+    unit: &'static str,
+    [ours, peers @ ..]: &[Series<V>; 4],
+    measure: impl Fn(&Series<V>) -> Measure,
+) -> [Row; 3] {
+    peers.each_ref().map(|peer| Row::new('m', name, unit, measure(ours)).beside(peer.name, measure(peer)))
+}
+
+fn requests(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
+    let (nginx_bar, caddy_bar) = (Bar::RatioAtLeast(1.0), Bar::RatioAtLeast(3.0));
+    let ways = [
+        Candidate::ours("jaco", Some(Proxy::Jaco)),
+        Candidate::other("nginx", Some(Proxy::Nginx)),
+        Candidate::other("haproxy", Some(Proxy::Haproxy)),
+        Candidate::other("caddy", Some(Proxy::Caddy)),
+        Candidate::other("direct, without TLS", None),
+    ];
+    let mut load = |way: Option<Proxy>, length: Duration| -> anyhow::Result<Load> {
+        let Some(proxy) = way else { return wrk(&format!("http://{}/", proxies.upstream), length) };
+        wrk(&format!("https://localhost:{}/", proxies.ready(proxy)?.address.port()), length)
+    };
+    // This opens the connections to the upstream, and fills caches.
+    alternate(report, "(m) warming up", 1, &ways, |way| load(*way, Duration::from_secs(1)));
+    let (rounds, length) = (settings.pairs(needed(&[nginx_bar, caddy_bar]), 2), settings.seconds(2.0, 1.0));
+    let [loads @ .., direct] = alternate(report, "(m) requests", rounds, &ways, |way| load(*way, length));
+    let rate = |way: &Series<Load>| way.measure(|load| load.per_second);
+    let bars = [Some(nginx_bar), None, Some(caddy_bar)];
+    for (row, bar) in rows("HTTPS keep-alive", "req/s", &loads, rate).into_iter().zip(bars) {
+        report.add(row.floor(direct.name, rate(&direct)).bar(bar));
+    }
+    for row in rows("HTTPS keep-alive, p99", "ms", &loads, tail) {
+        report.add(row.floor(direct.name, tail(&direct)));
+    }
+}
+
+fn handshakes(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
+    for (mode, nginx_bar) in [("full", Some(Bar::RatioAtLeast(0.9))), ("resumed", None)] {
+        let (name, rounds) = (format!("{mode} handshakes"), settings.pairs(needed(nginx_bar.as_slice()), 1));
+        let rates = alternate(report, &format!("(m) {name}"), rounds, &candidates(), |proxy| {
+            Ok(f64::from(HANDSHAKES) / proxies.ready(*proxy)?.growth(HANDSHAKES, mode, processor_seconds)?)
+        });
+        let bars = [nginx_bar, None, None];
+        for (row, bar) in rows(&name, "per core-second", &rates, Series::plain).into_iter().zip(bars) {
+            report.add(row.bar(bar).note(HANDSHAKES_NOTE));
+        }
+    }
+}
+
+fn idle(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
+    let nginx_bar = Bar::RatioAtMost(1.0);
+    let rounds = settings.pairs(needed(&[nginx_bar]), 1);
+    let growths = alternate(report, "(m) idle connections", rounds, &candidates(), |proxy| {
+        // A server reuses the memory that it has had before.
+        proxies.renew(*proxy)?;
+        proxies.ready(*proxy)?.growth(IDLE, "idle", |pid| Ok(memory(pid)?.anonymous))
+    });
+    let bars = [Some(nginx_bar), None, None];
+    for (row, bar) in rows("10,000 idle TLS connections", "MiB", &growths, Series::plain).into_iter().zip(bars) {
+        report.add(row.bar(bar).note(IDLE_NOTE));
+    }
+}
+
+impl Proxies {
+    /// The server of a proxy, when it has answered a request.
+    fn ready(&mut self, proxy: Proxy) -> anyhow::Result<Server> {
+        let server = self.server(proxy)?;
+        when_ready(|| server.growth(1, "full", processor_seconds))?;
+        Ok(server)
+    }
+
+    fn server(&mut self, proxy: Proxy) -> anyhow::Result<Server> {
+        self.peers.retain(|_, peer| !peer.process.has_ended());
+        let peer = match self.peers.entry(proxy) {
+            Entry::Occupied(running) => running.into_mut(),
+            Entry::Vacant(missing) => {
+                let [address] = free_addresses::<1>()?;
+                let (folder, upstream, pem) = (self.folder.path(), self.upstream, self.pem.as_str());
+                let process = match proxy {
+                    Proxy::Jaco => return Ok(Server { address: self.node.https, pid: self.node.pid() }),
+                    Proxy::Nginx => peers::nginx(folder, address, upstream, Some(pem))?,
+                    Proxy::Haproxy => peers::haproxy(folder, address, upstream, Some(pem))?,
+                    Proxy::Caddy => peers::caddy(folder, address, upstream, pem)?,
+                };
+                missing.insert(Peer { address, process })
+            }
+        };
+        Ok(Server { address: peer.address, pid: peer.process.id() })
+    }
+
+    /// Ends the processes of a proxy, so that its next turn has new ones.
+    fn renew(&mut self, proxy: Proxy) -> anyhow::Result<()> {
+        if proxy == Proxy::Jaco {
+            return self.node.restart_as(&program("jacod"));
+        }
+        self.peers.remove(&proxy);
+        Ok(())
+    }
 }
 
 impl Server {

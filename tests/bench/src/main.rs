@@ -89,6 +89,7 @@ const PARTS: &[(char, &str, Part)] = &[
 /// The parts whose measurements can run alone, with the names of those.
 const MEASUREMENTS: &[(char, &[&str])] = &[
     ('g', writes::MEASUREMENTS),
+    ('m', https::MEASUREMENTS),
 ];
 
 fn main() -> ExitCode {

@@ -1,17 +1,16 @@
 //! Starts and ends the processes of a run, and reads the memory and processor time of processes.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use jaco_e2e::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-/// The kernel reports a process's time in hundredths of a second, at any rate of its own clock (`proc(5)`, USER_HZ).
-const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Time a process has between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(15);
@@ -112,13 +111,31 @@ fn mebibytes(text: &str, key: &str) -> anyhow::Result<f64> {
 }
 
 /// Processor time a process has used so far, its ended threads included, seconds.
+///
+/// The process's clock counts nanoseconds. `/proc/<pid>/stat` has only hundredths of a second, and `schedstat` forgets a thread that ends.
+#[allow(unsafe_code)]
 pub(crate) fn processor_seconds(pid: u32) -> anyhow::Result<f64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).context("the process is gone")?;
-    // The name in parentheses may hold anything; the 12th and 13th field after it are user and system time.
-    let (_, fields) = text.rsplit_once(')').context("unreadable process status")?;
-    let mut times = fields.split_whitespace().skip(11);
-    let mut next = || -> anyhow::Result<f64> { Ok(times.next().context("unreadable process status")?.parse()?) };
-    Ok((next()? + next()?) / TICKS_PER_SECOND)
+    let pid = libc::pid_t::try_from(pid)?;
+    let mut clock: libc::clockid_t = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // Safety: each call writes one value, through a pointer to a variable of that type.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(pid, &raw mut clock) == 0 && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    ensure!(is_read, "the process is gone");
+    Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
+}
+
+/// How often each thread of a process has left a processor so far, by the thread's id.
+pub(crate) fn context_switches(pid: u32) -> anyhow::Result<BTreeMap<OsString, u64>> {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).context("the process is gone")?;
+    let of_thread = |thread: std::fs::DirEntry| {
+        // A thread may have ended since it was listed.
+        let status = std::fs::read_to_string(thread.path().join("status")).ok()?;
+        let counts = status.lines().filter_map(|line| line.split_once("voluntary_ctxt_switches:"));
+        Some((thread.file_name(), counts.filter_map(|(_, count)| count.trim().parse::<u64>().ok()).sum::<u64>()))
+    };
+    Ok(threads.flatten().filter_map(of_thread).collect())
 }
 
 #[cfg(test)]
@@ -130,7 +147,8 @@ mod tests {
         let own = std::process::id();
         let memory = memory(own).unwrap();
         assert!(memory.resident >= memory.anonymous && memory.anonymous > 0.0);
-        assert!(processor_seconds(own).unwrap() >= 0.0);
+        assert!(processor_seconds(own).unwrap() > 0.0);
+        assert!(context_switches(own).unwrap().contains_key(&OsString::from(own.to_string())));
         assert!(processor_seconds(u32::MAX).is_err());
     }
 
@@ -143,5 +161,6 @@ mod tests {
         let id = process.id();
         drop(process);
         assert!(!Path::new(&format!("/proc/{id}")).exists());
+        assert!(processor_seconds(id).is_err());
     }
 }
