@@ -1,0 +1,71 @@
+//! Asks a resolver for the addresses of a name, from the network of a container.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::Duration;
+
+use anyhow::Context;
+
+use super::Container;
+
+/// The port at which a container reaches the cluster's resolver.
+pub(super) const RESOLVER_PORT: u16 = 53;
+/// The header of a query with one question, and the end of a question for IPv4 addresses (RFC 1035, 4.1).
+const HEADER: [u8; 12] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
+const ROOT_TYPE_AND_CLASS: [u8; 5] = [0, 0, 1, 0, 1];
+
+/// The addresses of a name of one label, from the server on the container's gateway. Empty without an answer within 20 ms.
+pub(super) fn addresses(client: &Container<'_>, port: u16, name: &str) -> anyhow::Result<BTreeSet<Ipv4Addr>> {
+    let socket = client.inside(|| UdpSocket::bind("0.0.0.0:0"))?;
+    socket.set_read_timeout(Some(Duration::from_millis(20)))?;
+    let query = [&HEADER[..], &[u8::try_from(name.len())?], name.as_bytes(), &ROOT_TYPE_AND_CLASS].concat();
+    socket.send_to(&query, (client.gateway, port))?;
+    let mut answer = [0; 512];
+    let Ok(length) = socket.recv(&mut answer) else { return Ok(BTreeSet::new()) };
+    addresses_in(&answer[..length], query.len()).context("the resolver's answer is cut short")
+}
+
+/// An answer repeats its query, and then has its records.
+fn addresses_in(answer: &[u8], query_length: usize) -> Option<BTreeSet<Ipv4Addr>> {
+    let number = |at: usize| Some(usize::from(u16::from_be_bytes([*answer.get(at)?, *answer.get(at + 1)?])));
+    let (mut at, mut found) = (query_length, BTreeSet::new());
+    for _ in 0..number(6)? {
+        // After its name a record has type, class, time to live, and the length of its data.
+        at = end_of_name(answer, at)?;
+        let data = answer.get(at + 10..at + 10 + number(at + 8)?)?;
+        if let (1, &[a, b, c, d]) = (number(at)?, data) {
+            found.insert(Ipv4Addr::new(a, b, c, d));
+        }
+        at += 10 + data.len();
+    }
+    Some(found)
+}
+
+/// A name ends with an empty label, or with a pointer of two bytes.
+fn end_of_name(answer: &[u8], mut at: usize) -> Option<usize> {
+    loop {
+        match *answer.get(at)? {
+            0 => return Some(at + 1),
+            0xc0.. => return Some(at + 2),
+            length => at += 1 + usize::from(length),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_read_with_names_in_full_and_as_pointers() {
+        let query = [&HEADER[..], b"\x03web", &ROOT_TYPE_AND_CLASS].concat();
+        let fields: [u8; 10] = [0, 1, 0, 1, 0, 0, 0, 5, 0, 4];
+        let mut answer =
+            [&query[..], b"\xc0\x0c", &fields, &[10, 0, 0, 1], b"\x03web\0", &fields, &[10, 0, 0, 2]].concat();
+        answer[7] = 2;
+        let expected = BTreeSet::from([Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 0, 0, 2)]);
+        assert_eq!(addresses_in(&answer, query.len()), Some(expected));
+        assert_eq!(addresses_in(&answer[..answer.len() - 1], query.len()), None);
+        assert_eq!(addresses_in(&query, query.len()), Some(BTreeSet::new()));
+    }
+}
