@@ -1,25 +1,32 @@
 //! (l) Measures the network on hosts of the lab: mesh, firewall, names and published ports.
 //!
-//! Three hosts form a cluster; the fourth has only the firewall. The tools of the machine run in the network namespaces of containers.
+//! Three hosts form a cluster; the fourth is the client of published ports, and has only the firewall.
+//! The tools of the machine run in the network namespaces of containers.
 
+mod cable;
 pub(crate) mod calls;
 mod firewall;
 mod long_link;
 mod mesh;
 mod names;
 mod ports;
+mod queries;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::Context;
 use jaco_e2e::{Project, WEB_IMAGE, eventually};
-use jaco_lab::{Host, Process};
-use serde_json::{Value, json};
+use jaco_lab::{Host, Lab, Process};
+use jaco_types::label;
+use serde_json::Value;
 
 use crate::report::{Bar, Figure, Measure, Report};
-use crate::stats::{median, paired_ratio, quantile};
-use crate::{Settings, hosts, say};
+use crate::stats::{median, quantile};
+use crate::{Settings, engine_api, hosts};
+
+/// The measurements that can run alone, in their order.
+pub(crate) const MEASUREMENTS: &[&str] = &["mesh", "resolver", "ports", "propagation", "restart", "cable", "firewall"];
 
 const JACO: &str = "deployment: bench
 services:
@@ -28,23 +35,43 @@ services:
   - {name: kernel, placement: hosts, hosts: [host1], keep_client_address: true}";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    let Some(lab) = hosts::start_lab("(l) the network", 4, report)? else { return Ok(()) };
-    hosts::form(&lab)?;
-    lab.host(1).jaco_json(&["apply", &project(0)?.jaco(), "--wait"])?;
-    let [first, second, third] = [1, 2, 3].map(|number| Container::of_service(lab.host(number), "web"));
-    let web = [first?, second?, third?];
-    let outcomes = [
-        ("mesh", mesh::throughput(settings, report, &web[0], &web[1])),
-        ("firewall", firewall::measure(settings, report, lab.host(4))),
-        ("resolver", names::queries(settings, report, &web[0])),
-        ("published ports", ports::measure(settings, report, lab.host(1), lab.host(4))),
-        ("propagation", names::propagation(settings, report, &web)),
-        ("restart", mesh::restart(settings, report, &web[0], &web[1])),
-    ];
-    for (name, outcome) in outcomes {
-        outcome.unwrap_or_else(|error| report.fail(format!("(l) {name}"), format!("{error:#}")));
+    let wants_any = |names: &[&str]| names.iter().any(|name| settings.wants(name));
+    let has_cluster = MEASUREMENTS.iter().any(|name| *name != "firewall" && settings.wants(name));
+    let nodes = if has_cluster { 3 } else { 0 };
+    let count = nodes + usize::from(wants_any(&["ports", "firewall"]));
+    let Some(lab) = hosts::start_lab("(l) the network", count, report)? else { return Ok(()) };
+    if has_cluster {
+        hosts::form(&lab)?;
+        let project = if wants_any(&["ports", "propagation"]) { project(0)? } else { web_alone()? };
+        lab.host(1).jaco_json(&["apply", &project.jaco(), "--wait"])?;
+    }
+    for name in MEASUREMENTS.iter().filter(|name| settings.wants(name)) {
+        if let Err(error) = measure(name, settings, report, &lab) {
+            report.fail(format!("(l) {name}"), format!("{error:#}"));
+        }
     }
     Ok(())
+}
+
+fn measure(name: &str, settings: &Settings, report: &mut Report, lab: &Lab) -> anyhow::Result<()> {
+    let web = |number: usize| Container::of_service(lab.host(number), "web");
+    let outside = lab.host(lab.hosts().len());
+    match name {
+        "mesh" => mesh::throughput(settings, report, &web(1)?, &web(2)?),
+        "resolver" => names::queries(settings, report, &web(1)?),
+        "ports" => ports::measure(settings, report, lab.host(1), outside),
+        "propagation" => names::propagation(settings, report, &[web(1)?, web(2)?, web(3)?]),
+        "restart" => mesh::restart(settings, report, &web(1)?, &web(2)?),
+        "cable" => cable::measure(settings, report, lab),
+        "firewall" => firewall::measure(settings, report, outside),
+        _ => anyhow::bail!("there is no such measurement"),
+    }
+}
+
+/// The deployment for measurements without published ports.
+fn web_alone() -> anyhow::Result<Project> {
+    let compose = format!("services: {{web: {{image: '{WEB_IMAGE}', stop_grace_period: 0s}}}}");
+    Project::new("deployment: bench\nservices: [{name: web, placement: global}]", &compose)
 }
 
 /// The measured deployment. Each version has an alias and a published port of its own.
@@ -74,8 +101,14 @@ struct Container<'a> {
 }
 
 impl<'a> Container<'a> {
+    /// The one container of a service that runs on a host.
     fn of_service(host: &'a Host, service: &str) -> anyhow::Result<Self> {
-        Self::inspect(host, &host.docker(&["ps", "--quiet", "--filter", &format!("label=jaco.service={service}")])?)
+        let mut running = engine_api::list(host, "/containers/json")?;
+        running.retain(|container| container["Labels"][label::SERVICE] == service);
+        let [container] = running.as_slice() else {
+            anyhow::bail!("{} runs {} containers of {service}", host.name(), running.len())
+        };
+        Self::inspect(host, container["Id"].as_str().unwrap_or_default())
     }
 
     /// Starts a container that does not belong to the cluster.
@@ -84,13 +117,15 @@ impl<'a> Container<'a> {
     }
 
     fn inspect(host: &'a Host, id: &str) -> anyhow::Result<Self> {
-        let format =
-            "{{with .NetworkSettings}}{{.SandboxKey}} {{range .Networks}}{{.IPAddress}} {{.Gateway}}{{end}}{{end}}";
-        let text = host.docker(&["inspect", "--format", format, id.trim()])?;
-        let [namespace, address, gateway] = text.split_whitespace().collect::<Vec<_>>()[..] else {
-            anyhow::bail!("no address in {text}")
+        let container = engine_api::get(host, &format!("/containers/{}/json", id.trim()))?;
+        let settings = &container["NetworkSettings"];
+        let network = settings["Networks"].as_object().and_then(|networks| networks.values().next());
+        let address = |key: &str| {
+            let found = network.and_then(|network| network[key].as_str()?.parse::<Ipv4Addr>().ok());
+            found.with_context(|| format!("no {key} in {settings}"))
         };
-        Ok(Container { host, namespace: namespace.to_owned(), address: address.parse()?, gateway: gateway.parse()? })
+        let namespace = settings["SandboxKey"].as_str().unwrap_or_default().to_owned();
+        Ok(Container { host, namespace, address: address("IPAddress")?, gateway: address("Gateway")? })
     }
 
     /// The command line that runs a command in the container's network.
@@ -125,44 +160,6 @@ fn iperf(settings: &Settings, host: &Host, command: &str) -> anyhow::Result<f64>
         Ok(result["end"]["sum_received"]["bits_per_second"].as_f64().with_context(|| result["error"].to_string())?
             / 1e9)
     })
-}
-
-/// Measures the candidates in turn, round after round. Returns the values of each candidate.
-pub(crate) fn in_turn<C, V>(
-    rounds: usize,
-    candidates: &[C],
-    mut measure: impl FnMut(&C) -> anyhow::Result<V>,
-) -> anyhow::Result<Vec<Vec<V>>> {
-    let mut values: Vec<Vec<V>> = candidates.iter().map(|_| Vec::new()).collect();
-    for _ in 0..rounds {
-        for (candidate, values) in candidates.iter().zip(&mut values) {
-            values.push(measure(candidate)?);
-        }
-    }
-    Ok(values)
-}
-
-pub(crate) fn comparison(
-    name: &str,
-    unit: &'static str,
-    ours: &[f64],
-    (peer, theirs): (&str, &[f64]),
-    bar: Option<Bar>,
-) -> Figure {
-    let measure = |rounds: &[f64]| Measure::of(median(rounds)).numbers(json!({ "rounds": rounds }));
-    let ratio = paired_ratio(ours, theirs);
-    say(&format!("  {name}: {ratio:.2} x {peer}"));
-    let floor = Some((peer.to_owned(), measure(theirs)));
-    Figure {
-        part: 'l',
-        name: name.to_owned(),
-        unit,
-        ours: measure(ours),
-        floor,
-        ratio: Some(ratio),
-        bar,
-        note: String::new(),
-    }
 }
 
 /// A figure for the quantile `share` of some durations.

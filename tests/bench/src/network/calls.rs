@@ -8,8 +8,9 @@ use anyhow::ensure;
 use jaco_e2e::{Project, WEB_IMAGE};
 use jaco_lab::Host;
 
-use super::{Container, comparison, in_turn, long_link, shell};
-use crate::report::{Bar, Figure, Report};
+use super::{Container, long_link, shell};
+use crate::report::{Bar, Report, Row};
+use crate::rounds::{Candidate, Series, alternate, needed, order};
 use crate::{Settings, hosts};
 
 const PORT: u16 = 9000;
@@ -53,36 +54,39 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         ("calls to a retired address", &stale, vec![retired]),
         ("calls to a retired address and its successor", &both, vec![retired, callee.address]),
     ];
-    let mut rates = vec![Vec::new(); ways.len()];
-    for _ in 0..settings.rounds(9, 1) {
-        let slices = in_turn(SLICES, &ways, |(_, from, to)| from.inside(|| count_calls(to, slice)))?;
-        for (rates, slices) in rates.iter_mut().zip(slices) {
-            let (calls, times): (Vec<u32>, Vec<Duration>) = slices.into_iter().unzip();
-            rates.push(f64::from(calls.iter().sum::<u32>()) / times.iter().sum::<Duration>().as_secs_f64());
+    let bar = Bar::RatioAtLeast(0.95);
+    let mut rates = ways.each_ref().map(|way| Series { name: way.0, rounds: Vec::new() });
+    for _ in 0..settings.pairs(needed(&[bar]), 1) {
+        let (mut calls, mut times) = ([0_u32; 4], [Duration::ZERO; 4]);
+        for position in (0..SLICES).flat_map(|number| order(number, ways.len())) {
+            let (_, from, to) = &ways[position];
+            let (count, took) = from.inside(|| count_calls(to, slice))?;
+            calls[position] += count;
+            times[position] += took;
+        }
+        for ((series, calls), time) in rates.iter_mut().zip(calls).zip(times) {
+            series.rounds.push(Some(f64::from(calls) / time.as_secs_f64()));
         }
     }
-    let bar = Some(Bar::RatioAtLeast(0.95));
-    for ((name, ..), ours) in ways.iter().zip(&rates).skip(1) {
-        report.add(Figure { part: 't', ..comparison(name, "calls/s", ours, (ways[0].0, &rates[0]), bar) });
+    let [without_rules, with_rules @ ..] = &rates;
+    for ours in with_rules {
+        let row = Row::new('t', ours.name, "calls/s", ours.plain());
+        report.add(row.beside(without_rules.name, without_rules.plain()).bar(bar));
     }
 
     apply(host, &format!("{{domain: upload.test, service: callee, port: {PORT}, tls: off}}"))?;
     let client = lab.host(2);
     long_link::join(client, host, Duration::from_millis(25))?;
     shell(client, &format!("truncate --size {UPLOAD_BYTES} /run/upload"))?;
-    let rates = in_turn(settings.rounds(5, 1), &["--http2-prior-knowledge", "--http1.1"], |version| {
+    let bar = Bar::RatioAtLeast(0.8);
+    let versions = [Candidate::ours("HTTP/2", "--http2-prior-knowledge"), Candidate::ours("HTTP/1.1", "--http1.1")];
+    let [new, old] = alternate(report, "(t) uploads", settings.pairs(needed(&[bar]), 1), &versions, |version| {
         let fields = "-H 'Host: upload.test' -H Expect: --write-out '%{speed_upload}'";
         let curl = format!("curl -sSf --noproxy '*' {version} {fields} -T /run/upload {}/", long_link::FAR_END);
         Ok(shell(client, &curl)?.trim().parse::<f64>()? * 8.0 / 1e6)
-    })?;
-    let figure = comparison(
-        "an upload over HTTP/2 at 50 ms",
-        "Mbit/s",
-        &rates[0],
-        ("HTTP/1.1", &rates[1]),
-        Some(Bar::RatioAtLeast(0.8)),
-    );
-    report.add(Figure { part: 't', ..figure });
+    });
+    let row = Row::new('t', "an upload over HTTP/2 at 50 ms", "Mbit/s", new.plain());
+    report.add(row.beside(old.name, old.plain()).bar(bar));
     Ok(())
 }
 

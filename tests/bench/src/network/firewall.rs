@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use jaco_discovery::{Bridge, Firewall, Policy};
 use jaco_lab::Host;
 
-use super::{comparison, duration, in_turn, shell};
+use super::{duration, shell};
 use crate::Settings;
-use crate::report::{Bar, Report};
+use crate::report::{Bar, Report, Row};
+use crate::rounds::{Candidate, alternate};
 
 /// Two namespaces behind interfaces that are named like a bridge and like the mesh.
 const WIRING: &str = "iptables -w -P FORWARD ACCEPT
@@ -25,7 +26,9 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
     let receiver = host.inside_container("/run/netns/jaco0", || UdpSocket::bind("10.244.0.2:0"))??;
     receiver.set_read_timeout(Some(Duration::from_secs(3)))?;
     sender.connect(receiver.local_addr()?)?;
-    let rates = in_turn(settings.rounds(21, 3), &[1000, 1], |scopes| {
+    let sizes = [Candidate::ours("1,000 scopes", 1000_u32), Candidate::ours("1 scope", 1)];
+    // A turn takes a fraction of a second, so there are more rounds than usual.
+    let [many, one] = alternate(report, "(l) firewall", settings.pairs(21, 3), &sizes, |scopes| {
         const PACKETS: u32 = 30_000;
         firewall.apply(policy(*scopes)?)?;
         let begun = Instant::now();
@@ -34,25 +37,21 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host) -> 
             receiver.recv(&mut [0])?;
         }
         Ok(f64::from(PACKETS) / begun.elapsed().as_secs_f64())
-    })?;
-    report.add(comparison(
-        "forwarded with 1,000 scopes",
-        "packets/s",
-        &rates[0],
-        ("1 scope", &rates[1]),
-        Some(Bar::RatioAtLeast(0.95)),
-    ));
+    });
+    let row = Row::new('l', "forwarded with 1,000 scopes", "packets/s", many.plain());
+    report.add(row.beside(one.name, one.plain()).bar(Bar::RatioAtLeast(0.95)));
 
     let smaller = policy(1000)?;
     let mut larger = smaller.clone();
     larger.bridges.entry("jaco-0".to_owned()).or_default().remote_subnets.insert(Ipv4Addr::new(10, 244, 254, 0));
     firewall.apply(smaller.clone())?;
-    let changes = in_turn(50, &[larger, smaller], |policy| {
+    let mut changes = Vec::new();
+    for policy in [&larger, &smaller].into_iter().cycle().take(100) {
         let (policy, begun) = (policy.clone(), Instant::now());
         firewall.apply(policy)?;
-        Ok(begun.elapsed())
-    })?;
-    report.add(duration("one changed element among 1,000 scopes", &changes.concat(), 0.5, 1.0));
+        changes.push(begun.elapsed());
+    }
+    report.add(duration("one changed element among 1,000 scopes", &changes, 0.5, 1.0));
     Ok(())
 }
 

@@ -6,40 +6,58 @@ use std::time::{Duration, Instant};
 
 use jaco_lab::{Host, JacodOptions, NEWEST_PROGRAMS, Process};
 
-use super::{Container, comparison, duration, in_turn, iperf, serve, shell, when_ready};
+use super::{Container, duration, iperf, serve, shell, when_ready};
 use crate::Settings;
-use crate::report::{Bar, Report};
+use crate::report::{Bar, Report, Row};
+use crate::rounds::{Candidate, alternate, needed};
 
-pub(super) fn throughput(
+const OLD_BAR: Bar = Bar::RatioAtLeast(1.5);
+const CURRENT_BAR: Bar = Bar::RatioAtLeast(1.0);
+
+/// Two containers on different hosts.
+struct Link<'a> {
+    from: Container<'a>,
+    to: Container<'a>,
+}
+
+pub(super) fn throughput<'a>(
     settings: &Settings,
     report: &mut Report,
-    from: &Container<'_>,
-    to: &Container<'_>,
+    from: &Container<'a>,
+    to: &Container<'a>,
 ) -> anyhow::Result<()> {
-    let current = format!("{NEWEST_PROGRAMS}/wireguard-go");
-    let mut peers = vec![("plain veth", None, None), ("wireguard-go of Debian 12", Some("wireguard-go"), Some(1.5))];
-    if Path::new(&current).exists() {
-        peers.push(("wireguard-go of sid", Some(&current), Some(1.0)));
-    } else {
+    let current = Some(format!("{NEWEST_PROGRAMS}/wireguard-go")).filter(|program| Path::new(program).exists());
+    if current.is_none() {
         report.skip("(l) wireguard-go of sid", "it could not be installed");
     }
-    let (mut pairs, mut servers) = (vec![(from.clone(), to.clone())], Vec::new());
-    for (number, (_, program, _)) in peers.iter().enumerate() {
-        pairs.push((routed_container(from.host, to.host, number)?, routed_container(to.host, from.host, number)?));
+    let (near, far) = (from.host, to.host);
+    let mut servers = vec![serve(far, &to.enter("iperf3 --server"))?];
+    let mut link = |number: usize, program: Option<&str>| -> anyhow::Result<Link<'a>> {
+        let link = Link { from: routed_container(near, far, number)?, to: routed_container(far, near, number)? };
         if let Some(program) = program {
-            servers
-                .extend([tunnel(from.host, to.host, number, program)?, tunnel(to.host, from.host, number, program)?]);
+            servers.extend([tunnel(near, far, number, program)?, tunnel(far, near, number, program)?]);
         }
-    }
-    for (_, to) in &pairs {
-        servers.push(serve(to.host, &to.enter("iperf3 --server"))?);
-    }
+        servers.push(serve(far, &link.to.enter("iperf3 --server"))?);
+        Ok(link)
+    };
+    let links = [
+        Candidate::ours("jaco", Link { from: from.clone(), to: to.clone() }),
+        Candidate::other("plain veth", link(0, None)?),
+        Candidate::other("wireguard-go of Debian 12", link(1, Some("wireguard-go"))?),
+        Candidate::optional("wireguard-go of sid", current.as_deref().map(|path| link(2, Some(path))).transpose()?),
+    ];
+    let rounds = settings.pairs(needed(&[OLD_BAR, CURRENT_BAR]), 1);
     for (streams, name) in [(1, "between containers, 1 stream"), (8, "between containers, 8 streams")] {
-        let values = in_turn(settings.rounds(5, 1), &pairs, |(from, to)| {
-            iperf(settings, from.host, &from.enter(&format!("iperf3 --client {} --parallel {streams}", to.address)))
-        })?;
-        for ((peer, _, bar), theirs) in peers.iter().zip(&values[1..]) {
-            report.add(comparison(name, "Gbit/s", &values[0], (peer, theirs), bar.map(Bar::RatioAtLeast)));
+        let [ours, veth, old, new] = alternate(report, &format!("(l) {name}"), rounds, &links, |link| {
+            let client = format!("iperf3 --client {} --parallel {streams}", link.to.address);
+            iperf(settings, near, &link.from.enter(&client))
+        });
+        let row = Row::new('l', name, "Gbit/s", ours.plain());
+        report.add(row.clone().beside(veth.name, veth.plain()));
+        let row = row.floor(veth.name, veth.plain());
+        report.add(row.clone().beside(old.name, old.plain()).bar(OLD_BAR));
+        if current.is_some() {
+            report.add(row.beside(new.name, new.plain()).bar(CURRENT_BAR));
         }
     }
     Ok(())

@@ -1,14 +1,27 @@
 //! Measures the resolver beside unbound and dnsmasq, and the time until a change is in force on every node.
 
-use std::net::{TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use super::{Container, comparison, duration, in_turn, port_of_version, project, serve, shell, when_ready};
+use super::queries::{RESOLVER_PORT, addresses};
+use super::{Container, duration, port_of_version, project, serve, shell, when_ready};
 use crate::Settings;
-use crate::report::{Bar, Report};
+use crate::report::{Bar, Report, Row};
+use crate::rounds::{Candidate, Series, alternate, needed};
 use crate::stats::quantile;
+
+const UNBOUND_BAR: Bar = Bar::RatioAtLeast(1.0);
+const DNSMASQ_BAR: Bar = Bar::RatioAtLeast(1.1);
+const TAIL_BAR: Bar = Bar::RatioAtMost(1.0);
+
+/// One turn of a server.
+struct Answers {
+    per_second: f64,
+    /// Milliseconds.
+    p99: f64,
+}
 
 /// All three servers listen on the container's gateway, and answer one name with three addresses.
 pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Container<'_>) -> anyhow::Result<()> {
@@ -26,25 +39,31 @@ pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Contain
     );
     let _servers = [serve(host, "unbound -d -c /run/unbound.conf")?, serve(host, &dnsmasq)?];
 
-    let (rounds, ports) = (settings.rounds(5, 1), [53, 5301, 5302]);
-    let dnsperf = |port: &u16, options: &str| {
-        when_ready(|| resolves(client, *port, "web")?.then_some(()).context("no address"))?;
-        shell(host, &client.enter(&format!("dnsperf -s {gateway} -p {port} -d /run/queries -c 8 -t 1 {options}")))
-    };
-    let rates = in_turn(rounds, &ports, |port| {
-        let text = dnsperf(port, "-l 2")?;
-        last_numbers(&text, "Queries per second").first().copied().context(text)
-    })?;
-    let tails = in_turn(rounds, &ports, |port| {
-        let latencies = last_numbers(&dnsperf(port, "-n 30000 -v >/run/latencies; cat /run/latencies")?, "> NOERROR");
-        ensure!(latencies.len() > 29_700, "only {} answers", latencies.len());
-        Ok(quantile(&latencies, 0.99) * 1e3)
-    })?;
-    for (index, peer) in [(1, "unbound"), (2, "dnsmasq")] {
-        report.add(comparison("resolver", "queries/s", &rates[0], (peer, &rates[index]), Some(Bar::RatioAtLeast(1.0))));
-        report.add(comparison("resolver p99", "ms", &tails[0], (peer, &tails[index]), Some(Bar::RatioAtMost(1.0))));
+    let ports =
+        [Candidate::ours("jaco", RESOLVER_PORT), Candidate::other("unbound", 5301), Candidate::other("dnsmasq", 5302)];
+    let rounds = settings.pairs(needed(&[UNBOUND_BAR, DNSMASQ_BAR, TAIL_BAR]), 1);
+    let [ours, unbound, dnsmasq] = alternate(report, "(l) resolver", rounds, &ports, |port| load(client, *port));
+    let rate = |series: &Series<Answers>| series.measure(|answers| answers.per_second);
+    let tail = |series: &Series<Answers>| series.measure(|answers| answers.p99);
+    for (peer, bar) in [(unbound, UNBOUND_BAR), (dnsmasq, DNSMASQ_BAR)] {
+        report.add(Row::new('l', "resolver", "queries/s", rate(&ours)).beside(peer.name, rate(&peer)).bar(bar));
+        report.add(Row::new('l', "resolver p99", "ms", tail(&ours)).beside(peer.name, tail(&peer)).bar(TAIL_BAR));
     }
     Ok(())
+}
+
+/// Runs dnsperf twice, because printing each latency lowers its rate.
+fn load(client: &Container<'_>, port: u16) -> anyhow::Result<Answers> {
+    when_ready(|| resolves(client, port, "web")?.then_some(()).context("no address"))?;
+    let dnsperf = |options: &str| {
+        let command = format!("dnsperf -s {} -p {port} -d /run/queries -c 8 -t 1 {options}", client.gateway);
+        shell(client.host, &client.enter(&command))
+    };
+    let text = dnsperf("-l 2")?;
+    let rate = last_numbers(&text, "Queries per second").first().copied();
+    let latencies = last_numbers(&dnsperf("-n 30000 -v >/run/latencies; cat /run/latencies")?, "> NOERROR");
+    ensure!(latencies.len() > 29_700, "only {} answers", latencies.len());
+    Ok(Answers { per_second: rate.context(text)?, p99: quantile(&latencies, 0.99) * 1e3 })
 }
 
 /// The numbers at the ends of the lines that contain a text.
@@ -58,15 +77,7 @@ fn last_numbers(output: &str, text: &str) -> Vec<f64> {
 
 /// Whether a name of one label is answered with an address within 20 ms.
 fn resolves(client: &Container<'_>, port: u16, name: &str) -> anyhow::Result<bool> {
-    let socket = client.inside(|| UdpSocket::bind("0.0.0.0:0"))?;
-    socket.set_read_timeout(Some(Duration::from_millis(20)))?;
-    let (header, type_a) = ([0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0], [0, 0, 1, 0, 1]);
-    socket.send_to(
-        &[&header[..], &[u8::try_from(name.len())?], name.as_bytes(), &type_a].concat(),
-        (client.gateway, port),
-    )?;
-    let mut answer = [0; 512];
-    Ok(socket.recv(&mut answer).is_ok() && answer[7] > 0)
+    Ok(!addresses(client, port, name)?.is_empty())
 }
 
 /// Counts from the start of `jaco apply`, which is before the commit. The pass that sets the names also sets peers and rules.
@@ -82,7 +93,7 @@ pub(super) fn propagation(
         for client in clients {
             let listens =
                 || client.host.inside(|| TcpStream::connect((client.host.address(), port_of_version(version))).is_ok());
-            while !(resolves(client, 53, &format!("version{version}"))? && listens()?) {
+            while !(resolves(client, RESOLVER_PORT, &format!("version{version}"))? && listens()?) {
                 ensure!(begun.elapsed() < Duration::from_secs(30), "{} never has the change", client.host.name());
             }
         }

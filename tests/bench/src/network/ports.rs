@@ -1,39 +1,62 @@
 //! Measures published ports from another host: the listener beside haproxy, and the kernel's path beside the engine's own.
 
+use std::net::{Ipv4Addr, SocketAddr};
+
+use jaco_e2e::get;
 use jaco_lab::{Host, Process};
 
-use super::{Container, comparison, in_turn, iperf, serve, shell, when_ready};
-use crate::report::{Bar, Report};
+use super::{Container, iperf, serve, shell, when_ready};
+use crate::report::{Bar, Report, Row};
+use crate::rounds::{Candidate, Series, alternate, needed};
 use crate::{Settings, image, ingress};
+
+const STREAM_BAR: Bar = Bar::RatioAtLeast(0.9);
+const REQUESTS_BAR: Bar = Bar::RatioAtLeast(1.0);
+const KERNEL_BAR: Bar = Bar::RatioAtLeast(0.95);
+const NOTE: &str = "the client is on another host; for the floor it is on the container's host and uses the \
+                    container's address, so it also saves the link between the hosts";
+
+/// A way to the servers in a container.
+struct Way<'a> {
+    client: &'a Host,
+    address: Ipv4Addr,
+    stream_port: u16,
+    http_port: u16,
+}
 
 pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host, client: &Host) -> anyhow::Result<()> {
     let _servers = start_servers(host)?;
-    let (rounds, address) = (settings.rounds(5, 1), host.address());
-    // In this order: listener, kernel's path, haproxy, engine.
-    let streams = in_turn(rounds, &[9001, 9002, 9003, 9004], |port| {
-        iperf(settings, client, &format!("iperf3 --client {address} --port {port}"))
-    })?;
-    let requests = in_turn(rounds, &[9011, 9012, 9013, 9014], |port| {
-        let wrk = format!("wrk --latency -t1 -c64 -d1s http://{address}:{port}/");
-        Ok(when_ready(|| ingress::load_of(&shell(client, &wrk)?))?.per_second)
-    })?;
-    for (unit, values) in [("Gbit/s", streams), ("req/s", requests)] {
-        report.add(comparison(
-            "published port",
-            unit,
-            &values[0],
-            ("haproxy", &values[2]),
-            Some(Bar::RatioAtLeast(0.9)),
-        ));
-        report.add(comparison(
-            "keep_client_address",
-            unit,
-            &values[1],
-            ("docker -p", &values[3]),
-            Some(Bar::RatioAtLeast(0.95)),
-        ));
-    }
+    let published = |stream_port: u16, http_port: u16| Way { client, address: host.address(), stream_port, http_port };
+    let address = Container::of_service(host, "listener")?.address;
+    // Each of ours is next to its peer, so that the turns of a pair are close in time.
+    let ways = [
+        Candidate::ours("published port", published(9001, 9011)),
+        Candidate::other("haproxy", published(9003, 9013)),
+        Candidate::ours("keep_client_address", published(9002, 9012)),
+        Candidate::other("docker -p", published(9004, 9014)),
+        Candidate::other("direct", Way { client: host, address, stream_port: 5201, http_port: 80 }),
+    ];
+    let rounds = settings.pairs(needed(&[STREAM_BAR, REQUESTS_BAR, KERNEL_BAR]), 1);
+    let streams = alternate(report, "(l) ports, one stream", rounds, &ways, |way| {
+        iperf(settings, way.client, &format!("iperf3 --client {} --port {}", way.address, way.stream_port))
+    });
+    add_figures(report, "Gbit/s", &streams, STREAM_BAR);
+    let requests = alternate(report, "(l) ports, requests", rounds, &ways, |way| {
+        let server = SocketAddr::from((way.address, way.http_port));
+        when_ready(|| way.client.inside(|| get(server, "localhost", "/"))?)?;
+        let wrk = format!("wrk --latency -t1 -c64 -d{}s http://{server}/", settings.seconds(2.0, 1.0).as_secs());
+        Ok(ingress::load_of(&shell(way.client, &wrk)?)?.per_second)
+    });
+    add_figures(report, "req/s", &requests, REQUESTS_BAR);
     Ok(())
+}
+
+fn add_figures(report: &mut Report, unit: &'static str, all: &[Series<f64>; 5], listener_bar: Bar) {
+    let [listener, haproxy, kernel, engine, direct] = all;
+    for (ours, peer, bar) in [(listener, haproxy, listener_bar), (kernel, engine, KERNEL_BAR)] {
+        let row = Row::new('l', ours.name, unit, ours.plain()).beside(peer.name, peer.plain());
+        report.add(row.floor(direct.name, direct.plain()).bar(bar).note(NOTE));
+    }
 }
 
 fn start_servers(host: &Host) -> anyhow::Result<Vec<Process>> {
