@@ -1,0 +1,125 @@
+//! Measures the floors of part p: the work that the three engines must do in any case, through their API.
+//!
+//! Times are in seconds. A measurement leaves nothing behind unless it fails.
+
+use futures_util::future::try_join_all;
+use jaco_lab::Lab;
+use tokio::runtime::Runtime;
+
+use super::service::{MONITOR, Order, Service, let_handlers_be_set};
+use super::{FEW_REPLICAS, MANY_REPLICAS, ROLLED_REPLICAS, surplus_stopped};
+use crate::clock::now;
+use crate::engine_api::socket;
+use crate::floor::Floor;
+use crate::idle::wait;
+
+const HOSTS: u32 = 3;
+
+/// The engines of all hosts.
+struct Engines {
+    floors: Vec<Floor>,
+    runtime: Runtime,
+}
+
+/// A container, with its engine.
+struct Container<'a> {
+    floor: &'a Floor,
+    id: String,
+}
+
+/// Seconds from the beginning of a change of one replica.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Change {
+    /// Until the new container has answered a request; for the floor, until it may get one.
+    pub(super) until_request: f64,
+    /// Until the old container is gone, and the command has ended.
+    pub(super) until_the_end: f64,
+}
+
+impl Engines {
+    fn connect(lab: &Lab) -> anyhow::Result<Engines> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let compose = Service::first(1, Order::StartFirst).compose();
+        let mut floors = Vec::new();
+        for host in lab.hosts() {
+            floors.push(runtime.block_on(Floor::connect(&socket(host)?, &compose))?);
+        }
+        Ok(Engines { floors, runtime })
+    }
+
+    fn create_networks(&self) -> anyhow::Result<()> {
+        self.runtime.block_on(try_join_all(self.floors.iter().map(Floor::create_network))).map(drop)
+    }
+
+    /// Starts the same share of these containers on each host, on all hosts at once.
+    fn start(&self, count: u32) -> anyhow::Result<Vec<Container<'_>>> {
+        let ids = self.runtime.block_on(try_join_all(self.floors.iter().map(|floor| floor.start(count / HOSTS))))?;
+        let by_floor = self.floors.iter().zip(ids);
+        Ok(by_floor.flat_map(|(floor, ids)| ids.into_iter().map(move |id| Container { floor, id })).collect())
+    }
+
+    fn clear(&self) -> anyhow::Result<()> {
+        self.runtime.block_on(try_join_all(self.floors.iter().map(Floor::clear))).map(drop)
+    }
+}
+
+/// A network and ten containers on each host.
+pub(super) fn start(lab: &Lab) -> anyhow::Result<f64> {
+    let engines = Engines::connect(lab)?;
+    let begun = now();
+    engines.create_networks()?;
+    engines.start(MANY_REPLICAS)?;
+    let took = now() - begun;
+    engines.clear().map(|()| took)
+}
+
+/// 27 more containers, and then their stop and removal. The daemon also stops all of them at once.
+pub(super) fn scale(lab: &Lab) -> anyhow::Result<f64> {
+    let engines = Engines::connect(lab)?;
+    engines.create_networks()?;
+    engines.start(FEW_REPLICAS)?;
+    let begun = now();
+    let surplus = engines.start(MANY_REPLICAS - FEW_REPLICAS)?;
+    let up = now() - begun;
+    let_handlers_be_set();
+    let begun = now();
+    engines.runtime.block_on(try_join_all(surplus.iter().map(|old| old.floor.retire(&old.id))))?;
+    let down = surplus_stopped(lab, begun)? - begun;
+    engines.clear().map(|()| up + down)
+}
+
+/// Six times in a row a new container and its monitor time. Start-first, the stop of the old one need delay nothing, so it is left out.
+pub(super) fn rollout(lab: &Lab, order: Order) -> anyhow::Result<f64> {
+    let engines = Engines::connect(lab)?;
+    engines.create_networks()?;
+    let old_ones = engines.start(ROLLED_REPLICAS)?;
+    let_handlers_be_set();
+    let begun = now();
+    for old in &old_ones {
+        if order == Order::StopFirst {
+            engines.runtime.block_on(old.floor.stop(&old.id))?;
+        }
+        engines.runtime.block_on(old.floor.start_one())?;
+        wait(MONITOR);
+    }
+    let took = now() - begun;
+    engines.clear().map(|()| took)
+}
+
+/// A new container beside an old one on the first host, its monitor time, and the stop and removal of the old one.
+pub(super) fn change(lab: &Lab) -> anyhow::Result<Change> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let compose = Service::first(1, Order::StartFirst).compose();
+    let floor = runtime.block_on(Floor::connect(&socket(lab.host(1))?, &compose))?;
+    runtime.block_on(floor.create_network())?;
+    let old = runtime.block_on(floor.start_one())?;
+    let_handlers_be_set();
+    let begun = now();
+    runtime.block_on(floor.start_one())?;
+    wait(MONITOR);
+    let until_request = now() - begun;
+    runtime.block_on(floor.retire(&old))?;
+    let until_the_end = now() - begun;
+    runtime.block_on(floor.clear())?;
+    Ok(Change { until_request, until_the_end })
+}

@@ -1,0 +1,146 @@
+//! Drives Docker Swarm: commands go through its command line, and its state is read from the engine's API.
+//!
+//! An operation ends at the time that Swarm itself has noted. So the looks add nothing to a figure, and can be rare.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use jaco_e2e::Project;
+use jaco_lab::{Host, Lab};
+use serde_json::{Value, json};
+
+use super::service::{Running, Service};
+use crate::clock::{LONG, LOOK, Span, now, time_of, timed, until};
+use crate::engine_api::{get, list, post};
+
+/// Time between two looks while Swarm is measured.
+const RARELY: Duration = Duration::from_millis(250);
+/// Time between two writes while Swarm has no leader.
+const WRITE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Makes three managers of the hosts.
+pub(super) fn form(lab: &Lab) -> anyhow::Result<()> {
+    let first = lab.host(1);
+    let address = first.address().to_string();
+    first.docker(&["swarm", "init", "--advertise-addr", &address])?;
+    let token = first.docker(&["swarm", "join-token", "--quiet", "manager"])?;
+    for host in lab.hosts().iter().skip(1) {
+        host.docker(&["swarm", "join", "--token", &token, "--advertise-addr", &host.address().to_string(), &address])?;
+    }
+    until("three managers are ready", LONG, LOOK, || {
+        let is_ready =
+            |node: &Value| node["Status"]["State"] == "ready" && node["ManagerStatus"]["Reachability"] == "reachable";
+        let ready = list(first, "/nodes")?.into_iter().filter(is_ready).count();
+        ensure!(ready == lab.hosts().len(), "{ready} are ready");
+        Ok(())
+    })
+}
+
+/// The host of the leader.
+pub(super) fn leader(lab: &Lab) -> anyhow::Result<&Host> {
+    let nodes = list(lab.host(1), "/nodes")?;
+    let leader = nodes.iter().find(|node| node["ManagerStatus"]["Leader"] == true).context("no leader")?;
+    lab.host_named(leader["Description"]["Hostname"].as_str().unwrap_or_default())
+}
+
+/// Deploys the service. The span ends with the completion of a rollout, or else when all its tasks run.
+pub(super) fn deploy(host: &Host, service: Service, is_rollout: bool) -> anyhow::Result<Span> {
+    let project = Project::new("", &service.stack())?;
+    let file = project.path("compose.yml");
+    let command = timed(host, &format!("docker stack deploy --resolve-image never -c {} bench", file.display()))?;
+    let done = if is_rollout { completed(host, command.begun)? } else { all_running(host, service.replicas)? };
+    Ok(Span { ended: done.max(command.ended), ..command })
+}
+
+fn all_running(host: &Host, replicas: u32) -> anyhow::Result<f64> {
+    until("all tasks run", LONG, RARELY, || {
+        let running = running(host)?;
+        ensure!(running.len() == replicas as usize, "{} of {replicas} run", running.len());
+        Ok(running.iter().map(|task| task.since).fold(0.0, f64::max))
+    })
+}
+
+fn completed(host: &Host, begun: f64) -> anyhow::Result<f64> {
+    until("the update ends", LONG, RARELY, || {
+        let service = get(host, "/services/bench_web")?;
+        let update = &service["UpdateStatus"];
+        end_of_update(update, begun).with_context(|| update.to_string())
+    })?
+}
+
+/// When an update that has begun after this time has completed, or why it never will. `None` until then.
+fn end_of_update(update: &Value, begun: f64) -> Option<anyhow::Result<f64>> {
+    if time_of(&update["StartedAt"])? < begun {
+        return None;
+    }
+    match update["State"].as_str()? {
+        "updating" => None,
+        "completed" => time_of(&update["CompletedAt"]).map(Ok),
+        state => Some(Err(anyhow::anyhow!("the update is {state}: {}", update["Message"]))),
+    }
+}
+
+/// The tasks that run, and are meant to.
+pub(super) fn running(observer: &Host) -> anyhow::Result<Vec<Running>> {
+    Ok(running_of(&list(observer, "/tasks")?, &list(observer, "/nodes")?))
+}
+
+fn running_of(tasks: &[Value], nodes: &[Value]) -> Vec<Running> {
+    let located = |task: &Value| {
+        let node = nodes.iter().find(|node| node["ID"] == task["NodeID"])?;
+        let host = node["Description"]["Hostname"].as_str()?.to_owned();
+        Some(Running { host, since: time_of(&task["Status"]["Timestamp"])? })
+    };
+    let running = tasks.iter().filter(|task| task["DesiredState"] == "running" && task["Status"]["State"] == "running");
+    running.filter_map(located).collect()
+}
+
+/// When a write was first accepted, from now on. No write waits for an earlier one, which may hang on its way to the dead leader.
+pub(super) fn first_write(witness: &Host) -> anyhow::Result<f64> {
+    let (sender, accepted) = mpsc::channel();
+    std::thread::scope(|scope| {
+        for number in 0..LONG.as_millis() / WRITE_INTERVAL.as_millis() {
+            let sender = sender.clone();
+            scope.spawn(move || {
+                let config = json!({ "Name": format!("write-{number}"), "Data": "eA==" });
+                if post(witness, "/configs/create", &config).is_ok() {
+                    let _may_be_late = sender.send(now());
+                }
+            });
+            if let Ok(at) = accepted.recv_timeout(WRITE_INTERVAL) {
+                return Ok(at);
+            }
+        }
+        bail!("no write was accepted within {LONG:?}")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_completion_of_an_earlier_update_does_not_count() {
+        let update = |state: &str| {
+            let (started, completed) = ("1970-01-01T00:00:10Z", "1970-01-01T00:00:18.5Z");
+            json!({ "State": state, "StartedAt": started, "CompletedAt": completed })
+        };
+        assert_eq!(end_of_update(&update("completed"), 9.0).unwrap().unwrap(), 18.5);
+        assert!(end_of_update(&update("completed"), 20.0).is_none());
+        assert!(end_of_update(&update("updating"), 9.0).is_none());
+        assert!(end_of_update(&Value::Null, 9.0).is_none());
+        assert!(end_of_update(&update("paused"), 9.0).unwrap().is_err());
+    }
+
+    #[test]
+    fn a_task_counts_when_it_runs_and_is_meant_to() {
+        let task = |desired: &str, state: &str| {
+            let status = json!({ "State": state, "Timestamp": "1970-01-01T00:00:10Z" });
+            json!({ "NodeID": "n1", "DesiredState": desired, "Status": status })
+        };
+        let tasks = [task("running", "running"), task("shutdown", "running"), task("running", "starting")];
+        let nodes = [json!({ "ID": "n1", "Description": { "Hostname": "host1" } })];
+        assert_eq!(running_of(&tasks, &nodes), [Running { host: "host1".to_owned(), since: 10.0 }]);
+    }
+}

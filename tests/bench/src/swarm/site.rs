@@ -1,0 +1,224 @@
+//! Keeps a cluster of JACO or of Swarm on a lab of its own, and brings it to the state that a measurement needs.
+//!
+//! After a failure the state of a cluster is unknown. It is not repaired: its lab is removed, and the next turn starts a new one.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use jaco_e2e::{Project, web_jaco};
+use jaco_lab::{Host, Lab, LabOptions, lab_name};
+
+use super::peer;
+use super::service::{Order, Running, Service, let_handlers_be_set};
+use crate::clock::{LONG, LOOK, Span, now, timed, until};
+use crate::{engine_api, hosts, replicas, say};
+
+/// A side whose cluster has not come up this many times in a row is given up, as each attempt can take minutes.
+const MOST_FAILED_STARTS: usize = 3;
+/// How long the removal of stopped containers and of networks is waited for.
+const TIDYING: Duration = Duration::from_secs(10);
+
+/// The orchestrator of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Side {
+    Jaco,
+    Swarm,
+}
+
+impl Side {
+    /// The host of the leader.
+    pub(crate) fn leader(self, lab: &Lab) -> anyhow::Result<&Host> {
+        match self {
+            Side::Jaco => replicas::leader(lab),
+            Side::Swarm => peer::leader(lab),
+        }
+    }
+
+    /// The replicas that a host reports as running.
+    pub(super) fn running(self, observer: &Host) -> anyhow::Result<Vec<Running>> {
+        if self == Side::Swarm {
+            return peer::running(observer);
+        }
+        let all = replicas::replicas(observer)?.into_iter();
+        Ok(all.filter_map(|replica| Some(Running { since: replica.running_since()?, host: replica.host })).collect())
+    }
+
+    /// When a write at this host was first accepted, from now on.
+    pub(super) fn first_write(self, witness: &Host) -> anyhow::Result<f64> {
+        if self == Side::Swarm {
+            return peer::first_write(witness);
+        }
+        let label = || witness.jaco(&["node", "label", witness.name(), "written=yes"])?.ok();
+        until("a write is accepted", LONG, LOOK, label).map(|_| now())
+    }
+}
+
+/// A cluster of three hosts.
+pub(crate) struct Site {
+    side: Side,
+    lab: Lab,
+    deployed: Option<Service>,
+}
+
+impl Site {
+    /// Starts a lab and forms the cluster. Labs of different names share no lock, no control group and no network namespace, so the
+    /// hosts of both sides can have the same addresses.
+    pub(crate) fn start(side: Side) -> anyhow::Result<Site> {
+        let name = match side {
+            Side::Jaco => lab_name(),
+            Side::Swarm => format!("{}-swarm", lab_name()),
+        };
+        let lab = Lab::start(LabOptions { name, ..LabOptions::default() })?;
+        lab.build_web_image()?;
+        Site::form(side, lab)
+    }
+
+    /// Forms the cluster on a lab whose hosts have the web image.
+    pub(crate) fn form(side: Side, lab: Lab) -> anyhow::Result<Site> {
+        match side {
+            Side::Jaco => hosts::form(&lab).and_then(|_| replicas::wait_for_three_voters(lab.host(1)))?,
+            Side::Swarm => peer::form(&lab)?,
+        }
+        Ok(Site { side, lab, deployed: None })
+    }
+
+    pub(super) fn side(&self) -> Side {
+        self.side
+    }
+
+    pub(crate) fn lab(&self) -> &Lab {
+        &self.lab
+    }
+
+    /// Deploys the service at the first host. The span ends when all replicas run as it says; the call, when the cluster is at rest.
+    pub(super) fn apply(&mut self, service: Service) -> anyhow::Result<Span> {
+        let before = self.deployed.replace(service);
+        if self.side == Side::Jaco {
+            return apply_jaco(self.lab.host(1), service);
+        }
+        let is_rollout = before.is_some_and(|before| before.version != service.version);
+        let took = peer::deploy(self.lab.host(1), service, is_rollout)?;
+        self.wait_for_containers(service.replicas)?;
+        if before.is_some_and(|before| before.replicas > service.replicas) {
+            self.wait_for_removals(service.replicas);
+        }
+        Ok(took)
+    }
+
+    /// Records that the caller deploys the service itself.
+    pub(super) fn note_deployed(&mut self, service: Service) {
+        self.deployed = Some(service);
+    }
+
+    /// Makes the cluster run any version of a service with these settings, and returns that.
+    pub(super) fn provide(&mut self, replicas: u32, order: Order) -> anyhow::Result<Service> {
+        if let Some(deployed) = self.deployed.filter(|found| found.replicas == replicas && found.order == order) {
+            return Ok(deployed);
+        }
+        self.clear()?;
+        let service = Service::first(replicas, order);
+        self.apply(service)?;
+        let_handlers_be_set();
+        Ok(service)
+    }
+
+    /// Removes the service, and returns when the engines are done with that.
+    pub(super) fn clear(&mut self) -> anyhow::Result<()> {
+        if self.deployed.take().is_none() {
+            return Ok(());
+        }
+        let_handlers_be_set();
+        let command = match self.side {
+            Side::Jaco => "jaco delete bench --wait",
+            Side::Swarm => "docker service rm bench_web",
+        };
+        timed(self.lab.host(1), command)?;
+        self.wait_for_containers(0)?;
+        self.wait_for_removals(0);
+        Ok(())
+    }
+
+    /// Waits until this many containers run on all hosts together.
+    fn wait_for_containers(&self, count: u32) -> anyhow::Result<()> {
+        until(&format!("{count} containers run"), LONG, LOOK, || {
+            let running = self.count("/containers/json", |_| true)?;
+            ensure!(running == count as usize, "{running} run");
+            Ok(())
+        })
+    }
+
+    /// Waits until only this many containers exist, and without any also no bridge of JACO. Those removals would take from the next
+    /// candidate's turn. What an engine keeps for longer is at rest, and no failure.
+    fn wait_for_removals(&self, count: u32) {
+        let tidy = until("the engines have tidied up", TIDYING, LOOK, || {
+            let containers = self.count("/containers/json?all=1", |_| true)?;
+            ensure!(containers <= count as usize, "{containers} containers exist");
+            let networks = self.count("/networks", |network| network["Name"] == "jaco_bench__default")?;
+            ensure!(count > 0 || networks == 0, "{networks} networks exist");
+            Ok(())
+        });
+        if let Err(error) = tidy {
+            say(&format!("    {:?}: {error:#}", self.side));
+        }
+    }
+
+    /// How many objects of a listing count, on all engines together.
+    fn count(&self, listing: &str, counts: fn(&serde_json::Value) -> bool) -> anyhow::Result<usize> {
+        let mut count = 0;
+        for host in self.lab.hosts() {
+            count += engine_api::list(host, listing)?.into_iter().filter(counts).count();
+        }
+        Ok(count)
+    }
+}
+
+/// Runs `jaco apply --wait` for the service, with a route for `bench.test`.
+pub(crate) fn apply_jaco(host: &Host, service: Service) -> anyhow::Result<Span> {
+    let project = Project::new(&web_jaco("bench", service.replicas), &service.compose())?;
+    timed(host, &format!("jaco apply {} --wait --timeout 2m", project.jaco()))
+}
+
+/// A side, with its cluster while that is sound.
+pub(super) struct Contender {
+    side: Side,
+    site: Option<Site>,
+    failed_starts: usize,
+}
+
+impl Contender {
+    /// A side whose cluster is started for its first turn.
+    pub(super) fn without_site(side: Side) -> Contender {
+        Contender { side, site: None, failed_starts: 0 }
+    }
+
+    pub(super) fn with(site: Site) -> Contender {
+        Contender { side: site.side, site: Some(site), failed_starts: 0 }
+    }
+
+    /// Does work on the cluster, which is started first if there is none. A failure removes the cluster.
+    pub(super) fn turn<T>(&mut self, work: impl FnOnce(&mut Site) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut site = match self.site.take() {
+            Some(site) => site,
+            None => self.start()?,
+        };
+        let outcome = work(&mut site);
+        if outcome.is_ok() {
+            self.site = Some(site);
+        } else if self.side == Side::Jaco {
+            site.lab.hosts().iter().for_each(|host| say(&host.jacod().log_tail(15)));
+        }
+        outcome
+    }
+
+    /// Removes the cluster.
+    pub(super) fn discard(&mut self) {
+        self.site = None;
+    }
+
+    fn start(&mut self) -> anyhow::Result<Site> {
+        ensure!(self.failed_starts < MOST_FAILED_STARTS, "given up: its cluster did not come up");
+        let started = Site::start(self.side);
+        self.failed_starts = if started.is_ok() { 0 } else { self.failed_starts + 1 };
+        started.context("its cluster did not come up")
+    }
+}
