@@ -93,6 +93,7 @@ const MEASUREMENTS: &[(char, &[&str])] = &[
     ('g', writes::MEASUREMENTS),
     ('l', network::MEASUREMENTS),
     ('m', https::MEASUREMENTS),
+    ('p', swarm::MEASUREMENTS),
 ];
 
 fn main() -> ExitCode {

@@ -2,13 +2,17 @@
 
 use std::time::Instant;
 
+use anyhow::ensure;
 use jaco_lab::{JacodOptions, Lab, change_under_load};
 
 use crate::Settings;
+use crate::clock::{LONG, LOOK, timed, until};
 use crate::hosts::{form, start_lab};
+use crate::replicas::{leader, wait_for_state, wait_for_three_voters};
 use crate::report::{Bar, Figure, Measure, Report};
 use crate::stats::{median, quantile};
-use crate::swarm::{Side, until};
+use crate::swarm::site::{Side, apply_jaco};
+use crate::swarm::{Order, Service, running_without};
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let Some(lab) = start_lab("(q) changes under load", 3, report)? else { return Ok(()) };
@@ -41,15 +45,25 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 }
 
 fn power_cut(lab: &Lab) -> anyhow::Result<f64> {
-    let (leader, victim) = Side::Jaco.roles(lab)?;
-    Side::Jaco.deploy(leader, 3, "start-first")?;
+    let leader = leader(lab)?;
+    let victim = lab.host(leader.number() % 3 + 1);
+    apply_jaco(leader, Service::first(3, Order::StartFirst))?;
     let begun = Instant::now();
     victim.kill()?;
-    until("three replicas run on the others", || {
-        Ok(Side::Jaco.running(leader)?.iter().filter(|name| *name != victim.name()).count() >= 3)
-    })?;
+    running_without(Side::Jaco, leader, victim, 3)?;
     let took = begun.elapsed().as_secs_f64();
     // A node that is back before it counts as down would soon be unsteady, and its spare would be there before the next cut.
-    until("the node is down", || Ok(leader.jaco(&["node", "list"])?.stdout.contains("DOWN")))?;
-    Side::Jaco.recover(lab, victim).map(|()| took)
+    wait_for_state(leader, victim, "down")?;
+    victim.boot()?;
+    victim.start_jacod(&JacodOptions::default())?;
+    wait_for_three_voters(leader)?;
+    timed(leader, "jaco delete bench --wait")?;
+    lab.each(|host| {
+        until("the containers are gone", LONG, LOOK, || {
+            let running = host.docker(&["ps", "--quiet"])?;
+            ensure!(running.is_empty(), "{running}");
+            Ok(())
+        })
+    })?;
+    Ok(took)
 }

@@ -1,182 +1,227 @@
-//! (p) Measures starts, rollouts, scaling and the death of the leader beside Docker Swarm, on the same three hosts.
+//! (p) Measures starts, scaling, rollouts and the death of the leader beside Docker Swarm, and beside the engines alone.
 //!
-//! Each side is asked through its own command line, until that reports the replicas as running.
+//! JACO and Swarm have a lab of three hosts each. Both labs are up at once, and take turns. Each side gets the same compose file through
+//! its own command line. The floor uses the engines of JACO's lab.
 
-use std::time::{Duration, Instant};
+mod engines;
+mod peer;
+mod service;
+mod single;
+pub(crate) mod site;
+mod stages;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, eventually, web_jaco};
-use jaco_lab::{Host, JacodOptions, Lab};
+use jaco_lab::{Host, Lab};
 
-use crate::hosts::{form, start_lab};
-use crate::report::{Bar, Figure, Measure, Report};
-use crate::stats::median;
-use crate::{Settings, say};
+use crate::clock::{LONG, LOOK, now, until};
+use crate::hosts::start_lab;
+use crate::report::{Bar, Report, Row, Stages};
+use crate::rounds::{Candidate, FEW, Series, alternate, needed};
+use crate::{Settings, engine_api, say};
+pub(crate) use service::{Order, Service};
+use site::{Contender, Side, Site};
+use stages::Trace;
 
-/// The figures in the order of [`round`], each with its bar.
-const FIGURES: [(&str, f64); 6] = [
-    ("30 replicas on a network", 0.8),
-    ("scale 3 to 30 to 3", 0.7),
-    ("rollout of 6, start-first", 0.8),
-    ("rollout of 6, stop-first", 0.4),
-    ("leader killed, next write", 0.15),
-    ("leader killed, all replicas run", 0.3),
-];
-const LONG: Duration = Duration::from_secs(180);
-/// Time between two looks, so that the clients leave the processors to the engines.
-const LOOK: Duration = Duration::from_millis(100);
+/// The measurements that can run alone, in their order.
+pub(crate) const MEASUREMENTS: &[&str] = &["one", "start", "scale", "start-first", "stop-first", "failover"];
+const FEW_REPLICAS: u32 = 3;
+const MANY_REPLICAS: u32 = 30;
+const ROLLED_REPLICAS: u32 = 6;
 
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Side {
-    Jaco,
-    Swarm,
+const START_NOTE: &str = "JACO until `apply --wait` ends, which includes 1 s in which the last container must run; \
+                          Swarm until the time that it notes for its last running task, and it keeps the record of \
+                          its network between rounds; floor: a bridge and 10 containers on each host, 8 at a time";
+const SCALE_NOTE: &str = "the sum of both directions; up ends as a start does; down ends for all three with the last \
+                          `die` event of the 27 containers, whose removals run meanwhile";
+const ROLLOUT_NOTE: &str = "JACO until `apply --wait` ends; Swarm until the time that it notes for the completion of \
+                            this update; JACO and the floor wait the monitor's 1 s after each start, Swarm only after \
+                            the last; floor: six times create, start and 1 s, for stop-first after a stop";
+const FAILOVER_NOTE: &str = "a new cluster for each round; JACO's write is one command that waits for a leader; Swarm \
+                             gets a new write every 100 ms; replicas run from the time that their node notes";
+
+/// A way to do what is measured.
+#[derive(Debug, Clone, Copy)]
+enum Way {
+    Cluster(Side),
+    Engines,
 }
 
-fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
-    host.run_within(LONG, &["sh", "-ec", script])?.ok().map(|text| text.trim().to_owned())
+/// Both sides.
+struct Contenders {
+    jaco: Contender,
+    swarm: Contender,
 }
 
-#[allow(clippy::disallowed_methods)] // Swarm has no event to wait for.
-pub(crate) fn until(what: &str, holds: impl Fn() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    eventually(LONG, what, || match holds() {
-        Ok(true) => Ok(()),
-        other => {
-            std::thread::sleep(LOOK);
-            Err(format!("{other:?}"))
-        }
-    })
-}
-
-fn timed(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
-    let begun = Instant::now();
-    work().map(|()| begun.elapsed().as_secs_f64())
-}
-
-impl Side {
-    fn ask(self, host: &Host, jaco: &str, swarm: &str) -> anyhow::Result<String> {
-        shell(host, if self == Side::Jaco { jaco } else { swarm })
-    }
-
-    /// Deploys the same compose file on either side. Another `order` also changes the container.
-    pub(crate) fn deploy(self, host: &Host, replicas: u32, order: &str) -> anyhow::Result<()> {
-        let own = if self == Side::Jaco { "pull_policy: never, deploy: {" } else { "deploy: {endpoint_mode: dnsrr," };
-        let compose = format!(
-            "{{version: \"3.8\", services: {{web: {{image: \"jaco.test/web:1\", environment: {{ORDER: {order}}}, \
-             {own} replicas: {replicas}, update_config: {{monitor: 1s, order: {order}}}}}}}}}}}"
-        );
-        let project = Project::new(&web_jaco("bench", replicas), &compose)?;
-        self.ask(
-            host,
-            &format!("jaco apply {} --wait", project.jaco()),
-            &format!("echo '{compose}' | docker stack deploy --resolve-image never -c - bench"),
-        )?;
-        until("the replicas run", || Ok(self == Side::Jaco || self.running(host)?.len() == replicas as usize))
-    }
-
-    fn roll(self, host: &Host, order: &str) -> anyhow::Result<()> {
-        self.deploy(host, 6, order)?;
-        until("the rollout is over", || {
-            Ok(self.ask(host, "echo completed", "docker service inspect bench_web -f '{{.UpdateStatus.State}}'")?
-                == "completed")
-        })
-    }
-
-    /// The host of each running replica.
-    pub(crate) fn running(self, host: &Host) -> anyhow::Result<Vec<String>> {
-        let jaco = "jaco status bench | awk '$2 == \"RUNNING\" {print $3}'";
-        let swarm = "timeout 3 docker service ps bench_web --format '{{.Node}} {{.CurrentState}}' | awk '$2 == \"Running\" {print $1}'";
-        Ok(self.ask(host, jaco, swarm)?.lines().map(str::to_owned).collect())
-    }
-
-    /// The leader, and another host.
-    pub(crate) fn roles(self, lab: &Lab) -> anyhow::Result<(&Host, &Host)> {
-        let swarm = "docker node ls --format '{{.Hostname}} {{.ManagerStatus}}' | awk '$2 == \"Leader\" {print $1}'";
-        let leader = lab.host_named(&self.ask(lab.host(1), "jaco cluster status -o json | jq -r .leader", swarm)?)?;
-        Ok((leader, lab.host(leader.number() % 3 + 1)))
-    }
-
-    /// Boots a killed host, and removes the deployment.
-    pub(crate) fn recover(self, lab: &Lab, killed: &Host) -> anyhow::Result<()> {
-        killed.boot()?;
-        if self == Side::Jaco {
-            killed.start_jacod(&JacodOptions::default())?;
-        }
-        let ready = || {
-            self.ask(
-                killed,
-                "jaco node list | grep -c READY",
-                "docker node ls | grep -c 'Ready.*\\(Leader\\|Reachable\\)'",
-            )
-        };
-        until("all nodes are ready", || Ok(ready()? == "3"))?;
-        self.ask(killed, "jaco delete bench --wait", "docker service rm bench_web")?;
-        lab.each(|host| until("the containers are gone", || Ok(host.docker(&["ps", "-q"])?.is_empty())))
-    }
-}
-
-fn round(lab: &Lab, side: Side) -> anyhow::Result<[f64; 6]> {
-    let host = lab.host(1);
-    let scale = |replicas| side.deploy(host, replicas, "stop-first");
-    let start = timed(|| scale(30))?;
-    scale(3)?;
-    let up_and_down = timed(|| scale(30).and_then(|()| scale(3)))?;
-    scale(6)?;
-    let (start_first, stop_first) =
-        (timed(|| side.roll(host, "start-first"))?, timed(|| side.roll(host, "stop-first"))?);
-    side.roll(host, "start-first")?;
-    let (leader, witness) = side.roles(lab)?;
-    ensure!(side.running(witness)?.iter().any(|name| name == leader.name()), "the leader runs no replica");
-    let begun = Instant::now();
-    leader.kill()?;
-    let label =
-        || side.ask(witness, "jaco node label host1 pid=$$", "timeout 2 docker node update --label-add pid=$$ host1");
-    until("a write is accepted", || label().map(|_| true))?;
-    let write = begun.elapsed().as_secs_f64();
-    until("the replicas run elsewhere", || {
-        Ok(side.running(witness)?.iter().filter(|name| *name != leader.name()).count() >= 6)
-    })?;
-    let figures = [start, up_and_down, start_first, stop_first, write, begun.elapsed().as_secs_f64()];
-    say(&format!("  {side:?}: {figures:.2?}"));
-    side.recover(lab, leader).map(|()| figures)
-}
-
-fn form_swarm(lab: &Lab) -> anyhow::Result<()> {
-    let first = lab.host(1).address();
-    let token = shell(
-        lab.host(1),
-        &format!("docker swarm init --advertise-addr {first} >&2; docker swarm join-token -q manager"),
-    )?;
-    lab.hosts()[1..].iter().try_for_each(|host| {
-        shell(host, &format!("docker swarm join --token {token} --advertise-addr {} {first}", host.address())).map(drop)
-    })
+/// Seconds from the death of the leader's host.
+#[derive(Debug, Clone, Copy)]
+struct Failover {
+    until_write: f64,
+    until_replicas: f64,
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    let mut sides = Vec::new();
-    for side in [Side::Jaco, Side::Swarm] {
-        let Some(lab) = start_lab("(p) beside Docker Swarm", 3, report)? else { return Ok(()) };
-        if side == Side::Jaco { form(&lab).map(drop) } else { form_swarm(&lab) }?;
-        sides.push(
-            (0..settings.rounds(3, 1))
-                .map(|_| round(&lab, side))
-                .collect::<Result<Vec<_>, _>>()
-                .with_context(|| format!("{side:?}"))?,
-        );
+    let Some(lab) = start_lab("(p) beside Docker Swarm", 3, report)? else { return Ok(()) };
+    let mut jaco = Contender::with(Site::form(Side::Jaco, lab)?);
+    if settings.wants("one") {
+        single::measure(settings, report, &mut jaco);
     }
-    for (at, (name, bar)) in FIGURES.into_iter().enumerate() {
-        let [ours, theirs] =
-            [0, 1].map(|side: usize| median(&sides[side].iter().map(|round| round[at]).collect::<Vec<_>>()));
-        let (floor, bar) = (Some(("Swarm".to_owned(), Measure::of(theirs))), Some(Bar::RatioAtMost(bar)));
-        report.add(Figure {
-            part: 'p',
-            name: name.to_owned(),
-            unit: "s",
-            ours: Measure::of(ours),
-            floor,
-            ratio: Some(ours / theirs),
-            bar,
-            note: String::new(),
-        });
+    let mut both = Contenders { jaco, swarm: Contender::without_site(Side::Swarm) };
+    if settings.wants("start") {
+        start(settings, report, &mut both);
+    }
+    if settings.wants("scale") {
+        scale(settings, report, &mut both);
+    }
+    for order in [Order::StartFirst, Order::StopFirst] {
+        if settings.wants(order.word()) {
+            rollout(settings, report, &mut both, order);
+        }
+    }
+    if settings.wants("failover") {
+        failover(settings, report, &mut both);
     }
     Ok(())
+}
+
+impl Contenders {
+    fn of(&mut self, side: Side) -> &mut Contender {
+        match side {
+            Side::Jaco => &mut self.jaco,
+            Side::Swarm => &mut self.swarm,
+        }
+    }
+
+    /// Measures seconds of JACO, Swarm and the floor in paired rounds, and makes a row of them.
+    fn compare(
+        &mut self,
+        report: &mut Report,
+        name: &str,
+        rounds: usize,
+        mut of_cluster: impl FnMut(&mut Site) -> anyhow::Result<f64>,
+        of_engines: impl Fn(&Lab) -> anyhow::Result<f64>,
+    ) -> Row {
+        let ways = [
+            Candidate::ours("jaco", Way::Cluster(Side::Jaco)),
+            Candidate::other("Swarm", Way::Cluster(Side::Swarm)),
+            Candidate::other("the engines", Way::Engines),
+        ];
+        // Swarm's idle load must be there in JACO's first turn, too. If its start fails, its own turn tries again and reports that.
+        let _reported_later = self.swarm.turn(|_| Ok(()));
+        let [ours, swarm, floor] = alternate(report, &format!("(p) {name}"), rounds, &ways, |way| {
+            let seconds = match *way {
+                Way::Cluster(side) => self.of(side).turn(&mut of_cluster)?,
+                Way::Engines => self.jaco.turn(|site| of_engines(site.lab()))?,
+            };
+            say(&format!("    {way:?}: {seconds:.2} s"));
+            Ok(seconds)
+        });
+        Row::new('p', name, "s", ours.plain()).beside(swarm.name, swarm.plain()).floor(floor.name, floor.plain())
+    }
+}
+
+fn start(settings: &Settings, report: &mut Report, both: &mut Contenders) {
+    let bar = Bar::RatioOrFloorAtMost { ratio: 0.8, floor: 1.05 };
+    let of_cluster = |site: &mut Site| -> anyhow::Result<f64> {
+        site.clear()?;
+        let took = site.apply(Service::first(MANY_REPLICAS, Order::StopFirst))?;
+        // The other candidates are not to run beside thirty containers.
+        site.clear()?;
+        Ok(took.seconds())
+    };
+    let rounds = settings.pairs(needed(&[bar]), 1);
+    let row = both.compare(report, "30 replicas on a network", rounds, of_cluster, engines::start);
+    report.add(row.bar(bar).note(START_NOTE));
+}
+
+fn scale(settings: &Settings, report: &mut Report, both: &mut Contenders) {
+    let bar = Bar::RatioAtMost(0.6);
+    let of_cluster = |site: &mut Site| -> anyhow::Result<f64> {
+        let few = site.provide(FEW_REPLICAS, Order::StopFirst)?;
+        let up = site.apply(Service { replicas: MANY_REPLICAS, ..few })?;
+        service::let_handlers_be_set();
+        let down = site.apply(few)?;
+        Ok(up.seconds() + surplus_stopped(site.lab(), down.begun)? - down.begun)
+    };
+    let rounds = settings.pairs(needed(&[bar]), 1);
+    let row = both.compare(report, "scale 3 to 30 to 3", rounds, of_cluster, engines::scale);
+    report.add(row.bar(bar).note(SCALE_NOTE));
+}
+
+/// When the last container has stopped that a scaling down since this time has made surplus.
+fn surplus_stopped(lab: &Lab, since: f64) -> anyhow::Result<f64> {
+    let events = engine_api::events(lab.hosts(), since)?;
+    let ends: Vec<f64> = events.iter().filter(|event| event.action == "die").map(|event| event.at).collect();
+    let surplus = (MANY_REPLICAS - FEW_REPLICAS) as usize;
+    ensure!(ends.len() >= surplus, "the engines report the end of {} containers instead of {surplus}", ends.len());
+    ends.last().copied().context("no container has stopped")
+}
+
+fn rollout(settings: &Settings, report: &mut Report, both: &mut Contenders, order: Order) {
+    let bar = Bar::RatioAtMost(match order {
+        Order::StartFirst => 0.9,
+        Order::StopFirst => 0.35,
+    });
+    let mut traces = Vec::new();
+    let of_cluster = |site: &mut Site| -> anyhow::Result<f64> {
+        let before = site.provide(ROLLED_REPLICAS, order)?;
+        let took = site.apply(before.changed())?;
+        if site.side() == Side::Jaco {
+            traces.extend(Trace::read(site.lab(), took, None));
+        }
+        Ok(took.seconds())
+    };
+    let (name, rounds) = (format!("rollout of 6, {}", order.word()), settings.pairs(needed(&[bar]), 1));
+    let row = both.compare(report, &name, rounds, of_cluster, |lab| engines::rollout(lab, order));
+    report.add(row.bar(bar).note(ROLLOUT_NOTE));
+    report.add_stages(Stages {
+        title: format!("(p) {name}: the first step, from the start of the command"),
+        marks: traces.iter().flat_map(Trace::since_command).collect(),
+    });
+    report.add_stages(Stages {
+        title: format!("(p) {name}: from the end of one step's monitor time to the next step's start"),
+        marks: traces.iter().flat_map(Trace::between_steps).collect(),
+    });
+}
+
+fn failover(settings: &Settings, report: &mut Report, both: &mut Contenders) {
+    let sides = [Candidate::ours("jaco", Side::Jaco), Candidate::other("Swarm", Side::Swarm)];
+    let [ours, swarm] = alternate(report, "(p) the leader is killed", settings.pairs(FEW, 1), &sides, |side| {
+        let contender = both.of(*side);
+        let took = contender.turn(kill_leader)?;
+        // A cluster remembers a death, in its placement and in how far it trusts the node. So the next round gets a new one.
+        contender.discard();
+        say(&format!("    {side:?}: {took:.2?}"));
+        Ok(took)
+    });
+    let mut add = |name: &str, seconds: fn(&Failover) -> f64, most: f64| {
+        let measure = |series: &Series<Failover>| series.measure(seconds);
+        let row = Row::new('p', name, "s", measure(&ours)).beside(swarm.name, measure(&swarm));
+        report.add(row.bar(Bar::RatioAtMost(most)).note(FAILOVER_NOTE));
+    };
+    add("leader killed, next write", |took| took.until_write, 0.15);
+    add("leader killed, all replicas run", |took| took.until_replicas, 0.3);
+}
+
+fn kill_leader(site: &mut Site) -> anyhow::Result<Failover> {
+    site.provide(ROLLED_REPLICAS, Order::StartFirst)?;
+    let (side, lab) = (site.side(), site.lab());
+    let leader = side.leader(lab)?;
+    let witness = lab.host(leader.number() % 3 + 1);
+    ensure!(side.running(witness)?.iter().any(|replica| replica.host == leader.name()), "the leader runs no replica");
+    let begun = now();
+    leader.kill()?;
+    let written = side.first_write(witness)?;
+    let replaced = running_without(side, witness, leader, ROLLED_REPLICAS)?;
+    Ok(Failover { until_write: written - begun, until_replicas: replaced - begun })
+}
+
+/// Waits until this many replicas run on other hosts than the dead one. Returns since when the last of them does.
+pub(crate) fn running_without(side: Side, witness: &Host, dead: &Host, replicas: u32) -> anyhow::Result<f64> {
+    until("the replicas run elsewhere", LONG, LOOK, || {
+        let mut running = side.running(witness)?;
+        running.retain(|replica| replica.host != dead.name());
+        running.sort_by(|one, other| one.since.total_cmp(&other.since));
+        let last = running.get(replicas as usize - 1).with_context(|| format!("{running:?}"))?;
+        Ok(last.since)
+    })
 }

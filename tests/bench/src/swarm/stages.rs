@@ -1,0 +1,183 @@
+//! Finds where the time of an apply has gone, from the times that the engines and the cluster have noted. Pure except for [`Trace::read`].
+//!
+//! A step is the work for one replica. An engine notes an event when it has done the work, so a stage is the end of a call.
+
+use jaco_lab::Lab;
+
+use super::service::MONITOR;
+use crate::clock::{Span, time_of};
+use crate::engine_api::{Event, events};
+use crate::replicas::{RUNNING, Replica, replicas};
+use crate::report::Mark;
+use crate::say;
+
+/// What is known of one `jaco apply --wait`.
+pub(super) struct Trace {
+    command: Span,
+    /// The time in its revision, which is taken before the commit.
+    revision_at: Option<f64>,
+    /// When a new container has first answered, if a client was asking.
+    answered_at: Option<f64>,
+    /// Since the start of the command, the oldest first.
+    events: Vec<Event>,
+    replicas: Vec<Replica>,
+}
+
+/// The work for one replica. Its times are those of the clock.
+struct Step {
+    first_event_at: f64,
+    started_at: f64,
+    marks: Vec<Mark>,
+}
+
+impl Trace {
+    /// Reads the trace of a command that has just ended. A failure is only printed, because the round's figure does not depend on it.
+    pub(super) fn read(lab: &Lab, command: Span, answered_at: Option<f64>) -> Option<Trace> {
+        let read = || -> anyhow::Result<Trace> {
+            let events = events(lab.hosts(), command.begun)?;
+            let history = lab.host(1).jaco_json(&["history", "bench"])?;
+            let revision_at = time_of(&history["revisions"][0]["applied_at"]);
+            Ok(Trace { command, revision_at, answered_at, events, replicas: replicas(lab.host(1))? })
+        };
+        read().inspect_err(|error| say(&format!("    the stages cannot be read: {error:#}"))).ok()
+    }
+
+    /// The stages of the command and of its first step, counted from the start of the command.
+    pub(super) fn since_command(&self) -> Vec<Mark> {
+        let mut marks = known(&[
+            ("revision made, before its commit", self.revision_at),
+            ("first request answered", self.answered_at),
+            ("command ended", Some(self.command.ended)),
+        ]);
+        marks.extend(self.steps().into_iter().take(1).flat_map(|step| step.marks));
+        since(self.command.begun, &marks)
+    }
+
+    /// What lies between the starts of two steps, counted from the end of the earlier one's monitor time.
+    pub(super) fn between_steps(&self) -> Vec<Mark> {
+        let steps = self.steps();
+        let mut all = Vec::new();
+        for (position, step) in steps.iter().enumerate() {
+            let mut marks: Vec<Mark> = step.marks.iter().filter(|mark| mark.at > step.started_at).copied().collect();
+            if let Some(next) = steps.get(position + 1) {
+                marks.extend(next.marks.iter().filter(|mark| mark.at <= next.started_at).copied());
+                marks.push(Mark { stage: "the next step's first call of the engine", at: next.first_event_at });
+            } else {
+                marks.push(Mark { stage: "command ended, after the last step", at: self.command.ended });
+            }
+            all.extend(since(step.started_at + MONITOR.as_secs_f64(), &marks));
+        }
+        all
+    }
+
+    /// In the order of their starts.
+    fn steps(&self) -> Vec<Step> {
+        let mut steps: Vec<Step> = self.replicas.iter().filter_map(|replica| self.step_of(replica)).collect();
+        steps.sort_by(|one, other| one.started_at.total_cmp(&other.started_at));
+        steps
+    }
+
+    /// `None` for a replica that has got no new container.
+    fn step_of(&self, replica: &Replica) -> Option<Step> {
+        let events: Vec<&Event> = self.events.iter().filter(|event| event.replica == replica.id).collect();
+        let created = events.iter().find(|event| event.action == "create")?;
+        let first = |action: &str, of_new: bool| {
+            let mut found = events.iter().filter(|event| (event.container == created.container) == of_new);
+            found.find(|event| event.action == action).map(|event| event.at)
+        };
+        let started_at = first("start", true)?;
+        let began = replica.history.iter().find(|change| change.at >= self.command.begun);
+        let running = replica.history.iter().find(|change| change.state == RUNNING && change.at >= created.at);
+        let marks = known(&[
+            ("the node began", began.map(|change| change.at)),
+            ("old one renamed", first("rename", false)),
+            ("created", Some(created.at)),
+            ("started", Some(started_at)),
+            ("running, before the node's report", running.map(|change| change.at)),
+            ("old one signalled", first("kill", false)),
+            ("old one stopped", first("die", false)),
+            ("old one removed", first("destroy", false)),
+        ]);
+        Some(Step { first_event_at: events.first()?.at, started_at, marks })
+    }
+}
+
+fn known(times: &[(&'static str, Option<f64>)]) -> Vec<Mark> {
+    times.iter().filter_map(|&(stage, at)| Some(Mark { stage, at: at? })).collect()
+}
+
+fn since(origin: f64, marks: &[Mark]) -> Vec<Mark> {
+    marks.iter().map(|mark| Mark { at: mark.at - origin, ..*mark }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replicas::StateChange;
+
+    /// Adds a start-first step that the node begins at this time.
+    fn add_step(trace: &mut Trace, id: &str, begun: f64) {
+        let events = [
+            ("rename", "old", 0.125),
+            ("create", "new", 0.25),
+            ("start", "new", 0.5),
+            ("kill", "old", 1.625),
+            ("die", "old", 1.75),
+            ("destroy", "old", 1.875),
+        ];
+        trace.events.extend(events.map(|(action, container, after)| Event {
+            at: begun + after,
+            action: action.to_owned(),
+            container: container.to_owned(),
+            replica: id.to_owned(),
+        }));
+        let history = [(RUNNING, 50.0), ("updating", begun), (RUNNING, begun + 1.5)];
+        let replica = Replica {
+            id: id.to_owned(),
+            service: "web".to_owned(),
+            host: "host1".to_owned(),
+            started_at: None,
+            history: history.map(|(state, at)| StateChange { state: state.to_owned(), at }).to_vec(),
+            is_running: true,
+        };
+        trace.replicas.insert(0, replica);
+    }
+
+    fn rollout_of_two() -> Trace {
+        let mut trace = Trace {
+            command: Span { begun: 100.0, ended: 104.5 },
+            revision_at: Some(100.125),
+            answered_at: None,
+            events: Vec::new(),
+            replicas: Vec::new(),
+        };
+        add_step(&mut trace, "bench-web-1", 100.25);
+        add_step(&mut trace, "bench-web-0", 102.25);
+        trace
+    }
+
+    fn times(marks: &[Mark], stage: &str) -> Vec<f64> {
+        marks.iter().filter(|mark| mark.stage == stage).map(|mark| mark.at).collect()
+    }
+
+    #[test]
+    fn the_first_step_counts_from_the_start_of_the_command() {
+        let marks = rollout_of_two().since_command();
+        assert_eq!(times(&marks, "revision made, before its commit"), [0.125]);
+        assert_eq!(times(&marks, "the node began"), [0.25]);
+        assert_eq!(times(&marks, "started"), [0.75]);
+        assert_eq!(times(&marks, "running, before the node's report"), [1.75]);
+        assert_eq!(times(&marks, "old one removed"), [2.125]);
+        assert_eq!(times(&marks, "command ended"), [4.5]);
+        assert!(times(&marks, "first request answered").is_empty());
+    }
+
+    #[test]
+    fn later_stages_count_from_the_end_of_the_monitor_time_before() {
+        let marks = rollout_of_two().between_steps();
+        assert_eq!(times(&marks, "old one signalled"), [0.125, 0.125]);
+        assert_eq!(times(&marks, "the next step's first call of the engine"), [0.625]);
+        assert_eq!(times(&marks, "started"), [1.0]);
+        assert_eq!(times(&marks, "command ended, after the last step"), [0.75]);
+    }
+}
