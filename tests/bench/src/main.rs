@@ -91,6 +91,7 @@ const PARTS: &[(char, &str, Part)] = &[
 /// The parts whose measurements can run alone, with the names of those.
 const MEASUREMENTS: &[(char, &[&str])] = &[
     ('g', writes::MEASUREMENTS),
+    ('i', quiet::MEASUREMENTS),
     ('l', network::MEASUREMENTS),
     ('m', https::MEASUREMENTS),
     ('p', swarm::MEASUREMENTS),

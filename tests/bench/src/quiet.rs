@@ -1,4 +1,8 @@
 //! (i) Measures an idle cluster of three members: bytes between them, processor time, and entries written to the log.
+//!
+//! `members` is the store alone, beside etcd. `daemons` is the whole product, beside Swarm.
+
+mod daemons;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -13,6 +17,8 @@ use crate::process::{memory, processor_seconds};
 use crate::report::{Bar, Figure, Measure, Report};
 use crate::{Settings, say};
 
+/// The measurements that can run alone.
+pub(crate) const MEASUREMENTS: &[&str] = &["members", "daemons"];
 const NOTE: &str = "ours: the members' store and port, without the daemon's sessions and loops; bytes as the sockets between members count \
                     them, TLS included, and with 52 bytes of TCP and IP header per segment";
 /// Header of a segment over IPv4: 20 bytes of IP, 20 of TCP, 12 of timestamps.
@@ -40,6 +46,18 @@ struct Sent {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    if settings.wants("members")
+        && let Err(error) = members(settings, report)
+    {
+        report.fail("(i) idle members", format!("{error:#}"));
+    }
+    if settings.wants("daemons") {
+        daemons::run(settings, report)?;
+    }
+    Ok(())
+}
+
+fn members(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let length = settings.seconds(60.0, 20.0);
     let ours = observe(&Ours::start()?, length)?;

@@ -1,0 +1,170 @@
+//! Measures the processor time of an idle cluster of three real daemons, beside the engines of three idle managers of Swarm.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use jaco_lab::Host;
+
+use crate::hosts::start_lab;
+use crate::idle::wait;
+use crate::process::{context_switches, processor_seconds};
+use crate::report::{Bar, FailedRound, Report, Row};
+use crate::rounds::{MANY, Series};
+use crate::swarm::site::{Side, Site};
+use crate::{Settings, engine_api, say};
+
+const TITLE: &str = "(i) idle daemons";
+const WINDOW: Duration = Duration::from_secs(5);
+/// Earlier work must end first: joins, and threads that are kept for ten seconds after their last work.
+const SETTLING: Duration = Duration::from_secs(12);
+const PEER: &str = "Swarm's dockerd";
+const NOTE: &str = "three hosts of the lab without replicas, in windows of 5 s; a follower is the mean of both; jacod \
+                    alone, while Swarm's figure has the whole idle engine in it; the switches of a thread that ends \
+                    within a window are not counted";
+
+/// The counters of a process.
+struct Counters {
+    read_at: Instant,
+    seconds: f64,
+    switches: BTreeMap<OsString, u64>,
+}
+
+/// What a process has used in one window.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Usage {
+    /// Share of one core, per cent.
+    processor: f64,
+    /// Context switches a second.
+    switches: f64,
+}
+
+/// What a cluster has used in one window.
+#[derive(Debug, Clone, Copy)]
+struct Window {
+    leader: Usage,
+    follower: Usage,
+}
+
+/// A cluster, with the process that is measured on each of its hosts.
+struct Watched {
+    site: Site,
+    side: Side,
+    leader: String,
+    /// The leader's first.
+    pids: [u32; 3],
+}
+
+pub(super) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    let Some(lab) = start_lab(TITLE, 3, report)? else { return Ok(()) };
+    let jaco = Watched::of(Side::Jaco, Site::form(Side::Jaco, lab)?)?;
+    let swarm = Site::start(Side::Swarm).and_then(|site| Watched::of(Side::Swarm, site));
+    let swarm = swarm.inspect_err(|error| report.skip("(i) an idle Swarm", format!("{error:#}"))).ok();
+    wait(SETTLING);
+    let (mut ours, mut theirs) =
+        (Series { name: "jaco", rounds: Vec::new() }, Series { name: PEER, rounds: Vec::new() });
+    for round in 1..=settings.pairs(MANY, 2) {
+        let (own, peer) = (jaco.counters(), swarm.as_ref().map(Watched::counters));
+        wait(WINDOW);
+        let own = jaco.window_since(own);
+        let peer = swarm.as_ref().zip(peer).map(|(swarm, before)| swarm.window_since(before));
+        for (series, is_ours, window) in [(&mut ours, true, Some(own)), (&mut theirs, false, peer)] {
+            let candidate = series.name;
+            let window = window.transpose().unwrap_or_else(|error| {
+                let (what, reason) = (TITLE.to_owned(), format!("{error:#}"));
+                report.fail_round(FailedRound { what, round, candidate, is_ours, reason });
+                None
+            });
+            say(&format!("  window {round}, {candidate}: {window:.2?}"));
+            series.rounds.push(window);
+        }
+    }
+    add_figures(report, &ours, &theirs);
+    ensure!(jaco.side.leader(jaco.site.lab())?.name() == jaco.leader, "the idle cluster has changed its leader");
+    Ok(())
+}
+
+fn add_figures(report: &mut Report, ours: &Series<Window>, theirs: &Series<Window>) {
+    let mut add = |role: &str, usage: fn(&Window) -> Usage, most: f64| {
+        let row = |what: &str, unit: &'static str, number: fn(Usage) -> f64| {
+            let measure = |series: &Series<Window>| series.measure(|window| number(usage(window)));
+            let name = format!("idle cluster of 3 daemons, {what} of {role}");
+            Row::new('i', &name, unit, measure(ours)).beside(theirs.name, measure(theirs)).note(NOTE)
+        };
+        report.add(row("processor", "% of a core", |usage| usage.processor).bar(Bar::AtMost(most)));
+        report.add(row("context switches", "/s", |usage| usage.switches));
+    };
+    add("the leader", |window| window.leader, 0.4);
+    add("a follower", |window| window.follower, 0.3);
+}
+
+impl Watched {
+    fn of(side: Side, site: Site) -> anyhow::Result<Watched> {
+        let lab = site.lab();
+        let leader = side.leader(lab)?;
+        let pid = |after_leader: usize| {
+            let host = lab.host((leader.number() - 1 + after_leader) % 3 + 1);
+            match side {
+                Side::Jaco => host.jacod().pid(),
+                Side::Swarm => engine_pid(host),
+            }
+        };
+        let (pids, leader) = ([pid(0)?, pid(1)?, pid(2)?], leader.name().to_owned());
+        Ok(Watched { site, side, leader, pids })
+    }
+
+    fn counters(&self) -> anyhow::Result<[Counters; 3]> {
+        let [leader, one, other] = self.pids.map(Counters::of);
+        Ok([leader?, one?, other?])
+    }
+
+    fn window_since(&self, before: anyhow::Result<[Counters; 3]>) -> anyhow::Result<Window> {
+        let (before, after) = (before?, self.counters()?);
+        let [leader, one, other] = [0, 1, 2].map(|position: usize| after[position].since(&before[position]));
+        let follower = Usage {
+            processor: f64::midpoint(one.processor, other.processor),
+            switches: f64::midpoint(one.switches, other.switches),
+        };
+        Ok(Window { leader, follower })
+    }
+}
+
+impl Counters {
+    fn of(pid: u32) -> anyhow::Result<Counters> {
+        Ok(Counters { read_at: Instant::now(), seconds: processor_seconds(pid)?, switches: context_switches(pid)? })
+    }
+
+    fn since(&self, before: &Counters) -> Usage {
+        let length = self.read_at.duration_since(before.read_at).as_secs_f64();
+        let mut switches: u64 = 0;
+        for (thread, count) in &self.switches {
+            switches += count.saturating_sub(before.switches.get(thread).copied().unwrap_or(0));
+        }
+        Usage { processor: (self.seconds - before.seconds) / length * 100.0, switches: switches as f64 / length }
+    }
+}
+
+/// The id of a host's engine as the machine sees it. Its pid file has the id within the host.
+fn engine_pid(host: &Host) -> anyhow::Result<u32> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let stream = runtime.block_on(tokio::net::UnixStream::connect(engine_api::socket(host)?))?;
+    Ok(u32::try_from(stream.peer_cred()?.pid().context("the engine's socket names no process")?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_that_end_or_begin_take_nothing_from_the_others() {
+        let begun = Instant::now();
+        let counters = |after: u64, seconds: f64, switches: [(&str, u64); 2]| Counters {
+            read_at: begun + Duration::from_secs(after),
+            seconds,
+            switches: switches.into_iter().map(|(thread, count)| (OsString::from(thread), count)).collect(),
+        };
+        let (before, after) = (counters(0, 1.0, [("1", 100), ("2", 900)]), counters(4, 1.5, [("1", 130), ("3", 10)]));
+        assert_eq!(after.since(&before), Usage { processor: 12.5, switches: 10.0 });
+    }
+}
