@@ -1,12 +1,16 @@
 //! Runs the peers of the ingress, nginx, haproxy and caddy, as a careful operator would configure them for this benchmark.
 //!
 //! They have two workers, no access log, kept connections to the upstream, and the three forwarding headers that our ingress sets.
+//!
+//! Their curves are named. A system's `openssl.cnf` may put P-384 first, and OpenSSL 3.0 takes 4 ms for a key exchange on that curve.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
 use crate::process::Process;
+
+const CURVES: &str = "X25519:prime256v1";
 
 /// nginx in front of an upstream. With `pem` it serves HTTPS.
 pub(crate) fn nginx(
@@ -16,7 +20,11 @@ pub(crate) fn nginx(
     pem: Option<&str>,
 ) -> anyhow::Result<Process> {
     let tls = pem
-        .map(|pem| format!(" ssl; ssl_protocols TLSv1.3; ssl_certificate {pem}; ssl_certificate_key {pem}"))
+        .map(|pem| {
+            format!(
+                " ssl; ssl_protocols TLSv1.3; ssl_ecdh_curve {CURVES}; ssl_certificate {pem}; ssl_certificate_key {pem}"
+            )
+        })
         .unwrap_or_default();
     let path = |name: &str| folder.join(name).display().to_string();
     let configuration = format!(
@@ -49,7 +57,7 @@ pub(crate) fn haproxy(
     upstream: SocketAddr,
     pem: Option<&str>,
 ) -> anyhow::Result<Process> {
-    let tls = pem.map(|pem| format!(" ssl crt {pem}")).unwrap_or_default();
+    let tls = pem.map(|pem| format!(" ssl crt {pem} curves {CURVES}")).unwrap_or_default();
     let configuration = format!(
         "global\n  nbthread 2\n  maxconn 10500\n  no strict-limits\n\
          defaults\n  mode http\n  timeout connect 3s\n  timeout client 1h\n  timeout server 1h\n  option http-keep-alive\n\

@@ -10,6 +10,8 @@ port, count, mode = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 context.check_hostname = False
 context.verify_mode = ssl.CERT_NONE
+# The same key exchange with every server, whatever the system prefers. Not every Python can name X25519.
+context.set_ecdh_curve("prime256v1")
 session, kept = None, []
 for number in range(count):
     plain = socket.create_connection(("127.0.0.1", port), 10, (f"127.0.1.{number % 200 + 1}", 0))
