@@ -34,6 +34,9 @@ use crate::worker::Worker;
 /// Quiet time after a change before the table is rendered: changes come in groups.
 const DEBOUNCE: Duration = Duration::from_millis(15);
 
+/// The same for the first change after a calm time, which a request may be waiting for.
+const FIRST_DEBOUNCE: Duration = Duration::from_millis(2);
+
 /// Longest time a change may wait for quiet, so that a steady stream of changes cannot put off the table.
 const DEBOUNCE_MAX: Duration = Duration::from_millis(150);
 
@@ -355,10 +358,12 @@ impl Drop for Ingress {
 
 /// Waits for a change that concerns routing, and then for a pause in the changes. `None`: the store has stopped.
 async fn settle(watcher: &mut Watcher) -> Option<()> {
+    let rendered_at = Instant::now();
     while !watcher.next().await?.wakes(Part::Ingress) {}
+    let debounce = if rendered_at.elapsed() > DEBOUNCE_MAX { FIRST_DEBOUNCE } else { DEBOUNCE };
     let latest = Instant::now() + DEBOUNCE_MAX;
     loop {
-        let quiet = (Instant::now() + DEBOUNCE).min(latest);
+        let quiet = (Instant::now() + debounce).min(latest);
         match tokio::time::timeout_at(quiet, watcher.next()).await {
             Ok(event) => {
                 event?;

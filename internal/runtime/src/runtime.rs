@@ -86,7 +86,7 @@ pub struct Options {
     pub starts_at_once: usize,
     /// Time between two full listings of the engine when nothing happens.
     pub safety_tick: Duration,
-    /// Shortest time between two transactions of observations.
+    /// Shortest time between two transactions of observations, on average. A few may follow each other at once.
     pub report_interval: Duration,
     /// The parts that exclusive replicas need; `None`: no exclusive replica is ever started here.
     pub exclusive: Option<Exclusive>,

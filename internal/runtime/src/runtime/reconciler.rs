@@ -6,6 +6,7 @@ mod activity;
 mod containers;
 mod fencing;
 mod probes;
+mod report_pace;
 mod reports;
 mod steps;
 
@@ -36,6 +37,7 @@ use crate::stored_logs;
 use activity::{Activity, NEVER};
 use containers::{EngineState, Listing};
 use fencing::GuardState;
+use report_pace::ReportPace;
 
 /// Pause before a call to store or engine that concerns no single replica is tried again, milliseconds.
 const RETRY_MS: u64 = 1_000;
@@ -97,6 +99,7 @@ pub(super) struct Reconciler {
     catching_up: Activity,
     listing: Activity,
     reporting: Activity,
+    report_pace: ReportPace,
     node_reporting: Activity,
     guard: GuardState,
     report_failures: FailureLog,
@@ -134,6 +137,7 @@ impl Reconciler {
             catching_up: Activity::default(),
             listing: Activity::default(),
             reporting: Activity::default(),
+            report_pace: ReportPace::default(),
             node_reporting: Activity::default(),
             guard,
             report_failures: FailureLog::default(),

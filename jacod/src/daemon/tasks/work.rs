@@ -17,6 +17,10 @@ use crate::{allocator, backups, builds, failed_requests, files, images, previews
 /// The scheduler makes a full pass this often, even if no change has woken it.
 const SCHEDULER_TICK: Duration = Duration::from_secs(30);
 
+/// The quiet time before a pass of the scheduler, which each step of a rollout waits for; and the longest wait while changes keep coming.
+const SCHEDULER_DEBOUNCE: Duration = Duration::from_millis(4);
+const SCHEDULER_MAX_WAIT: Duration = Duration::from_millis(200);
+
 /// Time until the next attempt, when the report of unavailable ports could not be committed.
 const PORTS_TICK: Duration = Duration::from_secs(5);
 
@@ -28,7 +32,8 @@ const ISSUER_TICK: Duration = Duration::from_secs(3);
 
 pub(in crate::daemon) fn start(parts: &Parts) {
     let supervisor = &parts.base.supervisor;
-    parts.control_plane.scheduling.spawn(supervisor, LoopSpec::new(SCHEDULER, SCHEDULER_TICK));
+    let scheduler = LoopSpec::new(SCHEDULER, SCHEDULER_TICK).debounce(SCHEDULER_DEBOUNCE, SCHEDULER_MAX_WAIT);
+    parts.control_plane.scheduling.spawn(supervisor, scheduler);
     spawn_runtime(parts);
     spawn_routes(parts);
     spawn_unavailable_ports(parts);

@@ -76,7 +76,7 @@ impl Reconciler {
         }
         if !transaction.is_empty() {
             self.reporting.begin();
-            self.reporting.not_before = now.after(self.shared.report_interval);
+            self.reporting.not_before = self.report_pace.count(now, self.shared.report_interval);
             self.propose(transaction, Done::Reported);
         }
     }

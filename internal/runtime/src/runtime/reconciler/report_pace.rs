@@ -1,0 +1,45 @@
+//! Limits how often a node reports its replicas, without delaying the few reports of one change. Pure.
+
+use std::time::Duration;
+
+use crate::now::Now;
+
+/// Reports that may follow each other without a pause. The end of a trial takes up to three, and the next step of a rollout waits for them.
+const BURST: u32 = 4;
+
+/// Allows one report for each interval, and saves up to [`BURST`] that were not used.
+#[derive(Debug, Default)]
+pub(super) struct ReportPace {
+    /// Monotonic time at which all reports so far are paid for, milliseconds.
+    paid_at_ms: u64,
+}
+
+impl ReportPace {
+    /// Counts a report. Returns the monotonic time before which the next one must not begin.
+    pub(super) fn count(&mut self, now: Now, interval: Duration) -> u64 {
+        let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX);
+        self.paid_at_ms = self.paid_at_ms.max(now.mono_ms).saturating_add(interval_ms);
+        self.paid_at_ms.saturating_sub(interval_ms.saturating_mul(u64::from(BURST - 1)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn four_reports_go_at_once_and_further_ones_at_the_interval() {
+        let mut pace = ReportPace::default();
+        let mut eager_reports = |from_ms: u64| {
+            let mut mono_ms = from_ms;
+            [(); 6].map(|()| {
+                let begun_ms = mono_ms;
+                mono_ms = pace.count(Now { wall_ms: 0, mono_ms }, Duration::from_millis(200)).max(mono_ms);
+                begun_ms - from_ms
+            })
+        };
+        assert_eq!(eager_reports(5_000), [0, 0, 0, 0, 200, 400]);
+        assert_eq!(eager_reports(5_800), [0, 0, 200, 400, 600, 800], "400 ms have saved two");
+        assert_eq!(eager_reports(3_600_000), [0, 0, 0, 0, 200, 400], "an hour saves no more than four");
+    }
+}
