@@ -132,8 +132,7 @@ impl Timing {
 }
 
 impl Default for Timing {
-    /// With these intervals, a lost leader is replaced in about 0.8 s. openraft's timer fires about five times per heartbeat, which takes
-    /// most of an idle node's processor time: with a heartbeat every 100 ms it was 0.57 % of a core.
+    /// With these intervals, a lost leader is replaced in about 0.8 s. The heartbeats take most of an idle node's processor time.
     fn default() -> Self {
         Timing {
             heartbeat: Duration::from_millis(150),

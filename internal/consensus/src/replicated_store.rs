@@ -15,6 +15,7 @@ mod propose;
 mod read;
 mod receive;
 mod status;
+mod timer;
 mod witnesses;
 
 use std::collections::BTreeMap;

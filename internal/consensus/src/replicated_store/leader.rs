@@ -71,14 +71,6 @@ impl<R: Runtime> Inner<R> {
         !voters.any(|voter| voter != self.node_id.0)
     }
 
-    /// Whether this node leads, and raft has no other voter or learner.
-    pub(super) fn leads_alone(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let is_alone = metrics.membership_config.membership().nodes().all(|(node, _)| *node == self.node_id.0);
-        metrics.state.is_leader() && is_alone
-    }
-
     /// The error when no other leader is known: this node leads without its majority, or there is no leader.
     pub(super) fn without_leader(&self) -> ProposeError {
         let leads = self.raft.metrics().borrow_watched().state.is_leader();

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::majority::MajorityContact;
 use super::marking::Marking;
 use super::predecessor::LastLeader;
-use super::{Inner, OpenError, RaftHandle, ReplicatedStore, TooOld, batching, compaction, forward};
+use super::{Inner, OpenError, RaftHandle, ReplicatedStore, TooOld, batching, compaction, forward, timer};
 use crate::data_dir::create_directory;
 use crate::fullness::Fullness;
 use crate::log::{FileLog, FileLogOptions, LogStorage};
@@ -99,6 +99,7 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
     tasks.spawn(forward::batch::run(inner.clone(), new_streams));
     tasks.spawn(compaction::run(inner.clone()));
     tasks.spawn(marking.run());
+    tasks.spawn(timer::run(inner.clone()));
     tasks.spawn(watch_raft(inner.clone()));
     *inner.tasks.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = tasks;
     Ok(ReplicatedStore { inner })
@@ -224,8 +225,6 @@ async fn watch_raft<R: Runtime>(inner: Arc<Inner<R>>) {
         if let Err(fatal) = &inner.raft.metrics().borrow_watched().running_state {
             return inner.fail(fatal.to_string());
         }
-        // Raft's timer is for heartbeats and elections. Without other nodes it has no use, and would be most of an idle node's work.
-        inner.raft.runtime_config().tick(!inner.leads_alone());
         tokio::select! {
             biased;
             () = notified => {}

@@ -1,0 +1,100 @@
+//! Sends a leader's heartbeats, and runs raft's own timer only while an election may be due.
+//!
+//! That timer fires five times per heartbeat on every node, and an idle node spends its processor time on waking up.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_types::NodeId;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
+
+use super::Inner;
+use crate::options::Timing;
+use crate::runtime::Runtime;
+
+/// A change of the membership or of the leader ends this pause, as it ends every other.
+const PAUSE_WHEN_ALONE: Duration = Duration::from_secs(3600);
+
+/// What this node is in raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// It leads, and there is no other voter or learner.
+    Alone,
+    Leader,
+    /// It follows a leader, whose last request came this long ago.
+    Follower(Duration),
+    /// It knows no leader that has called it.
+    Leaderless,
+}
+
+/// What to do now, and when to look again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Duty {
+    sends_heartbeat: bool,
+    may_elect: bool,
+    pause: Duration,
+}
+
+impl Role {
+    fn duty(self, timing: &Timing) -> Duty {
+        let rest = |pause| Duty { sends_heartbeat: false, may_elect: false, pause };
+        match self {
+            Role::Alone => rest(PAUSE_WHEN_ALONE),
+            Role::Leader => Duty { sends_heartbeat: true, ..rest(timing.heartbeat) },
+            // Raft never elects sooner, not even after a leader has given up its lease.
+            Role::Follower(silence) if silence < timing.election_min => {
+                rest(timing.election_min.saturating_sub(silence))
+            }
+            Role::Follower(_) | Role::Leaderless => Duty { may_elect: true, ..rest(timing.heartbeat) },
+        }
+    }
+}
+
+impl<R: Runtime> Inner<R> {
+    /// From the same metrics that [`Inner::leader_change`] watches, so that no change falls between the two.
+    fn role(&self) -> Role {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.state.is_leader() {
+            let is_alone = metrics.membership_config.membership().nodes().all(|(node, _)| *node == self.node_id.0);
+            return if is_alone { Role::Alone } else { Role::Leader };
+        }
+        // The requests of a deposed leader do not keep this node from an election.
+        let silence = metrics.current_leader.and_then(|leader| self.last_leader.silence(NodeId(leader)));
+        silence.map_or(Role::Leaderless, Role::Follower)
+    }
+}
+
+/// Runs until the store stops.
+pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
+    while !*inner.stopping.borrow() {
+        let mut change = inner.leader_change();
+        let duty = inner.role().duty(&inner.timing);
+        inner.raft.runtime_config().tick(duty.may_elect);
+        if duty.sends_heartbeat && inner.raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+        change.wait(Instant::now() + duty.pause, duty.pause).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rafts_timer_runs_from_the_earliest_time_of_an_election_on() {
+        let duty = |role: Role| {
+            let duty = role.duty(&Timing::default());
+            (duty.sends_heartbeat, duty.may_elect, duty.pause.as_millis())
+        };
+        let following = |ms| Role::Follower(Duration::from_millis(ms));
+        assert_eq!(duty(Role::Alone), (false, false, 3_600_000));
+        assert_eq!(duty(Role::Leader), (true, false, 150));
+        assert_eq!(duty(following(0)), (false, false, 300));
+        assert_eq!(duty(following(299)), (false, false, 1));
+        assert_eq!(duty(following(300)), (false, true, 150));
+        assert_eq!(duty(Role::Leaderless), (false, true, 150));
+    }
+}
