@@ -1,9 +1,10 @@
 //! Sends openraft's requests to other nodes through our [`Transport`].
 
+mod heartbeats;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ use crate::transport::{
     self, AppendAnswer, ChunkAnswer, Flushed, PeerAnswer, PeerCall, PeerRequest, PeerResponse, RaftTarget,
     SnapshotChunk, SnapshotId, Transport, TransportError,
 };
+use heartbeats::HeartbeatStream;
 
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -198,15 +200,16 @@ impl<R: Runtime> RaftNetworkFactory<Types<R>> for PeerNetwork {
     async fn new_client(&mut self, target: u64, node: &RaftNode) -> Link<R> {
         let target = RaftTarget { node_id: NodeId(target), address: node.address.clone() };
         self.address_from_membership(&target);
-        Link { network: self.clone(), node: target.node_id, runtime: PhantomData }
+        Link { network: self.clone(), node: target.node_id, heartbeats: Mutex::new(None) }
     }
 }
 
 /// Sends the requests of raft to one other node.
-pub(crate) struct Link<R> {
+pub(crate) struct Link<R: Runtime> {
     network: PeerNetwork,
     node: NodeId,
-    runtime: PhantomData<fn() -> R>,
+    /// Never locked: raft requires a link to be `Sync`, and a stream is not.
+    heartbeats: Mutex<Option<HeartbeatStream<R>>>,
 }
 
 fn unexpected() -> TransportError {
@@ -223,6 +226,14 @@ impl<R: Runtime> Link<R> {
 
     async fn call(&self, call: PeerCall, deadline: Duration) -> Result<PeerAnswer, TransportError> {
         self.network.call(self.target(), call, deadline).await
+    }
+
+    async fn send_heartbeat(&mut self, request: AppendEntriesRequest<Types<R>>) -> Option<AppendResult<R>> {
+        let target = self.target();
+        let kept = self.heartbeats.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let (answer, stream) = HeartbeatStream::to(target, kept.take(), &self.network).send(request).await;
+        *kept = stream;
+        answer
     }
 
     fn error(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RPCError<Types<R>> {
@@ -283,12 +294,24 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         _option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult<R>>, RPCError<Types<R>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
+        // Raft does not say which it is, but entries come in a stream without an end. Either way is correct for both.
+        let is_heartbeat = input.size_hint() == (1, Some(1));
+        if is_heartbeat {
+            return Box::pin(async move {
+                let answer = match input.next().await {
+                    Some(request) => self.send_heartbeat(request).await,
+                    None => None,
+                };
+                let results: BoxStream<'s, AppendResult<R>> = Box::pin(stream::iter(answer));
+                Ok(results)
+            });
+        }
         let network = self.network.clone();
         let target = self.target();
         let results: BoxStream<'s, AppendResult<R>> =

@@ -40,19 +40,22 @@ impl Transport for KeepingTransport {
     }
 }
 
-/// Requests as raft makes them: the stream holds a lock while it waits for the next request.
-fn requests(lock: Arc<tokio::sync::Mutex<()>>) -> BoxStream<Request> {
-    let first = Request {
+fn heartbeat() -> Request {
+    Request {
         vote: vote_to_raft(Vote { term: 1, node_id: 1, committed: true }),
         prev_log_id: None,
         entries: Vec::new(),
         leader_commit: None,
-    };
+    }
+}
+
+/// Requests as raft makes them: the stream holds a lock while it waits for the next request.
+fn requests(lock: Arc<tokio::sync::Mutex<()>>) -> BoxStream<Request> {
     let waiting = stream::once(async move {
         let _held = lock.lock().await;
         std::future::pending().await
     });
-    Box::pin(stream::once(std::future::ready(first)).chain(waiting))
+    Box::pin(stream::once(std::future::ready(heartbeat())).chain(waiting))
 }
 
 fn open_gate() -> Arc<Gate> {
@@ -90,4 +93,82 @@ async fn a_node_is_reached_at_its_newest_address() {
     assert_eq!(address(network.new_client(2, &old).await), "192.0.2.102:7001", "the membership has the old one still");
     let moved = crate::raft::types::RaftNode { address: "192.0.2.9:7001".to_owned() };
     assert_eq!(address(network.new_client(2, &moved).await), "192.0.2.9:7001");
+}
+
+/// A node that answers each request after a while, and notes the address of each stream.
+#[derive(Default)]
+struct AnsweringTransport {
+    opened: Mutex<Vec<String>>,
+    answers_after: Arc<Mutex<Duration>>,
+    restarted: Arc<tokio::sync::Notify>,
+}
+
+impl Transport for AnsweringTransport {
+    fn call(
+        &self,
+        _target: RaftTarget,
+        _request: PeerRequest,
+        _deadline: Duration,
+    ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
+        Box::pin(std::future::ready(Err(TransportError::TimedOut)))
+    }
+
+    fn stream(
+        &self,
+        target: RaftTarget,
+        requests: BoxStream<PeerRequest>,
+    ) -> BoxFuture<'static, Result<BoxStream<Result<PeerResponse, TransportError>>, TransportError>> {
+        self.opened.lock().unwrap().push(target.address);
+        let answers_after = self.answers_after.clone();
+        let answers = requests.then(move |request| {
+            let pause = *answers_after.lock().unwrap();
+            async move {
+                tokio::time::sleep(pause).await;
+                let answer = AppendAnswer { outcome: Some(Outcome::Flushed(Flushed { upto: None })) };
+                Ok(PeerResponse { incarnation: 7, from: request.to, now_ms: 0, answer: PeerAnswer::Append(answer) })
+            }
+        });
+        let answers: BoxStream<_> = Box::pin(answers.take_until(self.restarted.clone().notified_owned()));
+        Box::pin(std::future::ready(Ok(answers)))
+    }
+}
+
+/// Whether a heartbeat, sent as raft sends it, is answered within 150 ms.
+async fn is_answered(link: &mut Link<TokioRuntime>) -> bool {
+    let limit = Duration::from_millis(150);
+    let request = Box::pin(stream::once(async { heartbeat() }));
+    let answers = async { link.stream_append(request, RPCOption::new(limit)).await.unwrap().collect::<Vec<_>>().await };
+    matches!(tokio::time::timeout(limit, answers).await.as_deref(), Ok([Ok(Ok(None))]))
+}
+
+async fn answering_link() -> (Arc<AnsweringTransport>, Link<TokioRuntime>) {
+    let transport = Arc::new(AnsweringTransport::default());
+    let mut network = PeerNetwork::new(transport.clone(), NodeId(1), 7, Duration::from_secs(2), open_gate());
+    let link = network.new_client(2, &RaftNode { address: "192.0.2.2:7001".to_owned() }).await;
+    (transport, link)
+}
+
+#[tokio::test(start_paused = true)]
+async fn heartbeats_share_a_stream_until_the_node_restarts_or_moves() {
+    let (transport, mut link) = answering_link().await;
+    for _ in 0..3 {
+        assert!(is_answered(&mut link).await);
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
+    transport.restarted.notify_waiters();
+    assert!(is_answered(&mut link).await);
+    link.network.address_from_request(NodeId(2), "192.0.2.9:7001");
+    assert!(is_answered(&mut link).await);
+    assert_eq!(*transport.opened.lock().unwrap(), ["192.0.2.2:7001", "192.0.2.2:7001", "192.0.2.9:7001"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_answer_is_not_taken_for_that_of_the_next_heartbeat() {
+    let (transport, mut link) = answering_link().await;
+    assert!(is_answered(&mut link).await);
+    *transport.answers_after.lock().unwrap() = Duration::from_millis(200);
+    assert!(!is_answered(&mut link).await);
+    assert!(!is_answered(&mut link).await, "the first answer would have come after 50 ms");
+    *transport.answers_after.lock().unwrap() = Duration::ZERO;
+    assert!(is_answered(&mut link).await);
 }
