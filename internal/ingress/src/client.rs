@@ -16,6 +16,7 @@ pub(crate) mod accept;
 pub(crate) mod activity;
 pub(crate) mod admission;
 mod connection;
+mod http1;
 mod http2;
 pub(crate) mod http2_body;
 mod opening;

@@ -49,6 +49,8 @@ pub struct Limits {
     /// Time a connection may stay open between two requests; longer than the ten minutes for which clouds' balancers keep theirs, as a
     /// request that meets the close fails.
     pub idle_timeout: Duration,
+    /// Time after which an idle HTTP/1 connection gives up its buffers. Its next request makes new ones.
+    pub rest_after: Duration,
     /// Time for which a body may stand still because the client neither sends nor takes its next part, or because the replica does not
     /// take it. Then the connection is closed; over HTTP/2 only the request ends.
     pub stall_timeout: Duration,
@@ -121,6 +123,7 @@ impl Default for Limits {
             distant_answers: 64,
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(620),
+            rest_after: Duration::from_secs(1),
             stall_timeout: Duration::from_secs(60),
             ping_timeout: Duration::from_secs(20),
             connect_timeout: Duration::from_secs(3),

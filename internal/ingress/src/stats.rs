@@ -18,6 +18,8 @@ pub struct Stats {
     pub connections: u64,
     /// Client connections refused by a limit.
     pub refused_connections: u64,
+    /// How often an idle HTTP/1 connection has given up its buffers.
+    pub rests: u64,
     /// Requests sent again to another or the same replica.
     pub retries: u64,
     /// Failed attempts to connect to an upstream, and connections lost before the first byte of an answer.
@@ -66,6 +68,7 @@ pub(crate) struct WorkerStats {
     pub(crate) opened: AtomicU64,
     pub(crate) closed: AtomicU64,
     pub(crate) refused: AtomicU64,
+    pub(crate) rests: AtomicU64,
     pub(crate) retries: AtomicU64,
     pub(crate) upstream_failures: AtomicU64,
     /// Bytes of answers handed over to client connections.
@@ -83,6 +86,7 @@ impl WorkerStats {
         sum.active_connections += opened.saturating_sub(closed);
         sum.connections += opened;
         sum.refused_connections += self.refused.load(Relaxed);
+        sum.rests += self.rests.load(Relaxed);
         sum.retries += self.retries.load(Relaxed);
         sum.upstream_failures += self.upstream_failures.load(Relaxed);
         let taken = self.taken.load(Relaxed);

@@ -33,6 +33,10 @@ pub(crate) struct Activity {
     /// The body of a request was dropped before its end.
     unread: AtomicBool,
     lingers_since: AtomicU64,
+    /// The stream is being shut down.
+    ending: AtomicBool,
+    /// See [`Activity::keeping_open`].
+    kept_open: AtomicBool,
     /// Bytes that the client's socket has taken.
     taken: AtomicU64,
 }
@@ -61,6 +65,8 @@ impl Activity {
             body_offered_since: AtomicU64::new(0),
             unread: AtomicBool::new(false),
             lingers_since: AtomicU64::new(0),
+            ending: AtomicBool::new(false),
+            kept_open: AtomicBool::new(false),
             taken: AtomicU64::new(0),
         }
     }
@@ -120,6 +126,24 @@ impl Activity {
     /// Notes that the body of a request was dropped before its end.
     pub(crate) fn left_unread(&self) {
         self.unread.store(true, Relaxed);
+    }
+
+    /// Since when there has been nothing to read or to write; `None` while there is.
+    pub(super) fn idle_since(&self) -> Option<Instant> {
+        let has_request = self.in_flight.load(Relaxed) > 0 || self.head_since.load(Relaxed) != 0;
+        let has_remains = self.write_blocked_since.load(Relaxed) != 0 || self.unread.load(Relaxed);
+        if has_request || has_remains || self.ending.load(Relaxed) {
+            return None;
+        }
+        Some(self.clock.instant(self.idle_since.load(Relaxed)))
+    }
+
+    /// While `work` runs, a shutdown of the stream succeeds and does nothing.
+    pub(super) fn keeping_open<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.kept_open.store(true, Relaxed);
+        let done = work();
+        self.kept_open.store(false, Relaxed);
+        done
     }
 
     fn bytes_arrived(&self) {
@@ -187,6 +211,24 @@ impl ClientStream {
         }
         ClientStream { stream, prefix, activity, batch }
     }
+
+    /// Has these bytes read again, as the beginning of a request. The prefix is made anew even for none, as an empty one still holds
+    /// its old buffer.
+    pub(super) fn put_back(&mut self, bytes: &[u8]) {
+        self.prefix = [bytes, &self.prefix].concat().into();
+        if !self.prefix.is_empty() {
+            self.activity.bytes_arrived();
+        }
+    }
+
+    /// Ready when the client has sent a byte, which stays to be read, or has closed the connection.
+    pub(super) fn poll_next_byte(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut byte = [0];
+        let mut read = ReadBuf::new(&mut byte);
+        ready!(Pin::new(&mut *self).poll_read(cx, &mut read))?;
+        self.put_back(read.filled());
+        Poll::Ready(Ok(()))
+    }
 }
 
 impl AsyncRead for ClientStream {
@@ -253,6 +295,10 @@ impl AsyncWrite for ClientStream {
     /// the client (RFC 9112, 9.6). So the rest of a body that was dropped is read and thrown away, until the client stops sending or the
     /// connection's timer ends it.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.activity.kept_open.load(Relaxed) {
+            return Poll::Ready(Ok(()));
+        }
+        self.activity.ending.store(true, Relaxed);
         if self.activity.lingers_since.load(Relaxed) == 0 {
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
             if !self.activity.unread.load(Relaxed) {

@@ -1,6 +1,5 @@
 //! Serves one client connection, and closes it when the client is too slow or at a stop.
 
-use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -10,25 +9,17 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use http::{HeaderValue, Request};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::{HttpService, service_fn};
-use hyper_util::rt::TokioIo;
+use http::HeaderValue;
 use tokio::net::TcpStream;
 
 use crate::client::ClientConnection;
 use crate::client::activity::{Activity, ClientStream, TimerDecision};
+use crate::client::http1::Http1Connection;
 use crate::client::http2::Http2Connection;
 use crate::client::opening::{self, Opened, Remote};
 use crate::client::read_batch::ReadBatch;
 use crate::client::transport::{Replay, Transport};
 use crate::listen;
-use crate::proxy;
-use crate::proxy::exchange::Exchange;
-use crate::proxy::request_body::ClientBody;
-use crate::proxy::response_body::ResponseBody;
 use crate::routes::live_route::LiveRoute;
 use crate::upstream::relay::relay;
 use crate::worker::Worker;
@@ -95,19 +86,8 @@ async fn serve_http(
         let served = opening.await?;
         drive(worker, served, &activity).await;
     } else {
-        let io = TokioIo::new(ClientStream::new(stream, prefix, Arc::clone(&activity), None));
-        let service = service_fn(move |request: Request<Incoming>| {
-            let exchange = Exchange::begin(&connection);
-            let request = request.map(ClientBody::of_http1);
-            Box::pin(proxy::serve(exchange, request).map(Ok::<_, Infallible>))
-        });
-        let served = http1::Builder::new()
-            .header_read_timeout(None)
-            .max_header_size(limits.header_bytes)
-            .max_buf_size(limits.header_bytes)
-            .serve_connection(io, service)
-            .with_upgrades();
-        drive(worker, Box::pin(served), &activity).await;
+        let stream = ClientStream::new(stream, prefix, Arc::clone(&activity), None);
+        drive(worker, Box::pin(Http1Connection::new(connection, stream)), &activity).await;
     }
     Ok(())
 }
@@ -162,19 +142,13 @@ trait ServedConnection {
     fn close_gracefully(self: Pin<&mut Self>);
 }
 
-type ClientIo = TokioIo<ClientStream>;
-
-impl<S> ServedConnection for http1::UpgradeableConnection<ClientIo, S>
-where
-    S: HttpService<Incoming, ResBody = ResponseBody>,
-    S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-{
+impl ServedConnection for Http1Connection {
     fn poll_served(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
-        self.poll(cx).map(log_end)
+        self.get_mut().poll_end(cx).map(log_end)
     }
 
     fn close_gracefully(self: Pin<&mut Self>) {
-        self.graceful_shutdown();
+        self.get_mut().go_away();
     }
 }
 

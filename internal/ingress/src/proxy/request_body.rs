@@ -120,6 +120,8 @@ impl Drop for EndsUpload {
 struct Streamed {
     incoming: ClientBody,
     received_bytes: u64,
+    /// A body in chunks does not tell by itself that it was read to its end.
+    has_ended: bool,
     exchange: Arc<Exchange>,
     upload: Arc<Upload>,
 }
@@ -128,8 +130,13 @@ struct Streamed {
 pub(crate) fn stream_body(body: Option<ClientBody>, exchange: &Arc<Exchange>) -> (RequestBody, Option<Arc<Upload>>) {
     let Some(incoming) = body else { return (RequestBody::Empty, None) };
     let upload = Arc::new(Upload { exchange: Arc::downgrade(exchange), ..Upload::default() });
-    let streamed =
-        Streamed { incoming, received_bytes: 0, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
+    let streamed = Streamed {
+        incoming,
+        received_bytes: 0,
+        has_ended: false,
+        exchange: Arc::clone(exchange),
+        upload: Arc::clone(&upload),
+    };
     (RequestBody::Streamed(Box::pin(streamed)), Some(upload))
 }
 
@@ -160,7 +167,10 @@ impl Streamed {
         }
         let polled = self.incoming.poll_frame(cx);
         self.exchange.body_awaited(polled.is_pending() && !is_streaming_call);
-        let Some(frame) = ready!(polled) else { return Poll::Ready(None) };
+        let Some(frame) = ready!(polled) else {
+            self.has_ended = true;
+            return Poll::Ready(None);
+        };
         let frame = match frame {
             Ok(frame) => frame,
             Err(error) => {
@@ -185,7 +195,7 @@ impl Streamed {
 
 impl Drop for Streamed {
     fn drop(&mut self) {
-        if !self.incoming.is_end_stream() {
+        if !self.has_ended && !self.incoming.is_end_stream() {
             self.exchange.client.activity.left_unread();
         }
         // A dropped body is neither awaited from the client nor offered to the replica.

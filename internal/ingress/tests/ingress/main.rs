@@ -10,6 +10,7 @@ mod http2_support;
 mod lifecycle;
 mod limits;
 mod ports;
+mod rests;
 mod route_options;
 mod support;
 mod tls;

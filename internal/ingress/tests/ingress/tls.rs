@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::rests;
 use crate::support::*;
 
 /// An authority for `example`, and a folder with its root.
@@ -290,4 +291,17 @@ async fn rapid_resets_and_endless_headers_end_the_connection() {
     }
     until(|| replica.connections.load(Ordering::SeqCst) == 0).await;
     assert!(replica.count() <= 100);
+}
+
+#[tokio::test]
+async fn a_session_goes_on_after_its_connection_has_rested() {
+    let (ca, replica) = (Ca::new(), rests::naming_the_path().await);
+    let options = Options { limits: rests::resting_soon(), ..options() };
+    let (ingress, _, https) = serve(&ca.table(&replica, &["a.example"]), options);
+    let mut stream = Box::pin(ca.connect(https).await.unwrap());
+    for round in 1..=3 {
+        stream.write_all(rests::REQUEST.as_bytes()).await.unwrap();
+        rests::expect_answer(&mut stream, "/first").await;
+        until(|| ingress.stats().rests >= round).await;
+    }
 }

@@ -1,0 +1,154 @@
+//! Serves the requests of an HTTP/1 connection, and gives up its buffers while it is idle.
+//!
+//! The HTTP library keeps 16 KiB and more for a connection as long as it has it. So an idle connection is taken from it, and *rests* as a
+//! bare stream until the client's next byte.
+
+use std::convert::Infallible;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll, ready};
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::Service;
+use hyper_util::rt::TokioIo;
+use tokio::time::{Instant, Sleep, sleep};
+
+use crate::client::ClientConnection;
+use crate::client::activity::ClientStream;
+use crate::proxy;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::request_body::ClientBody;
+use crate::proxy::response_body::ResponseBody;
+
+pub(super) struct Http1Connection {
+    client: Arc<ClientConnection>,
+    state: State,
+}
+
+enum State {
+    Serving(Box<Serving>),
+    Resting(ClientStream),
+    Ended,
+}
+
+struct Serving {
+    connection: http1::UpgradeableConnection<TokioIo<ClientStream>, Requests>,
+    /// When to look whether it may rest; `None` once it is being closed.
+    next_look: Option<Pin<Box<Sleep>>>,
+}
+
+impl Http1Connection {
+    pub(super) fn new(client: Arc<ClientConnection>, stream: ClientStream) -> Self {
+        Http1Connection { state: State::Serving(Serving::begin(&client, stream)), client }
+    }
+
+    pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
+        loop {
+            match &mut self.state {
+                State::Serving(serving) => {
+                    if let Poll::Ready(end) = Pin::new(&mut serving.connection).poll(cx) {
+                        return Poll::Ready(end);
+                    }
+                    ready!(serving.poll_idle(&self.client, cx));
+                    ready!(serving.poll_let_go(&self.client, cx))?;
+                    self.rest();
+                }
+                State::Resting(stream) => {
+                    if ready!(stream.poll_next_byte(cx)).is_err() {
+                        return Poll::Ready(Ok(()));
+                    }
+                    self.wake();
+                }
+                State::Ended => return Poll::Ready(Ok(())),
+            }
+        }
+    }
+
+    /// Closes it at once if it is idle, and otherwise after its request.
+    pub(super) fn go_away(&mut self) {
+        self.wake();
+        if let State::Serving(serving) = &mut self.state {
+            serving.close_gracefully();
+        }
+    }
+
+    fn rest(&mut self) {
+        let State::Serving(serving) = std::mem::replace(&mut self.state, State::Ended) else { return };
+        // There are no parts after an upgrade.
+        let Some(parts) = serving.connection.into_parts() else { return };
+        let mut stream = parts.io.into_inner();
+        // The beginning of a request may have come together with the last one. The empty line that some clients send after a body is none.
+        let line_ends = parts.read_buf.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
+        stream.put_back(parts.read_buf.get(line_ends..).unwrap_or_default());
+        self.state = State::Resting(stream);
+        if let Some(stats) = self.client.worker.stats() {
+            stats.rests.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn wake(&mut self) {
+        self.state = match std::mem::replace(&mut self.state, State::Ended) {
+            State::Resting(stream) => State::Serving(Serving::begin(&self.client, stream)),
+            other => other,
+        };
+    }
+}
+
+impl Serving {
+    fn begin(client: &Arc<ClientConnection>, stream: ClientStream) -> Box<Self> {
+        let limits = &client.worker.shared.limits;
+        let connection = http1::Builder::new()
+            .header_read_timeout(None)
+            .max_header_size(limits.header_bytes)
+            .max_buf_size(limits.header_bytes)
+            .serve_connection(TokioIo::new(stream), Requests(Arc::clone(client)))
+            .with_upgrades();
+        Box::new(Serving { connection, next_look: Some(Box::pin(sleep(limits.rest_after))) })
+    }
+
+    /// Ready when the connection has had nothing to do for long enough.
+    fn poll_idle(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(next_look) = &mut self.next_look else { return Poll::Pending };
+        let rest_after = client.worker.shared.limits.rest_after;
+        loop {
+            ready!(next_look.as_mut().poll(cx));
+            let now = Instant::now();
+            let rests_at = client.activity.idle_since().map_or(now, Instant::from_std) + rest_after;
+            if rests_at <= now {
+                return Poll::Ready(());
+            }
+            next_look.as_mut().reset(rests_at);
+        }
+    }
+
+    /// Has the library end its work, but not the connection. Only the library knows for certain that it has nothing left to read or
+    /// write. If it has, it finishes that first, and then does close the connection.
+    fn poll_let_go(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
+        self.close_gracefully();
+        client.activity.keeping_open(|| Pin::new(&mut self.connection).poll(cx))
+    }
+
+    fn close_gracefully(&mut self) {
+        self.next_look = None;
+        Pin::new(&mut self.connection).graceful_shutdown();
+    }
+}
+
+/// Hands the requests of a connection to the proxy.
+struct Requests(Arc<ClientConnection>);
+
+impl Service<Request<Incoming>> for Requests {
+    type Response = Response<ResponseBody>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn call(&self, request: Request<Incoming>) -> Self::Future {
+        Box::pin(proxy::serve(Exchange::begin(&self.0), request.map(ClientBody::of_http1)).map(Ok))
+    }
+}
