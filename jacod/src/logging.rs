@@ -13,8 +13,8 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jaco_types::{ErrorCode, TRACE_TARGET, UserError};
-use tracing_subscriber::filter::LevelFilter;
-use tracing_subscriber::layer::SubscriberExt;
+use tracing::Subscriber;
+use tracing_subscriber::layer::{Layered, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
@@ -23,6 +23,9 @@ use crate::config::{Config, LogLevel};
 use journal::Journal;
 pub(crate) use recent::Recent;
 use repeats::Repeats;
+
+/// The subscriber below the filter: everything that takes the lines which pass it.
+type Outputs = Layered<Box<dyn Layer<Registry> + Send + Sync>, Registry>;
 
 /// Where log lines go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +39,7 @@ enum Target {
 #[derive(Clone)]
 pub(crate) struct Logging {
     level: Arc<Mutex<LogLevel>>,
-    filter: reload::Handle<EnvFilter, Registry>,
+    filter: reload::Handle<EnvFilter, Outputs>,
     recent: Recent,
     has_traces: bool,
 }
@@ -47,22 +50,18 @@ impl Logging {
         let level = config.log_level;
         let traces = traces::layer(config)?;
         let has_traces = traces.is_some();
-        let (filter, handle) = reload::Layer::new(filter(level, has_traces));
         let recent = Recent::default();
         let kept = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(recent.clone());
-        let kept = kept.with_filter(LevelFilter::TRACE);
-        let registry = tracing_subscriber::registry().with(filter).with(Repeats::default()).with(kept).with(traces);
-        match target(stderr_is_the_journal(), std::io::stderr().is_terminal()) {
-            Target::Journal => registry.with(Journal::open()?).try_init()?,
+        let output = match target(stderr_is_the_journal(), std::io::stderr().is_terminal()) {
+            Target::Journal => Journal::open()?.boxed(),
             Target::Json => {
-                let json = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr);
-                registry.with(json.with_filter(LevelFilter::TRACE)).try_init()?;
+                tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed()
             }
-            Target::Text => {
-                let text = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
-                registry.with(text.with_filter(LevelFilter::TRACE)).try_init()?;
-            }
-        }
+            Target::Text => tracing_subscriber::fmt::layer().with_writer(std::io::stderr).boxed(),
+        };
+        let outputs = Repeats::default().and_then(kept).and_then(traces).and_then(output);
+        let (subscriber, handle) = filtered(outputs.boxed(), filter(level, has_traces));
+        subscriber.try_init()?;
         Ok(Logging { level: Arc::new(Mutex::new(level)), filter: handle, recent, has_traces })
     }
 
@@ -70,6 +69,16 @@ impl Logging {
     pub(crate) fn recent(&self) -> &Recent {
         &self.recent
     }
+}
+
+/// The filter is the outermost layer. Only there is its refusal of a place in the code final, if an output has a filter of its own.
+/// Otherwise it would be asked again each time that raft or HTTP/2 pass one of their many debug lines.
+fn filtered(
+    outputs: Box<dyn Layer<Registry> + Send + Sync>,
+    filter: EnvFilter,
+) -> (impl Subscriber + Send + Sync, reload::Handle<EnvFilter, Outputs>) {
+    let (filter, handle) = reload::Layer::new(filter);
+    (tracing_subscriber::registry().with(outputs).with(filter), handle)
 }
 
 /// Whether standard error leads to the journal. The variable alone does not prove that, because every program that a
@@ -137,6 +146,17 @@ mod tests {
         assert_eq!(target(true, true), Target::Journal);
         assert_eq!(target(false, true), Target::Text);
         assert_eq!(target(false, false), Target::Json);
+    }
+
+    #[test]
+    fn a_debug_line_is_refused_once_and_for_all_until_the_level_changes() {
+        let span = tracing::subscriber::with_default(tracing_subscriber::registry(), || tracing::debug_span!("step"));
+        let debug_line = span.metadata().unwrap();
+        let with_own_filter = tracing_subscriber::fmt::layer().with_filter(tracing::metadata::LevelFilter::TRACE);
+        let (subscriber, handle) = filtered(with_own_filter.boxed(), filter(LogLevel::Info, false));
+        assert!(subscriber.register_callsite(debug_line).is_never());
+        handle.reload(filter(LogLevel::Debug, false)).unwrap();
+        assert!(!subscriber.register_callsite(debug_line).is_never());
     }
 
     #[test]
