@@ -23,7 +23,7 @@ use crate::upstream::body::RequestBody;
 use crate::upstream::{InFlightGuard, UpstreamSet};
 use crate::worker::Worker;
 
-/// How often a held request tries again. No event tells when a program begins to listen.
+/// How often a held request tries again, unless the table changes before. No event tells when a program begins to listen.
 const HOLD_RETRY: Duration = Duration::from_millis(100);
 
 /// The service of a route that gets a request.
@@ -169,6 +169,7 @@ impl<'a> Outbound<'a> {
     async fn hold(&mut self) -> Result<InFlightGuard, Refusal> {
         let shared = &self.routed.client.worker.shared;
         let refusal = if self.tried.is_empty() && self.tries == 0 { Refusal::NoReplica } else { Refusal::Upstream };
+        let mut table = shared.changed.subscribe();
         loop {
             self.reload()?;
             if let Some(target) = self.choose() {
@@ -188,7 +189,7 @@ impl<'a> Outbound<'a> {
             if self.held.as_ref().is_none_or(|(end, _)| Instant::now() >= *end) {
                 return Err(refusal);
             }
-            tokio::time::sleep(HOLD_RETRY).await;
+            let _unchanged = tokio::time::timeout(HOLD_RETRY, table.changed()).await;
             self.tried.clear();
         }
     }
