@@ -1,8 +1,8 @@
 //! Opens the published ports of the table, and forwards their connections and datagrams to replicas.
 //!
-//! One thread serves all ports. A port that leaves the table is closed at once; its TCP connections may go on for a limited time. A port
-//! that cannot be opened is reported and tried again. Sockets that the previous process had open are taken over when a table names their
-//! port; those that the first table from the store does not name are closed.
+//! One thread has the sockets of all ports, and shares their TCP connections with further threads. A port that leaves the table is closed
+//! at once; its TCP connections may go on for a limited time. A port that cannot be opened is reported and tried again. Sockets that the
+//! previous process had open are taken over when a table names their port; those that the first table from the store does not name are closed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,11 +26,13 @@ mod holder;
 mod inherited;
 mod port;
 mod tcp;
+mod threads;
 mod udp;
 mod unavailable;
 
 pub(crate) use inherited::NoKeeper;
 pub use inherited::{PortKeeper, PortSocket};
+pub(crate) use threads::RelayThreads;
 pub use unavailable::unavailable_ports_report;
 
 /// Time between two tries to open ports that could not be opened.
@@ -43,6 +45,7 @@ pub(crate) struct Setup {
     /// Sockets of the previous process.
     pub(crate) inherited: Vec<PortSocket>,
     pub(crate) keeper: Arc<dyn PortKeeper>,
+    pub(crate) threads: Arc<RelayThreads>,
 }
 
 /// Runs until the ingress is stopped and the last connection has ended, or it is killed.
@@ -79,6 +82,7 @@ struct Listeners {
     shares: Arc<Shares>,
     address: IpAddr,
     keeper: Arc<dyn PortKeeper>,
+    threads: Arc<RelayThreads>,
     unclaimed: Unclaimed,
     holders: Holders,
     open: BTreeMap<PortKey, Open>,
@@ -88,7 +92,7 @@ struct Listeners {
 
 impl Listeners {
     fn new(shared: Arc<Shared>, setup: Setup) -> Self {
-        let Setup { address, inherited, keeper } = setup;
+        let Setup { address, inherited, keeper, threads } = setup;
         let unclaimed = Unclaimed::new(inherited, address, keeper.as_ref());
         let shares = Arc::new(Shares::new(&shared.limits));
         Listeners {
@@ -96,6 +100,7 @@ impl Listeners {
             shares,
             address,
             keeper,
+            threads,
             unclaimed,
             holders: Holders::default(),
             open: BTreeMap::new(),
@@ -157,7 +162,7 @@ impl Listeners {
             PortSocket::Tcp(listener) => {
                 let listener = Arc::new(TcpListener::from_std(listener)?);
                 self.keeper.keep(key.0, key.1, listener.as_fd());
-                self.tasks.spawn(tcp::serve(port, Arc::clone(&listener)));
+                self.tasks.spawn(tcp::serve(port, Arc::clone(&listener), Arc::clone(&self.threads)));
                 Some(listener)
             }
             PortSocket::Udp(socket) => {

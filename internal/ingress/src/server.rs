@@ -144,10 +144,29 @@ impl Ingress {
                 Ok(accept::run(worker, listeners.into_iter().map(register).collect::<io::Result<_>>()?))
             })?;
         }
-        let setup =
-            ports::Setup { address: options.port_address, inherited: options.ports, keeper: options.port_keeper };
+        let threads = Arc::new(ingress.spawn_relays(workers - 1)?);
+        let setup = ports::Setup {
+            address: options.port_address,
+            inherited: options.ports,
+            keeper: options.port_keeper,
+            threads,
+        };
         ingress.spawn("ingress-ports", move |_runtime| Ok(ports::run(shared, setup)))?;
         Ok(ingress)
+    }
+
+    /// Starts further threads for the TCP connections of published ports.
+    fn spawn_relays(&self, count: usize) -> Result<ports::RelayThreads, StartError> {
+        let unused = CancellationToken::new();
+        let in_use = unused.clone().drop_guard();
+        let mut runtimes = Vec::new();
+        for index in 0..count {
+            self.spawn(&format!("ingress-relay-{index}"), |runtime| {
+                runtimes.push(runtime.handle().clone());
+                Ok(unused.clone().cancelled_owned())
+            })?;
+        }
+        Ok(ports::RelayThreads::new(runtimes, in_use))
     }
 
     /// Starts a thread that runs one future on its own runtime. The future is created before the thread, so that its errors are returned

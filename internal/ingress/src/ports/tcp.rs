@@ -9,6 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::RelayThreads;
 use super::port::Port;
 use crate::listen::prepare;
 use crate::proxy_protocol::Addresses;
@@ -17,7 +18,7 @@ use crate::upstream::relay::relay;
 /// Pause after the system had no descriptor or memory for a new connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-pub(super) async fn serve(port: Port, listener: Arc<TcpListener>) {
+pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<RelayThreads>) {
     let mut connections: JoinSet<()> = JoinSet::new();
     loop {
         let full = connections.len() >= port.shared.limits.tcp_connections;
@@ -27,7 +28,7 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>) {
             () = port.closed.cancelled() => break,
             Some(_ended) = connections.join_next() => {}
             accepted = listener.accept(), if !full => match accepted {
-                Ok((stream, client)) => admit(&port, stream, client, &mut connections),
+                Ok((stream, client)) => admit(&port, stream, client, &threads, &mut connections),
                 Err(error) => {
                     tracing::debug!(port = port.key.1, %error, "a published port cannot accept");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -41,22 +42,26 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>) {
     let _in_time = timeout(port.shared.limits.port_linger, finished).await;
 }
 
-fn admit(port: &Port, stream: TcpStream, client: SocketAddr, connections: &mut JoinSet<()>) {
+fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThreads, connections: &mut JoinSet<()>) {
     let Some(counted) = port.shares.clients.enter(client.ip()) else {
         tracing::debug!(port = port.key.1, %client, "a client has too many connections through published ports");
         return;
     };
+    // A socket belongs to the runtime that made it, which would have to wake the other thread for each read.
+    let Ok(stream) = stream.into_std() else { return };
     let port = port.clone();
-    connections.spawn(async move {
+    let forwarded = async move {
         if let Err(error) = forward(&port, stream, client).await {
             tracing::debug!(port = port.key.1, %error, "connection through a published port ended");
         }
         drop(counted);
-    });
+    };
+    connections.spawn_on(forwarded, &threads.next());
 }
 
-async fn forward(port: &Port, stream: TcpStream, client: SocketAddr) -> io::Result<()> {
+async fn forward(port: &Port, stream: std::net::TcpStream, client: SocketAddr) -> io::Result<()> {
     let Some(set) = port.shared.table.load().ports.get(&port.key).cloned() else { return Ok(()) };
+    let stream = TcpStream::from_std(stream)?;
     prepare(&stream)?;
     let addresses = Addresses { client, server: stream.local_addr()? };
     relay(&port.shared, &set, stream, &addresses, None).await
