@@ -1,6 +1,7 @@
 //! Resolves names for the containers of this node: those of the cluster from a table, all others by forwarding.
 
 pub(crate) mod answer;
+mod batches;
 mod cache;
 pub(crate) mod forward;
 pub(crate) mod fuzz;

@@ -4,7 +4,6 @@
 //! about half full. Then a socket filter drops the queries of the subnet with the largest part in it, for a second.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use jaco_types::Subnet;
@@ -14,6 +13,7 @@ use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout_at};
 
 use super::answer::DATAGRAM_BYTES;
+use super::batches::{Datagram, Inbox};
 
 /// The size that is asked for the queue; the kernel grants twice as much. It also holds the queries that arrive during a restart.
 pub(super) const QUEUE_BYTES: usize = 2 << 20;
@@ -24,6 +24,7 @@ const SUBNET_MASK: u32 = u32::MAX << (32 - Subnet::PREFIX);
 
 pub(super) struct Queue<'a> {
     socket: &'a UdpSocket,
+    inbox: Inbox,
     /// The first address of each muted subnet, and the time at which it is heard again.
     muted: BTreeMap<u32, Instant>,
     /// A full queue before this time comes from a restart, not from a flood.
@@ -33,21 +34,21 @@ pub(super) struct Queue<'a> {
 impl<'a> Queue<'a> {
     /// Replaces the filter that a previous daemon has left on the socket.
     pub(super) fn new(socket: &'a UdpSocket) -> Self {
-        let queue = Queue { socket, muted: BTreeMap::new(), mutes_from: Instant::now() + MUTED_FOR };
+        let queue =
+            Queue { socket, inbox: Inbox::new(), muted: BTreeMap::new(), mutes_from: Instant::now() + MUTED_FOR };
         queue.set_filter();
         queue
     }
 
     /// Waits, and returns the datagrams that have arrived; there may be none.
-    pub(super) async fn read(&mut self) -> Vec<(SocketAddrV4, Vec<u8>)> {
+    pub(super) async fn read(&mut self) -> Vec<Datagram> {
         self.wait().await;
         let mut datagrams = Vec::new();
         let mut bytes = 0;
-        let mut buffer = [0; DATAGRAM_BYTES as usize];
         while bytes < QUEUE_BYTES {
-            let Ok((length, SocketAddr::V4(from))) = self.socket.try_recv_from(&mut buffer) else { return datagrams };
-            datagrams.push((from, buffer[..length].to_vec()));
-            bytes += length + OVERHEAD_BYTES;
+            let Ok(batch) = self.inbox.receive(self.socket) else { return datagrams };
+            bytes += batch.iter().map(|(_, packet)| packet.len() + OVERHEAD_BYTES).sum::<usize>();
+            datagrams.extend(batch);
         }
         if Instant::now() >= self.mutes_from {
             self.muted.extend(busiest_subnet(&datagrams).map(|subnet| (subnet, Instant::now() + MUTED_FOR)));
@@ -82,7 +83,7 @@ impl<'a> Queue<'a> {
     }
 }
 
-fn busiest_subnet(datagrams: &[(SocketAddrV4, Vec<u8>)]) -> Option<u32> {
+fn busiest_subnet(datagrams: &[Datagram]) -> Option<u32> {
     let mut counts = BTreeMap::<u32, usize>::new();
     for (from, _) in datagrams {
         *counts.entry(from.ip().to_bits() & SUBNET_MASK).or_default() += 1;
@@ -92,6 +93,8 @@ fn busiest_subnet(datagrams: &[(SocketAddrV4, Vec<u8>)]) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use super::*;
     use crate::DnsSockets;
     use crate::testing::Namespace;

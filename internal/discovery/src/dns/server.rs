@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::answer::{self, DATAGRAM_BYTES, Request};
+use super::batches::{self, BATCH};
 use super::forward::{Forwarder, read_frame, write_frame};
 use super::given::{Early, GivenAnswers};
 use super::misses::Misses;
@@ -125,10 +126,14 @@ impl Server {
     async fn serve_udp(self: &Arc<Self>, waiting: &mut JoinSet<()>) {
         let mut queue = Queue::new(&self.udp);
         loop {
-            for (from, packet) in queue.read().await {
-                self.send(self.handle_datagram(&packet, from.into(), waiting), from.into());
-                // Forwarded queries and TCP clients are served even if the queue is never empty.
-                tokio::task::coop::consume_budget().await;
+            for batch in queue.read().await.chunks(BATCH) {
+                let mut replies = Vec::with_capacity(batch.len());
+                for (from, packet) in batch {
+                    replies.extend(self.handle_datagram(packet, (*from).into(), waiting).map(|reply| (*from, reply)));
+                    // Forwarded queries and TCP clients are served even if the queue is never empty.
+                    tokio::task::coop::consume_budget().await;
+                }
+                batches::send(&self.udp, &replies);
             }
         }
     }
