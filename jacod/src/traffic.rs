@@ -17,8 +17,8 @@ pub(crate) struct ClusterTraffic {
 
 impl Traffic for ClusterTraffic {
     fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()> {
-        let here = self.ingress.withdraw(&container_id, limit);
         Box::pin(async move {
+            let here = self.ingress.withdraw_own(&container_id, limit);
             let others = self.peers.withdraw(&container_id, limit);
             let (here, (), ()) = tokio::join!(here, others, self.discovery.withdraw(&container_id));
             self.discovery.await_callers(&container_id).await;

@@ -43,6 +43,9 @@ const DEBOUNCE_MAX: Duration = Duration::from_millis(150);
 /// Longest wait for the table that no longer names a stopping container of another node.
 const TABLE_WAIT: Duration = Duration::from_secs(3);
 
+/// The same for a container of this node. Without a leader that table does not come, and the container must still stop.
+const OWN_TABLE_WAIT: Duration = Duration::from_secs(1);
+
 /// Why the ingress did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -253,19 +256,25 @@ impl Ingress {
         }
     }
 
+    /// The same for a container that this node has reported as stopping. It first waits for the table without it, because only that one
+    /// is sure to name its successor. A connection through a published port does not wait for a replica.
+    pub async fn withdraw_own(&self, container: &str, limit: Duration) -> WithdrawalResult {
+        let _still_named = timeout(OWN_TABLE_WAIT, self.until_unnamed(container)).await;
+        self.withdraw(container, limit).await
+    }
+
     /// The same for a container of another node, which has reported to the store that it stops. The table decides: a container that it
     /// still names after three seconds stays in routing, because this node may never learn when it is back.
     pub async fn withdraw_remote(&self, container: &str, limit: Duration) {
-        let mut changed = self.shared.changed.subscribe();
-        let left_table = async {
-            while self.shared.state().registry.names(container) {
-                changed.changed().await?;
-            }
-            Ok::<(), watch::error::RecvError>(())
-        };
-        if timeout(TABLE_WAIT, left_table).await.is_ok() {
+        if timeout(TABLE_WAIT, self.until_unnamed(container)).await.is_ok() {
             self.withdraw(container, limit).await;
         }
+    }
+
+    async fn until_unnamed(&self, container: &str) {
+        let mut changed = self.shared.changed.subscribe();
+        // The sender lives as long as `self`, so the wait cannot fail.
+        while self.shared.state().registry.names(container) && changed.changed().await.is_ok() {}
     }
 
     /// Updates the table whenever the store changes, until `stop` is cancelled or the store stops. A change is in force within 200 ms.
