@@ -145,6 +145,20 @@ impl<'a> Facts<'a> {
         Some(RestoreError::SavedUnderOther { name, host, other: other.clone(), advice }.into())
     }
 
+    /// The note on a deployment's own volume that backups have under another deployment, which declares it external.
+    fn shared_with_other(&self, copy: &VolumeCopy, deployment: &DeploymentName) -> Option<String> {
+        let other = copy.current_deployment();
+        let is_own = self.view.active_spec(deployment).is_some_and(|spec| copies::is_own_in(spec, &copy.volume));
+        let is_shared = self.view.active_spec(other).is_some_and(|spec| copies::is_external_in(spec, &copy.volume));
+        if other == deployment || !is_own || !is_shared {
+            return None;
+        }
+        let name = copy.name();
+        Some(format!(
+            "{name} is left out: {other} uses it too, and backups have it under {other}. `jaco backup restore {name}` restores it."
+        ))
+    }
+
     /// Without a node's list its labels are not known. The whole restore waits, so that a deployment's volumes stay of one moment.
     fn check_has_answered(&self, copy: &VolumeCopy, node: NodeId) -> Result<(), RestoreError> {
         let host = node_name(self.view, node);
@@ -178,6 +192,8 @@ impl<'a> Facts<'a> {
             let is_deleted = view.active_spec(&deployment).is_none();
             let on_node = copies::with_data(view).filter(is_on_node);
             plan.unmet.extend(on_node.filter_map(|copy| self.saved_under_other(copy, &deployment)));
+            let on_node = copies::with_data(view).filter(is_on_node);
+            plan.notes.extend(on_node.filter_map(|copy| self.shared_with_other(copy, &deployment)));
             let of_deployment = all.filter(|copy| *copy.current_deployment() == deployment);
             Vec::from_iter(of_deployment.filter(|copy| is_deleted || copies::is_used(view, copy)))
         };

@@ -114,5 +114,16 @@ async fn a_second_deployment_gets_the_data_of_another_only_if_the_first_declares
 
     let rig = saved_under_app(true).await;
     assert_eq!(restore(&rig, beside(), labelled("shop")).await.0.volumes.len(), 1);
-    restore(&rig, of("shop"), labelled("shop")).await.1.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_says_that_it_leaves_out_a_volume_that_another_deployment_shares() {
+    let rig = saved_under_app(true).await;
+    let (plan, ended) = restore(&rig, of("shop"), labelled("shop")).await;
+    ended.unwrap();
+    let note = "shop/db is left out: app uses it too, and backups have it under app. `jaco backup restore shop/db` \
+                restores it.";
+    assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
+    restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
+    assert_eq!(rig.content("b", DB), rig.saved(DB));
 }
