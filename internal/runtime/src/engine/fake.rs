@@ -75,6 +75,8 @@ pub struct State {
     pub start_waits: Duration,
     /// How long a start takes to answer when the container runs.
     pub start_takes: Duration,
+    /// Time for which a container goes on running after its stop signal.
+    pub stop_takes: Duration,
     /// Whether the engine is away.
     pub down: bool,
     /// Calls that changed something, as text.

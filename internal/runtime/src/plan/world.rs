@@ -72,8 +72,10 @@ impl<'a> World<'a> {
                     memory.halted.insert(current.id.clone());
                 }
                 memory.note(current, now, EndCause::of(wanted, current, &self.facts));
-                // A container that need not be restarted any more returns to routing.
-                if !needs_stop {
+                // A container that need not be restarted any more returns to routing. After its stop signal it is too late for that:
+                // the engine kills it at the end of its grace period.
+                let is_being_stopped = self.facts.busy.contains(id) && memory.halted.contains(&current.id);
+                if !needs_stop && !is_being_stopped {
                     memory.withdrawing.remove(&current.id);
                 }
             }

@@ -156,19 +156,26 @@ impl EngineContainers for FakeEngine {
     }
 
     fn stop<'a>(&'a self, container: &'a str, grace: Duration) -> Call<'a, ()> {
-        let stopped = self.answer(|state, now| {
-            let Ok(found) = state.find(container) else { return Ok(()) };
-            if found.is_up() {
-                found.state = ProcessState::Exited;
-                found.exit_code = 143;
-                found.finished_at_ms = Some(now);
+        async move {
+            let takes = self.state().stop_takes;
+            if !takes.is_zero() {
+                tokio::time::sleep(takes).await;
             }
-            let name = found.name.clone();
-            state.calls.push(format!("stop {name} {}", grace.as_secs()));
-            Ok(())
-        });
-        self.send_event(container, "die");
-        ready(stopped)
+            let stopped = self.answer(|state, now| {
+                let Ok(found) = state.find(container) else { return Ok(()) };
+                if found.is_up() {
+                    found.state = ProcessState::Exited;
+                    found.exit_code = 143;
+                    found.finished_at_ms = Some(now);
+                }
+                let name = found.name.clone();
+                state.calls.push(format!("stop {name} {}", grace.as_secs()));
+                Ok(())
+            });
+            self.send_event(container, "die");
+            stopped
+        }
+        .boxed()
     }
 
     fn kill<'a>(&'a self, container: &'a str, signal: &'a str) -> Call<'a, ()> {

@@ -20,6 +20,27 @@ async fn a_degraded_replica_leaves_routing_and_comes_back() {
     assert!(states.contains(&ReplicaState::Degraded) && states.len() <= 10, "{states:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_container_that_recovers_after_its_stop_signal_does_not_count_as_running() {
+    let fixture = Fixture::new();
+    let mut service = testing::service("image");
+    service.container.healthcheck = Some(Default::default());
+    fixture.engine.state().health_at_start = Some(Health::Healthy);
+    fixture.engine.state().stop_takes = Duration::from_secs(8);
+    let desired = testing::desired("shop", "web", &service);
+    fixture.bench.want(testing::deployment("shop", [("web", service)]), 1, vec![desired]);
+    fixture.running().await;
+    fixture.engine.health("shop-web-0", Health::Unhealthy);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    fixture.engine.health("shop-web-0", Health::Healthy);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let observed = fixture.bench.observed("shop-web-0").unwrap();
+    assert_eq!((observed.state, observed.endpoints.len()), (ReplicaState::Degraded, 0));
+    assert_eq!(observed.message.as_deref(), Some("the container is being restarted"));
+    fixture.running().await;
+    assert_eq!(fixture.bench.observed("shop-web-0").unwrap().restart_count, 1);
+}
+
 /// Records for each withdrawn container how many committed observations still routed requests to it.
 struct RecordingTraffic(Arc<MemoryStore>, std::sync::Mutex<Vec<(String, usize)>>);
 
