@@ -264,6 +264,14 @@ fn an_argument_that_is_written_as_an_option_gets_the_usage() {
 }
 
 #[test]
+fn of_several_similar_commands_the_closest_is_suggested() {
+    for word in ["stauts", "statsu", "staus"] {
+        let text = refused(&format!("jaco {word}"));
+        assert!(text.ends_with("did you mean `jaco status`?"), "{text}");
+    }
+}
+
+#[test]
 fn a_global_option_is_suggested_only_for_its_misspelling_or_its_beginning() {
     for (line, meant) in [
         ("jaco status --sever a:1", "--server"),

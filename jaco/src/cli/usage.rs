@@ -81,7 +81,8 @@ fn values(value: &ContextValue) -> Vec<String> {
 fn suggestion(error: &clap::Error, kind: ContextKind, word: &str) -> Option<String> {
     let first = |word: &str| word.trim_start_matches('-').chars().next();
     let is_close = |known: &String| !HARMFUL.contains(&known.as_str()) && first(known) == first(word);
-    values(error.get(kind)?).into_iter().find(is_close)
+    // The most similar comes last.
+    values(error.get(kind)?).into_iter().rfind(is_close)
 }
 
 fn unknown_command(command: &str, word: &str, suggestion: Option<String>) -> String {

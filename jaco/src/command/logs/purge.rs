@@ -40,7 +40,7 @@ pub struct Arguments {
 pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let mut texts = Vec::new();
     if !arguments.all {
-        let text = crate::secret::read_value(arguments.file.clone(), "Text to purge: ").await?;
+        let text = crate::secret::read_value(arguments.file.clone(), "Text to purge").await?;
         if text.len() > jaco_types::MAX_SECRET_BYTES {
             return Err(UserError::new(ErrorCode::Usage, "the text is too long; purge it in parts").into());
         }
