@@ -30,7 +30,7 @@ const MISTAKES: &[(&str, i32, &[&str])] = &[
     ("frobnicate", 2, &["`jaco frobnicate` is no command", "jaco help"]),
     ("aply", 2, &["did you mean `jaco apply`?"]),
     ("lgos shop", 2, &["did you mean `jaco logs`?"]),
-    ("node lsit", 2, &["did you mean `jaco node ls`?"]),
+    ("node lsit", 2, &["did you mean `jaco node list`?"]),
     ("node remov n1", 2, &["`jaco node remov` is no command", "jaco node --help"]),
     ("stack deploy -c compose.yml shop", 2, &["`jaco apply` deploys a compose file"]),
     ("create -f compose.yml", 2, &["`jaco apply`"]),
