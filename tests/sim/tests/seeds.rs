@@ -81,13 +81,13 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
 fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
         Sabotage::StaleReads => 2,
-        Sabotage::KeptMarks => 3,
-        Sabotage::MinorityCommits => 13,
+        Sabotage::KeptMarks => 12,
         Sabotage::EarlySync => 18,
-        Sabotage::BlindTrials => 19,
+        Sabotage::BlindTrials => 28,
         Sabotage::NoLease => 36,
+        Sabotage::MinorityCommits => 48,
         Sabotage::UncastVotes => 63,
-        Sabotage::NoGuard => 73,
+        Sabotage::NoGuard => 119,
         Sabotage::NoTerms
         | Sabotage::NewRequestIds
         | Sabotage::LostChanges
