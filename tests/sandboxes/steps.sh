@@ -174,7 +174,7 @@ floods_stay_inside() {
     local wild quiet free
     wild=$(box create open -q) quiet=$(box create open -q)
     says 'Resource temporarily unavailable' box exec -i "$wild" python3 - <forks.py
-    exits 137 'more than its 128 MiB' box exec "$wild" python3 -c 'all = [bytearray(b"x") * 10**7 for _ in range(100)]'
+    exits 137 'filled 128 MiB of memory' box exec "$wild" python3 -c 'all = [bytearray(b"x") * 10**7 for _ in range(100)]'
     for folder in /home/user /tmp /var/tmp /dev/shm; do
         refuses 'No space left' within "$wild" "cat /dev/zero >$folder/file || { rm $folder/file; false; }"
     done
