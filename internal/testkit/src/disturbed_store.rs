@@ -2,13 +2,15 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use jaco_state::{
-    BoxFuture, Commit, Leadership, MemoryStore, ProposeError, Store, TooManyWatchers, Transaction, View, WatchFrom,
-    Watcher,
-};
+use jaco_state::{BoxFuture, Commit, MemoryStore, ProposeError, Store, Transaction};
+
+use crate::store_wrapper::{AsStore, StoreWrapper};
 
 /// A [`Store`] whose proposals a test disturbs. Commits to the wrapped [`MemoryStore`] itself are not disturbed.
-pub struct DisturbedStore {
+pub type DisturbedStore = AsStore<Disturber>;
+
+/// The wrapper of a [`DisturbedStore`].
+pub struct Disturber {
     store: Arc<MemoryStore>,
     disturbances: Mutex<Disturbances>,
 }
@@ -27,16 +29,18 @@ struct Overtaking {
 impl DisturbedStore {
     /// Wraps a store. Nothing is disturbed yet.
     pub fn new(store: Arc<MemoryStore>) -> Arc<Self> {
-        Arc::new(DisturbedStore { store, disturbances: Mutex::default() })
+        Arc::new(AsStore(Disturber { store, disturbances: Mutex::default() }))
     }
+}
 
+impl Disturber {
     /// Makes `change` once, just before the first proposal for which `is_overtaken` holds. So the change comes between a decision and
     /// its write.
     pub fn overtake(&self, is_overtaken: fn(&Transaction) -> bool, change: impl FnOnce(&MemoryStore) + Send + 'static) {
         self.disturbances().overtaking = Some(Overtaking { is_overtaken, change: Box::new(change) });
     }
 
-    /// Fails every proposal with this error, until [`DisturbedStore::accept_proposals`].
+    /// Fails every proposal with this error, until [`Disturber::accept_proposals`].
     pub fn refuse_proposals(&self, error: ProposeError) {
         self.disturbances().refusal = Some(error);
     }
@@ -51,7 +55,11 @@ impl DisturbedStore {
     }
 }
 
-impl Store for DisturbedStore {
+impl StoreWrapper for Disturber {
+    fn inner(&self) -> &dyn Store {
+        &*self.store
+    }
+
     fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
         let refusal = self.disturbances().refusal.clone();
         if let Some(error) = refusal {
@@ -62,29 +70,5 @@ impl Store for DisturbedStore {
             change(&self.store);
         }
         self.store.propose(transaction)
-    }
-
-    fn view(&self) -> View {
-        self.store.view()
-    }
-
-    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.linearizable_view()
-    }
-
-    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.reached(index)
-    }
-
-    fn watch(&self, from: WatchFrom) -> Watcher {
-        self.store.watch(from)
-    }
-
-    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
-        self.store.watch_client(from)
-    }
-
-    fn leadership(&self) -> Leadership {
-        self.store.leadership()
     }
 }

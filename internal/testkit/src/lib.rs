@@ -9,6 +9,7 @@ mod cluster;
 mod disturbed_store;
 mod records;
 mod store;
+mod store_wrapper;
 mod wait;
 
 pub use clock::ManualClock;
@@ -17,11 +18,12 @@ pub use cluster::{
     ClusterError, Fate, JumpingClock, MemoryCluster, MemoryDisk, MemoryNetwork, NetworkConditions, SeededRandomness,
     SeededStore, TokioClock, VolatileLog, target,
 };
-pub use disturbed_store::DisturbedStore;
+pub use disturbed_store::{DisturbedStore, Disturber};
 pub use records::{
     CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, claim, cluster_meta, data_key, deployed,
     deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of, route,
     sandbox, service, service_name,
 };
 pub use store::{TestStore, cluster_store, empty_store};
+pub use store_wrapper::{AsStore, StoreWrapper};
 pub use wait::eventually;

@@ -2,10 +2,8 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use jaco_consensus::{LogEntry, LogId, PeerRequest, Vote};
-use jaco_state::{
-    BoxFuture, Check, Commit, Leadership, ProposeError, Store, TooManyWatchers, Transaction, View, WatchFrom, Watcher,
-};
-use jaco_testkit::SeededStore;
+use jaco_state::{BoxFuture, Check, Commit, ProposeError, Store, Transaction};
+use jaco_testkit::{SeededStore, StoreWrapper};
 use jaco_types::NodeId;
 use prost::Message;
 
@@ -99,36 +97,16 @@ fn response(request: &Bytes, response: &Response) -> Option<Bytes> {
 /// A store that proposes without the check of the term.
 pub(crate) struct WithoutTerms(pub(crate) SeededStore);
 
-impl Store for WithoutTerms {
+impl StoreWrapper for WithoutTerms {
+    fn inner(&self) -> &dyn Store {
+        &self.0
+    }
+
     fn propose(&self, mut transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
         transaction.checks.retain(|check| match check {
             Check::Term(_) => false,
             Check::Absent { .. } | Check::Version { .. } => true,
         });
-        self.0.propose(transaction)
-    }
-
-    fn view(&self) -> View {
-        self.0.view()
-    }
-
-    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.0.linearizable_view()
-    }
-
-    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.0.reached(index)
-    }
-
-    fn watch(&self, from: WatchFrom) -> Watcher {
-        self.0.watch(from)
-    }
-
-    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
-        self.0.watch_client(from)
-    }
-
-    fn leadership(&self) -> Leadership {
-        self.0.leadership()
+        self.inner().propose(transaction)
     }
 }

@@ -13,7 +13,9 @@ use jaco_proto::v1;
 use jaco_scheduler::LeaseTerms;
 use jaco_state::{BoxFuture, Clock, Store};
 use jaco_task::{LoopSpec, OnExit, Supervisor};
-use jaco_testkit::{INCARNATION, JumpingClock, SeededRandomness, SeededStore, VolatileLog, ready_node, target};
+use jaco_testkit::{
+    AsStore, INCARNATION, JumpingClock, SeededRandomness, SeededStore, VolatileLog, ready_node, target,
+};
 use jaco_types::{Hostname, Node, NodeId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -217,7 +219,7 @@ impl Host {
             return Ok(());
         }
         let shared: Arc<dyn Store> = match world.is_broken(Sabotage::NoTerms) {
-            true => Arc::new(WithoutTerms(store.clone())),
+            true => Arc::new(AsStore(WithoutTerms(store.clone()))),
             false => Arc::new(store.clone()),
         };
         let table = SessionTable::new(SessionTableOptions {

@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use jaco_scheduler::intent::{self, data_nodes};
-use jaco_state::{
-    BoxFuture, Leadership, MemoryStore, ProposeError, TooManyWatchers, Transaction, View, WatchFrom, Watcher,
+use jaco_state::{BoxFuture, MemoryStore, ProposeError, Transaction, View};
+use jaco_testkit::{
+    AsStore, StoreWrapper, cluster_store, deployed, deployment_name, deployment_spec, service, service_name,
 };
-use jaco_testkit::{cluster_store, deployed, deployment_name, deployment_spec, service, service_name};
 use jaco_types::{ClusterMeta, DeploymentSpec, ErrorCode, Mount, Node, VolumeCopy, VolumeName, Writer};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -332,7 +332,11 @@ impl ShakyStore {
     }
 }
 
-impl Store for ShakyStore {
+impl StoreWrapper for ShakyStore {
+    fn inner(&self) -> &dyn Store {
+        &*self.store
+    }
+
     fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<jaco_state::Commit, ProposeError>> {
         let (store, (sender, result)) = (Arc::clone(&self.store), tokio::sync::oneshot::channel());
         let commit = move || drop(sender.send(store.commit(transaction)));
@@ -351,30 +355,10 @@ impl Store for ShakyStore {
         Box::pin(async move { if is_answered { result.await.unwrap() } else { Err(ProposeError::OutcomeUnknown) } })
     }
 
-    fn view(&self) -> View {
-        self.store.view()
-    }
-
     fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
         Box::pin(async {
-            if self.has_leader.load(Ordering::Relaxed) { Ok(self.view()) } else { Err(ProposeError::NoLeader) }
+            if self.has_leader.load(Ordering::Relaxed) { Ok(self.store.view()) } else { Err(ProposeError::NoLeader) }
         })
-    }
-
-    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
-        self.store.reached(index)
-    }
-
-    fn watch(&self, from: WatchFrom) -> Watcher {
-        self.store.watch(from)
-    }
-
-    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
-        self.store.watch_client(from)
-    }
-
-    fn leadership(&self) -> Leadership {
-        self.store.leadership()
     }
 }
 
@@ -435,7 +419,7 @@ impl Rig {
         let has_leader = Arc::new(AtomicBool::new(true));
         let shaky =
             ShakyStore { store: store.clone(), commit: commit.clone(), has_leader, in_flight: Mutex::default() };
-        let old = Volumes::new(OLD, Arc::new(shaky), Arc::new(disks[&OLD].clone()), link(Some(new)));
+        let old = Volumes::new(OLD, Arc::new(AsStore(shaky)), Arc::new(disks[&OLD].clone()), link(Some(new)));
         let mut database = JoinSet::new();
         database.spawn(write_for_ever(store.clone(), disks.clone(), written.clone()));
         Rig { old, messages_left, commit, store, disks, written, _database: database }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use futures_util::FutureExt;
-use jaco_state::{Clock, Commit, Leadership, ProposeError, TooManyWatchers, Transaction, View, WatchFrom, Watcher};
+use jaco_state::{Clock, ProposeError, Transaction, View};
+use jaco_testkit::{AsStore, StoreWrapper};
 use jaco_types::{NodeOperation, NodeOperationKind, ReplicaId};
 
 use super::*;
@@ -53,13 +54,9 @@ struct LaggingStore {
     reads: AtomicU64,
 }
 
-impl Store for LaggingStore {
-    fn propose(&self, transaction: Transaction) -> jaco_state::BoxFuture<'_, Result<Commit, ProposeError>> {
-        self.local.propose(transaction)
-    }
-
-    fn view(&self) -> View {
-        self.local.view()
+impl StoreWrapper for LaggingStore {
+    fn inner(&self) -> &dyn Store {
+        &*self.local
     }
 
     fn linearizable_view(&self) -> jaco_state::BoxFuture<'_, Result<View, ProposeError>> {
@@ -71,27 +68,11 @@ impl Store for LaggingStore {
             Answer::Never => std::future::pending().boxed(),
         }
     }
-
-    fn reached(&self, index: u64) -> jaco_state::BoxFuture<'_, Result<View, ProposeError>> {
-        self.local.reached(index)
-    }
-
-    fn watch(&self, from: WatchFrom) -> Watcher {
-        self.local.watch(from)
-    }
-
-    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
-        self.local.watch_client(from)
-    }
-
-    fn leadership(&self) -> Leadership {
-        self.local.leadership()
-    }
 }
 
 /// A runtime with the parts that exclusive replicas need.
 struct ExclusiveFixture {
-    store: Arc<LaggingStore>,
+    store: Arc<AsStore<LaggingStore>>,
     fixture: Fixture,
     guard: Arc<FakeGuard>,
     lease: LeaseHandle,
@@ -109,7 +90,7 @@ impl ExclusiveFixture {
         let engine = FakeEngine::new(clock.clone());
         engine.state().images.push("image".to_owned());
         let answer = Mutex::new(Answer::Same);
-        let store = Arc::new(LaggingStore { local: bench.store.clone(), answer, reads: AtomicU64::new(0) });
+        let store = Arc::new(AsStore(LaggingStore { local: bench.store.clone(), answer, reads: AtomicU64::new(0) }));
         let lease = LeaseHandle::default();
         let exclusive = Exclusive { lease: lease.clone(), clock: clock.clone(), guard: guard.clone() };
         let options = Options {

@@ -1,0 +1,63 @@
+//! Lets a test change how a store proposes and reads, and passes all other calls on to that store.
+
+use std::ops::Deref;
+
+use jaco_state::{
+    BoxFuture, Commit, Leadership, ProposeError, Store, TooManyWatchers, Transaction, View, WatchFrom, Watcher,
+};
+
+/// Stands in front of a store, and replaces some of its calls. [`AsStore`] makes a [`Store`] of it.
+pub trait StoreWrapper: Send + Sync + 'static {
+    /// The store that gets every call which is not replaced.
+    fn inner(&self) -> &dyn Store;
+
+    /// Takes the place of [`Store::propose`].
+    fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
+        self.inner().propose(transaction)
+    }
+
+    /// Takes the place of [`Store::linearizable_view`].
+    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
+        self.inner().linearizable_view()
+    }
+}
+
+/// A [`StoreWrapper`] as a [`Store`]. Rust lets only the crate of `Store` implement it for all wrappers directly.
+pub struct AsStore<W>(pub W);
+
+impl<W> Deref for AsStore<W> {
+    type Target = W;
+    fn deref(&self) -> &W {
+        &self.0
+    }
+}
+
+impl<W: StoreWrapper> Store for AsStore<W> {
+    fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
+        self.0.propose(transaction)
+    }
+
+    fn view(&self) -> View {
+        self.0.inner().view()
+    }
+
+    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
+        self.0.linearizable_view()
+    }
+
+    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
+        self.0.inner().reached(index)
+    }
+
+    fn watch(&self, from: WatchFrom) -> Watcher {
+        self.0.inner().watch(from)
+    }
+
+    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
+        self.0.inner().watch_client(from)
+    }
+
+    fn leadership(&self) -> Leadership {
+        self.0.inner().leadership()
+    }
+}
