@@ -9,15 +9,14 @@ use crate::runtime::TokioRuntime;
 use crate::transport::BoxStream;
 
 type Request = AppendEntriesRequest<Types<TokioRuntime>>;
+type Answers = BoxStream<Result<PeerResponse, TransportError>>;
 
-/// A transport that ends the answers at once and never drops the requests, like a connection that has not noticed yet that its peer is
-/// gone.
-#[derive(Default)]
-struct KeepingTransport {
-    kept: Mutex<Vec<BoxStream<PeerRequest>>>,
+/// A transport that only carries streams. Each opens at once, and a single call times out.
+trait StreamTransport: Send + Sync + 'static {
+    fn open(&self, target: RaftTarget, requests: BoxStream<PeerRequest>) -> Answers;
 }
 
-impl Transport for KeepingTransport {
+impl<T: StreamTransport> Transport for T {
     fn call(
         &self,
         _target: RaftTarget,
@@ -29,14 +28,26 @@ impl Transport for KeepingTransport {
 
     fn stream(
         &self,
-        _target: RaftTarget,
-        mut requests: BoxStream<PeerRequest>,
-    ) -> BoxFuture<'static, Result<BoxStream<Result<PeerResponse, TransportError>>, TransportError>> {
+        target: RaftTarget,
+        requests: BoxStream<PeerRequest>,
+    ) -> BoxFuture<'static, Result<Answers, TransportError>> {
+        Box::pin(std::future::ready(Ok(self.open(target, requests))))
+    }
+}
+
+/// A transport that ends the answers at once and never drops the requests, like a connection that has not noticed yet that its peer is
+/// gone.
+#[derive(Default)]
+struct KeepingTransport {
+    kept: Mutex<Vec<BoxStream<PeerRequest>>>,
+}
+
+impl StreamTransport for KeepingTransport {
+    fn open(&self, _target: RaftTarget, mut requests: BoxStream<PeerRequest>) -> Answers {
         assert!(requests.next().now_or_never().flatten().is_some(), "there is something to send");
         assert!(requests.next().now_or_never().is_none(), "and then nothing for now");
         self.kept.lock().unwrap().push(requests);
-        let answers: BoxStream<_> = Box::pin(stream::empty());
-        Box::pin(std::future::ready(Ok(answers)))
+        Box::pin(stream::empty())
     }
 }
 
@@ -103,21 +114,8 @@ struct AnsweringTransport {
     restarted: Arc<tokio::sync::Notify>,
 }
 
-impl Transport for AnsweringTransport {
-    fn call(
-        &self,
-        _target: RaftTarget,
-        _request: PeerRequest,
-        _deadline: Duration,
-    ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
-        Box::pin(std::future::ready(Err(TransportError::TimedOut)))
-    }
-
-    fn stream(
-        &self,
-        target: RaftTarget,
-        requests: BoxStream<PeerRequest>,
-    ) -> BoxFuture<'static, Result<BoxStream<Result<PeerResponse, TransportError>>, TransportError>> {
+impl StreamTransport for AnsweringTransport {
+    fn open(&self, target: RaftTarget, requests: BoxStream<PeerRequest>) -> Answers {
         self.opened.lock().unwrap().push(target.address);
         let answers_after = self.answers_after.clone();
         let answers = requests.then(move |request| {
@@ -128,8 +126,7 @@ impl Transport for AnsweringTransport {
                 Ok(PeerResponse { incarnation: 7, from: request.to, now_ms: 0, answer: PeerAnswer::Append(answer) })
             }
         });
-        let answers: BoxStream<_> = Box::pin(answers.take_until(self.restarted.clone().notified_owned()));
-        Box::pin(std::future::ready(Ok(answers)))
+        Box::pin(answers.take_until(self.restarted.clone().notified_owned()))
     }
 }
 
