@@ -4,6 +4,7 @@ use futures_util::FutureExt;
 use jaco_state::BoxFuture;
 
 use super::*;
+use crate::log::Vote;
 use crate::raft::convert::vote_to_raft;
 use crate::runtime::TokioRuntime;
 use crate::transport::BoxStream;

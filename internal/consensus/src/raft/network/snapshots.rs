@@ -1,0 +1,112 @@
+//! Sends a snapshot to another node, in chunks.
+//!
+//! Each answer reports how many bytes the receiver has, and the sender continues from there. So a transfer that was cut off does not
+//! begin again.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use openraft::RPCTypes;
+use openraft::errors::{NetworkError, StreamingError};
+use openraft::raft::SnapshotResponse;
+
+use super::{Link, unexpected};
+use crate::log::Vote;
+use crate::raft::convert::vote_to_raft;
+use crate::raft::types::Types;
+use crate::runtime::{Runtime, blocking};
+use crate::snapshot::StoredSnapshot;
+use crate::transport::{ChunkAnswer, PeerAnswer, PeerCall, SnapshotChunk, SnapshotId};
+
+/// Bytes of a snapshot in one message.
+const CHUNK_BYTES: usize = 512 << 10;
+/// Chunks of a snapshot without an answer: the next ones travel while the receiver writes. Few, since entries and heartbeats use the same
+/// connection.
+const CHUNKS_UNDER_WAY: usize = 4;
+/// Time for one chunk of a snapshot to reach the receiver's disk.
+const CHUNK_DEADLINE: Duration = Duration::from_secs(10);
+/// Time for the last chunk, after which the receiver reads and installs the whole state.
+const INSTALL_DEADLINE: Duration = Duration::from_secs(120);
+
+impl<R: Runtime> Link<R> {
+    /// Sends a snapshot in chunks, beginning after the bytes that the receiver has already.
+    pub(super) async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: StoredSnapshot,
+    ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
+        let id = self.read(&snapshot, StoredSnapshot::identify).await?;
+        // A chunk without bytes asks how much the receiver has from an earlier attempt.
+        let answer = self.send_chunk(vote, &snapshot, id, 0, Vec::new()).await?;
+        if let Some(vote) = answer.installed {
+            return Ok(SnapshotResponse::new(vote_to_raft(vote)));
+        }
+        let mut next = answer.have;
+        let mut under_way = FuturesOrdered::new();
+        loop {
+            while under_way.len() < CHUNKS_UNDER_WAY && next < id.total {
+                let offset = next;
+                let bytes = self.read(&snapshot, move |snapshot| snapshot.read_at(offset, CHUNK_BYTES)).await?;
+                if bytes.is_empty() {
+                    break;
+                }
+                next += bytes.len() as u64;
+                let end = next;
+                let sent = self.send_chunk(vote, &snapshot, id, offset, bytes);
+                under_way.push_back(async move { sent.await.map(|answer| (end, answer)) });
+            }
+            // The receiver has all bytes and did not install the snapshot: there is nothing left to send.
+            let Some(answered) = under_way.next().await else { return Err(NetworkError::new(&unexpected()).into()) };
+            let (end, answer) = answered?;
+            if let Some(vote) = answer.installed {
+                return Ok(SnapshotResponse::new(vote_to_raft(vote)));
+            }
+            if answer.have != end {
+                // The receiver did not accept this chunk, or has more bytes from elsewhere: continue after those it has.
+                next = answer.have;
+                under_way = FuturesOrdered::new();
+            }
+        }
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        snapshot: &StoredSnapshot,
+        read: impl FnOnce(&StoredSnapshot) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, StreamingError<Types<R>>> {
+        let snapshot = snapshot.clone();
+        // The file is gone when newer snapshots have replaced it. That must not stop raft, which then begins again with the newest one.
+        blocking(snapshot.blocks(), move || read(&snapshot))
+            .await
+            .map_err(|error| StreamingError::Network(NetworkError::new(&error)))
+    }
+
+    async fn send_chunk(
+        &self,
+        vote: Vote,
+        snapshot: &StoredSnapshot,
+        id: SnapshotId,
+        offset: u64,
+        bytes: Vec<u8>,
+    ) -> Result<ChunkAnswer, StreamingError<Types<R>>> {
+        let last = offset + bytes.len() as u64 >= id.total;
+        let deadline = if last { INSTALL_DEADLINE } else { CHUNK_DEADLINE };
+        let chunk = SnapshotChunk {
+            vote,
+            id,
+            last: snapshot.meta.last,
+            membership_id: snapshot.meta.membership_id,
+            membership: snapshot.meta.membership.clone(),
+            offset,
+            crc: crc32fast::hash(&bytes),
+            bytes: bytes.into(),
+        };
+        match self.call(PeerCall::Snapshot(chunk), deadline).await {
+            Ok(PeerAnswer::Snapshot(answer)) => Ok(answer),
+            Ok(_other_kind) => Err(NetworkError::new(&unexpected()).into()),
+            Err(error) => Err(self.error(RPCTypes::InstallSnapshot, deadline, &error).into()),
+        }
+    }
+}
