@@ -1,10 +1,16 @@
-//! Names the steps that can fail for a reason in this node, such as its disk, its keys or its random numbers, and not in the request.
+//! Reports the steps that fail because of this node, for example its disk or its keys. The request is not to blame.
+//!
+//! Every fault reaches the user with the code `internal`. The text of the [`Step`] is the message, and the cause is in `details.reason`:
+//!
+//! ```text
+//! Step::NodeKey.failed("permission denied")    message: "the node's key"    details.reason: "permission denied"
+//! ```
 
 use std::fmt::Display;
 
 use jaco_types::UserError;
 
-/// A step has failed. Users get `internal`, with the cause in `details.reason`.
+/// A step that has failed, and why.
 #[derive(Debug, thiserror::Error)]
 #[error("{step}")]
 pub(crate) struct Fault {
@@ -12,7 +18,9 @@ pub(crate) struct Fault {
     reason: String,
 }
 
-/// The step that has failed. Its text is the user's message; one that is only a noun names what could not be read, made or written.
+/// The steps that can fail. Each has the message that the user reads.
+///
+/// Some messages name only a thing, such as "the node's key". Then that thing could not be read, made or written.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum Step {
     // The node's own files and keys.
@@ -20,12 +28,14 @@ pub(crate) enum Step {
     DataDirectory,
     #[error("the node's directory")]
     NodeDirectory,
+    /// Reading or making the node's id.
     #[error("the node's identity")]
     NodeIdentity,
     #[error("the node's key")]
     NodeKey,
     #[error("the node's sealing key")]
     SealingKey,
+    /// Making the request for the node's certificate.
     #[error("the node's request")]
     CertificateRequest,
     #[error("the node's certificate")]
@@ -34,14 +44,18 @@ pub(crate) enum Step {
     KeepCertificate,
     #[error("the node's join record")]
     JoinRecord,
+    /// Reading the store from which a recovery begins.
     #[error("the node's state")]
     NodeState,
+    /// Finding out, before a recovery, whether the node's data has gone back.
     #[error("the node's mark")]
     NodeMark,
 
     // Founding a cluster, and joining one.
+    /// The task that prepares the cluster has panicked or was cancelled.
     #[error("the init was cut off")]
     Init,
+    /// A task of the join has panicked or was cancelled.
     #[error("the join was cut off")]
     Join,
     #[error("the cluster's certificate authority")]
@@ -58,10 +72,12 @@ pub(crate) enum Step {
     ReplaceAuthority,
     #[error("the cluster's data key cannot be changed")]
     ReplaceDataKey,
+    /// Opening a sealed value. A failure to seal one has this message, too.
     #[error("what the cluster keeps sealed cannot be opened on this node")]
     OpenSealed,
 
     // The commit of a command.
+    /// The plan of a command had no transaction to commit.
     #[error("nothing was proposed")]
     Propose,
     #[error("the answer could not be encoded; nothing was written")]
@@ -74,31 +90,38 @@ pub(crate) enum Step {
     ReadBackup,
     #[error("an earlier restore or recovery cannot be finished")]
     FinishEarlierRestore,
+    /// Reading the store that a restore finds in the data directory.
     #[error("the state that is there")]
     PresentState,
+    /// Computing the first records of the new incarnation.
     #[error("the first state of the new incarnation cannot be made")]
     PlanIncarnation,
+    /// Preparing the directory in which a recovery builds the new incarnation.
     #[error("the new incarnation cannot be built")]
     StageIncarnation,
+    /// Writing the records of the new incarnation to disk.
     #[error("the state of the new incarnation")]
     WriteIncarnation,
     #[error("the restored state cannot be put in place")]
     PlaceRestored,
     #[error("the recovered state cannot be put in place")]
     PlaceRecovered,
+    /// Writing a backup into the data directory of a rehearsal.
     #[error("the restored state cannot be written")]
     WriteRehearsal,
+    /// Reading the store that a rehearsal has written.
     #[error("the restored state cannot be opened")]
     OpenRehearsal,
 }
 
 impl Step {
+    /// The fault of this step, with its cause.
     pub(crate) fn failed(self, reason: impl Display) -> Fault {
         Fault { step: self, reason: reason.to_string() }
     }
 }
 
-/// The fault of [`Step::OpenSealed`].
+/// Short for `Step::OpenSealed.failed(reason)`, to be passed to `map_err`.
 pub(crate) fn cannot_open(reason: impl Display) -> Fault {
     Step::OpenSealed.failed(reason)
 }
