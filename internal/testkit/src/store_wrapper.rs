@@ -22,7 +22,7 @@ pub trait StoreWrapper: Send + Sync + 'static {
     }
 }
 
-/// A [`StoreWrapper`] as a [`Store`]. Rust lets only the crate of `Store` implement it for all wrappers directly.
+/// A [`StoreWrapper`] as a [`Store`]. The orphan rule forbids this crate to implement `Store` for the wrappers themselves.
 pub struct AsStore<W>(pub W);
 
 impl<W> Deref for AsStore<W> {
