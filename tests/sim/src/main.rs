@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use clap::Parser;
 use clap::ValueEnum;
-use jaco_sim::Sabotage;
+use jaco_sim::{Sabotage, Scenario};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -29,6 +29,9 @@ struct Arguments {
     /// Threads; by default one for each processor.
     #[arg(long)]
     threads: Option<usize>,
+    /// What happens to the clusters.
+    #[arg(long, value_enum, default_value_t = Scenario::RandomFaults)]
+    scenario: Scenario,
     /// Break this, to see that it is noticed.
     #[arg(long, value_enum)]
     sabotage: Option<Sabotage>,
@@ -36,7 +39,7 @@ struct Arguments {
     /// the count.
     #[arg(long, hide = true)]
     here: bool,
-    /// Print what happens to the clusters, each with its weight, and run nothing.
+    /// Print the random faults, each with its weight, and run nothing.
     #[arg(long)]
     faults: bool,
     /// Print what each seed did.
@@ -106,12 +109,8 @@ fn log_to_standard_error(targets: Targets) {
 }
 
 /// Runs one seed in this process, and prints the result.
-fn here(seed: u64, sabotage: Option<Sabotage>) -> ExitCode {
-    let ended = match sabotage {
-        None => jaco_sim::run(seed),
-        Some(sabotage) => jaco_sim::run_broken(seed, sabotage),
-    };
-    let (text, code) = match ended {
+fn here(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> ExitCode {
+    let (text, code) = match jaco_sim::run(seed, scenario, sabotage) {
         Ok(passed) => (passed.to_string(), ExitCode::SUCCESS),
         Err(failed) => (failed.to_string(), ExitCode::FAILURE),
     };
@@ -120,18 +119,30 @@ fn here(seed: u64, sabotage: Option<Sabotage>) -> ExitCode {
     code
 }
 
+/// The arguments that choose this scenario and sabotage. A default needs none.
+fn options(scenario: Scenario, sabotage: Option<Sabotage>) -> Vec<String> {
+    let mut options = Vec::new();
+    if let Some(value) = scenario.to_possible_value().filter(|_| scenario != Scenario::RandomFaults) {
+        options.extend(["--scenario".to_owned(), value.get_name().to_owned()]);
+    }
+    if let Some(value) = sabotage.and_then(|sabotage| sabotage.to_possible_value()) {
+        options.extend(["--sabotage".to_owned(), value.get_name().to_owned()]);
+    }
+    options
+}
+
 /// Runs one seed in a process of its own. Returns its output, or how it failed.
-fn apart(seed: u64, sabotage: Option<Sabotage>) -> Result<String, String> {
+fn apart(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("seed {seed} cannot be run: {error}");
     let program = std::env::current_exe().map_err(failed)?;
+    let options = options(scenario, sabotage);
+    let again = if options.is_empty() {
+        format!("make sim SEEDS=1 SEED={seed}")
+    } else {
+        format!("{} --seeds 1 --seed {seed} {}", program.display(), options.join(" "))
+    };
     let mut command = std::process::Command::new(&program);
-    let mut again = format!("make sim SEEDS=1 SEED={seed}");
-    command.args(["--here", "--seed", &seed.to_string()]);
-    if let Some(sabotage) = sabotage.and_then(|sabotage| sabotage.to_possible_value()) {
-        command.args(["--sabotage", sabotage.get_name()]);
-        again = format!("{} --seeds 1 --seed {seed} --sabotage {}", program.display(), sabotage.get_name());
-    }
-    let output = command.output().map_err(failed)?;
+    let output = command.args(["--here", "--seed", &seed.to_string()]).args(&options).output().map_err(failed)?;
     let text = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     // tokio catches the panic of a task, and the run goes on. Only the message on standard error shows it.
@@ -155,7 +166,7 @@ fn main() -> ExitCode {
         if let Some(targets) = arguments.log {
             log_to_standard_error(targets);
         }
-        return here(arguments.seed, arguments.sabotage);
+        return here(arguments.seed, arguments.scenario, arguments.sabotage);
     }
     let begun = Instant::now();
     let threads = arguments.threads.or_else(|| std::thread::available_parallelism().ok().map(usize::from)).unwrap_or(1);
@@ -170,7 +181,7 @@ fn main() -> ExitCode {
                         return;
                     }
                     let seed = arguments.seed.wrapping_add(count);
-                    let ended = apart(seed, arguments.sabotage);
+                    let ended = apart(seed, arguments.scenario, arguments.sabotage);
                     let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
                     match ended {
                         Ok(passed) => {

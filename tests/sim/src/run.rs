@@ -1,6 +1,7 @@
 //! Runs one seed: a cluster with clients and faults, checked after each step.
 
 mod faults;
+mod lost_node;
 mod servers;
 
 use std::cell::Cell;
@@ -18,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::faults::faults;
+use self::lost_node::Loss;
 use crate::client::Client;
 use crate::database;
 use crate::forged;
@@ -29,6 +31,7 @@ use crate::model::Model;
 use crate::outcome::{Failed, Passed};
 use crate::random::Random;
 use crate::sabotage::Sabotage;
+use crate::scenario::Scenario;
 use crate::versions;
 use crate::watching::Watch;
 use crate::world::World;
@@ -46,22 +49,6 @@ const WATCHERS: usize = 3;
 /// Maximum number of steps of the search for an order of one register's history.
 const SEARCH: u64 = 400_000;
 
-/// Runs a seed on a new thread, so that no state of an earlier run is left.
-///
-/// # Errors
-/// The fault that was found, with the trace.
-pub fn run(seed: u64) -> Result<Passed, Box<Failed>> {
-    run_with(seed, None)
-}
-
-/// [`run`] with one part of the cluster broken.
-///
-/// # Errors
-/// The sabotage was noticed.
-pub fn run_broken(seed: u64, sabotage: Sabotage) -> Result<Passed, Box<Failed>> {
-    run_with(seed, Some(sabotage))
-}
-
 thread_local! {
     static BEGUN: Cell<Option<Instant>> = const { Cell::new(None) };
 }
@@ -71,10 +58,15 @@ pub fn elapsed() -> Option<Duration> {
     BEGUN.get().map(|begun| begun.elapsed())
 }
 
-fn run_with(seed: u64, sabotage: Option<Sabotage>) -> Result<Passed, Box<Failed>> {
+/// Runs a seed on a new thread, so that no state of an earlier run is left. A sabotage breaks one part of the cluster.
+///
+/// # Errors
+/// The fault that was found, with the trace.
+pub fn run(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<Passed, Box<Failed>> {
     let ended = std::thread::scope(|scope| {
         let builder = std::thread::Builder::new().stack_size(8 << 20).name(format!("seed-{seed}"));
-        builder.spawn_scoped(scope, move || on_this_thread(seed, sabotage)).map(std::thread::ScopedJoinHandle::join)
+        let work = move || on_this_thread(seed, scenario, sabotage);
+        builder.spawn_scoped(scope, work).map(std::thread::ScopedJoinHandle::join)
     });
     match ended {
         Ok(Ok(ended)) => ended,
@@ -91,7 +83,7 @@ fn without_trace(seed: u64, what: &str) -> Box<Failed> {
     Box::new(Failed { seed, failure: Failure::unexpected(what), trace_hash: 0, trace: Vec::new() })
 }
 
-fn on_this_thread(seed: u64, sabotage: Option<Sabotage>) -> Result<Passed, Box<Failed>> {
+fn on_this_thread(seed: u64, scenario: Scenario, sabotage: Option<Sabotage>) -> Result<Passed, Box<Failed>> {
     crate::entropy::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.map_err(|error| without_trace(seed, &format!("no runtime: {error}")))?;
@@ -100,7 +92,7 @@ fn on_this_thread(seed: u64, sabotage: Option<Sabotage>) -> Result<Passed, Box<F
         let random = Random::new(seed);
         let world = Arc::new(World::new(&random, sabotage));
         let mut run = Run::new(world.clone(), random);
-        let ended = run.all().await;
+        let ended = run.all(scenario).await;
         let failed = |failure| Failed { seed, failure, trace_hash: world.trace.hash(), trace: world.trace.last() };
         let ended = ended.map_err(|failure| Box::new(failed(world.failure().unwrap_or(failure))));
         run.end().await;
@@ -143,9 +135,13 @@ impl Run {
         }
     }
 
-    async fn all(&mut self) -> Result<Passed, Failure> {
+    async fn all(&mut self, scenario: Scenario) -> Result<Passed, Failure> {
         self.found().await?;
-        self.trouble().await?;
+        match scenario {
+            Scenario::RandomFaults => self.trouble().await?,
+            Scenario::LongPartition => self.lose_node(Loss::CutOff).await?,
+            Scenario::DeadDaemon => self.lose_node(Loss::DaemonKilled).await?,
+        }
         self.recover().await?;
         let (operations, undecided) = self.judge()?;
         let view = self.model.view();

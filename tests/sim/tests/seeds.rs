@@ -8,11 +8,15 @@
 use std::process::{Command, Output};
 
 use clap::ValueEnum;
-use jaco_sim::{Invariant, Sabotage};
+use jaco_sim::{Invariant, Sabotage, Scenario};
 
 /// Number of seeds within which every sabotage must be noticed. Most are noticed in the first seeds. An exclusive container without a lease
 /// is noticed only when another node gets its slot meanwhile.
 const NOTICED_WITHIN: u64 = 120;
+/// The scenarios in which only the guard stops an exclusive container before another node starts the replica.
+const LOST_NODE: [Scenario; 2] = [Scenario::LongPartition, Scenario::DeadDaemon];
+/// Number of seeds that each of those is run with.
+const LOST_NODE_SEEDS: u64 = 4;
 
 fn jaco_sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_jaco-sim")).args(arguments).output().unwrap()
@@ -23,6 +27,11 @@ fn passed(arguments: &[&str]) -> String {
     let output = jaco_sim(arguments);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// The name of a value on the command line.
+fn argument(value: &impl ValueEnum) -> String {
+    value.to_possible_value().unwrap().get_name().to_owned()
 }
 
 fn setting(name: &str) -> Option<String> {
@@ -59,6 +68,25 @@ fn the_same_seed_gives_the_same_trace_and_another_one_another() {
     assert_ne!(first, run("4"), "the seed decides nothing");
 }
 
+#[test]
+fn a_lost_node_hands_over_its_exclusive_replicas_without_an_overlap() {
+    for scenario in LOST_NODE {
+        passed(&["--seeds", &LOST_NODE_SEEDS.to_string(), "--scenario", &argument(&scenario)]);
+    }
+}
+
+/// Shows that every seed of the test above depends on the guard.
+#[test]
+fn without_its_guard_a_lost_node_overlaps_in_every_seed() {
+    let expected = format!(" violates {}: ", Invariant::ExclusiveRunsOnce);
+    for scenario in LOST_NODE {
+        for seed in 1..=LOST_NODE_SEEDS {
+            let found = violation(seed, scenario, Sabotage::NoGuard);
+            assert!(found.as_ref().is_some_and(|line| line.contains(&expected)), "{scenario:?}, {seed}: {found:?}");
+        }
+    }
+}
+
 /// The invariant that a sabotage must violate.
 fn violated_by(sabotage: Sabotage) -> Invariant {
     match sabotage {
@@ -87,10 +115,10 @@ fn likely_seed(sabotage: Sabotage) -> u64 {
         Sabotage::NoLease => 36,
         Sabotage::MinorityCommits => 48,
         Sabotage::UncastVotes => 63,
-        Sabotage::NoGuard => 119,
         Sabotage::NoTerms
         | Sabotage::NewRequestIds
         | Sabotage::LostChanges
+        | Sabotage::NoGuard
         | Sabotage::EarlyResults
         | Sabotage::NoHold
         | Sabotage::NewKeys
@@ -99,9 +127,9 @@ fn likely_seed(sabotage: Sabotage) -> u64 {
 }
 
 /// Runs one seed with a sabotage. Returns the line that names the violated invariant, if the seed shows one.
-fn violation(seed: u64, sabotage: Sabotage) -> Option<String> {
-    let name = sabotage.to_possible_value().unwrap().get_name().to_owned();
-    let output = jaco_sim(&["--seeds", "1", "--seed", &seed.to_string(), "--sabotage", &name]);
+fn violation(seed: u64, scenario: Scenario, sabotage: Sabotage) -> Option<String> {
+    let (name, scenario) = (argument(&sabotage), argument(&scenario));
+    let output = jaco_sim(&["--seeds", "1", "--seed", &seed.to_string(), "--scenario", &scenario, "--sabotage", &name]);
     if output.status.success() {
         return None;
     }
@@ -124,10 +152,12 @@ fn violation(seed: u64, sabotage: Sabotage) -> Option<String> {
 fn every_sabotage_violates_its_invariant() {
     for &sabotage in Sabotage::value_variants() {
         let invariant = violated_by(sabotage);
+        // Random faults need the guard in only about one seed of a hundred.
+        let scenario = if sabotage == Sabotage::NoGuard { Scenario::LongPartition } else { Scenario::RandomFaults };
         let first = likely_seed(sabotage);
         let seeds = std::iter::once(first).chain((1..=NOTICED_WITHIN).filter(|seed| *seed != first));
         // In some seeds another check sees the damage first.
-        let mut violations = seeds.filter_map(|seed| violation(seed, sabotage));
+        let mut violations = seeds.filter_map(|seed| violation(seed, scenario, sabotage));
         let found = violations.find(|verdict| verdict.contains(&format!(" violates {invariant}: ")));
         let Some(verdict) = found else {
             panic!("{sabotage:?} does not violate {invariant} in {NOTICED_WITHIN} seeds")
