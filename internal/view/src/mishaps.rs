@@ -35,19 +35,19 @@ impl Mishaps {
         let in_this_run = |at_ms: &&u64| replica.started_at_ms.is_some_and(|started_ms| **at_ms >= started_ms);
         let text = match (replica.memory_kills_ms.last().filter(in_this_run), replica.last_ending) {
             (Some(at_ms), _) => format!("a process was killed at {}: out of memory", timestamp_seconds(*at_ms)),
-            (None, Some(ending)) => {
-                let exit = ending.exit_code.map(|code| format!(" (exit {code})")).unwrap_or_default();
-                let advice = if ending.exit_code == Some(0) {
-                    "; if it is to run only once, write `restart: \"no\"`"
-                } else {
-                    ""
-                };
-                format!("it last ended at {}: {}{exit}{advice}", timestamp_seconds(ending.at_ms), reason(ending))
-            }
+            (None, Some(ending)) => sentence(ending),
             (None, None) => String::new(),
         };
         Mishaps { last_ending, memory_kills: replica.memory_kills_ms.iter().copied().map(timestamp).collect(), text }
     }
+}
+
+fn sentence(ending: v1::LastEnding) -> String {
+    let time = timestamp_seconds(ending.at_ms);
+    // The container was still up at that time. It was stopped later, or has recovered.
+    let Some(code) = ending.exit_code else { return format!("{} at {time}", reason(ending)) };
+    let advice = if code == 0 { "; if it is to run only once, write `restart: \"no\"`" } else { "" };
+    format!("it last ended at {time}: {} (exit {code}){advice}", reason(ending))
 }
 
 fn reason(ending: v1::LastEnding) -> &'static str {
@@ -86,5 +86,12 @@ mod tests {
         let last_ending = Some(v1::LastEnding { at_ms: 5_000, exit_code: Some(0), out_of_memory: false });
         let text = Mishaps::of(&v1::Replica { last_ending, ..replica("shop-web-0") }).text;
         assert!(text.ends_with("write `restart: \"no\"`"), "{text}");
+    }
+
+    #[test]
+    fn a_failed_health_check_is_not_shown_as_the_end_of_the_container() {
+        let last_ending = Some(v1::LastEnding { at_ms: 5_000, exit_code: None, out_of_memory: false });
+        let text = Mishaps::of(&v1::Replica { last_ending, ..replica("shop-web-0") }).text;
+        assert_eq!(text, "its health check failed at 1970-01-01T00:00:05Z");
     }
 }
