@@ -109,8 +109,10 @@ pub struct Memory {
     pub final_state: Option<FinalState>,
     /// Failures in a row.
     pub failures: u32,
-    /// Restarts since the generation began.
+    /// Restarts since the generation began, without the starts after a hold.
     pub restart_count: u32,
+    /// Whether a hold is the only reason for which its container was stopped.
+    pub(super) is_stopped_for_hold: bool,
     /// The last run whose end or failing health check was counted, so that each counts only once.
     pub judged: Option<Run>,
     /// How the last failed run ended.
@@ -275,6 +277,14 @@ impl Memory {
         let pause = self.policy.pause_ms(self.failures);
         self.retry_at = Some(now.mono_ms + pause);
         self.next_attempt_ms = Some(now.wall_ms + pause);
+    }
+
+    /// Records that the container is on a held volume. It must be called before [`Memory::note`], which forgets who has stopped a run.
+    pub(super) fn note_hold(&mut self, container: &Container) {
+        let has_failed = self.judged == Some(Run::of(container));
+        if self.halted.contains(&container.id) && !has_failed {
+            self.is_stopped_for_hold = true;
+        }
     }
 
     /// The event of a kill is lost while the daemon is away, but the engine remembers that the run had one.

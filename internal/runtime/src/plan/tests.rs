@@ -43,6 +43,8 @@ struct Sim {
     volumes: BTreeMap<String, String>,
     /// Containers whose removal is under way.
     retiring: BTreeSet<String>,
+    /// Volumes that are being copied.
+    held_volumes: BTreeSet<String>,
 }
 
 fn id() -> ReplicaId {
@@ -71,6 +73,7 @@ impl Sim {
             db_runs: false,
             volumes: BTreeMap::new(),
             retiring: BTreeSet::new(),
+            held_volumes: BTreeSet::new(),
         }
     }
 
@@ -142,7 +145,7 @@ impl Sim {
             signals: &Signals::default(),
             busy: &BTreeSet::new(),
             retiring: &self.retiring,
-            held_volumes: &BTreeSet::new(),
+            held_volumes: &self.held_volumes,
             settled: &BTreeSet::new(),
             engine_since_ms: self.engine_since_ms,
             shutdown_since_ms: None,

@@ -71,6 +71,9 @@ impl<'a> World<'a> {
                 if !permits.allow(current, now) {
                     memory.halted.insert(current.id.clone());
                 }
+                if self.facts.is_on_held_volume(current) {
+                    memory.note_hold(current);
+                }
                 memory.note(current, now, EndCause::of(wanted, current, &self.facts));
                 // A container that need not be restarted any more returns to routing. After its stop signal it is too late for that:
                 // the engine kills it at the end of its grace period.

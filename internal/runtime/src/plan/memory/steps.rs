@@ -73,7 +73,10 @@ impl Memory {
             }
             Step::Start { container, again } => {
                 self.withdrawing.remove(container);
-                self.restart_count = self.restart_count.saturating_add(u32::from(*again));
+                // Users read restarts as a sign of trouble, and a backup, a restore or a move of a volume is none.
+                let is_restart = *again && !self.is_stopped_for_hold;
+                self.is_stopped_for_hold = false;
+                self.restart_count = self.restart_count.saturating_add(u32::from(is_restart));
             }
             Step::Examine { run, .. } => {
                 self.passed = Some(run.clone());

@@ -112,6 +112,28 @@ fn an_unhealthy_container_leaves_routing_before_it_is_restarted() {
 }
 
 #[test]
+fn the_start_after_a_hold_counts_as_a_restart_only_if_the_container_had_failed() {
+    let restarts_after_hold = |sim: &mut Sim| {
+        sim.held_volumes.insert("data".to_owned());
+        sim.settle();
+        assert!(sim.running().is_empty());
+        sim.held_volumes.clear();
+        sim.settle();
+        sim.assert_done();
+        sim.committed.as_ref().unwrap().restart_count
+    };
+    let mut sim = Sim::new();
+    sim.health = true;
+    sim.settle();
+    sim.containers.get_mut("c1").unwrap().sources.insert("data".to_owned());
+    assert_eq!(restarts_after_hold(&mut sim), 0);
+    sim.exit(1);
+    assert_eq!(restarts_after_hold(&mut sim), 1);
+    sim.containers.get_mut("c1").unwrap().health = Some(Health::Unhealthy);
+    assert_eq!(restarts_after_hold(&mut sim), 2);
+}
+
+#[test]
 fn a_restarted_daemon_tries_at_once_and_remembers_the_failures() {
     let mut sim = Sim::new();
     sim.settle();
