@@ -8,6 +8,9 @@
 //! shop.example.org  web      8080
 //!   hosts: node-1.example.org,node-2.example.org
 //! ```
+//!
+//! A very long name in the first column would take that room from every row. If it saves lines, such a name stands alone above its other
+//! cells, and the columns are as wide as the remaining rows need them.
 
 use console::measure_text_width;
 
@@ -57,7 +60,12 @@ impl Table {
 
     /// The text for a terminal, with bold headings and coloured states. A line is wider than the screen only if one word in it is.
     pub fn fit(&self, screen: &Screen) -> String {
-        self.painted(&fitted(&self.widths(), screen.columns), screen)
+        let aligned = self.painted(&fitted(&self.widths(), screen.columns), screen);
+        if !self.rows.iter().any(|cells| has_long_name(cells, screen)) {
+            return aligned;
+        }
+        let apart = self.with_long_names_apart(screen);
+        if apart.lines().count() < aligned.lines().count() { apart } else { aligned }
     }
 
     /// The same for a table whose last column has sentences: a long cell there goes on in the next lines.
@@ -74,25 +82,42 @@ impl Table {
 
     /// The lines for a terminal. The cells of a column without a width stand below their rows.
     fn painted(&self, widths: &[Option<usize>], screen: &Screen) -> String {
-        let kept_widths = Vec::from_iter(widths.iter().flatten().copied());
-        let mut text = String::new();
-        for (row, cells) in self.lines().enumerate() {
-            let is_header = row == 0;
-            let mut kept = Vec::new();
-            let mut below = Vec::new();
-            for ((heading, cell), width) in self.headings.iter().zip(cells).zip(widths) {
-                let tone = if is_header { Some(Tone::Heading) } else { tone_of(heading, cell) };
-                let has_value = !is_header && !cell.is_empty() && cell != DASH;
-                if width.is_some() {
-                    kept.push((cell.clone(), tone));
-                } else if has_value {
-                    below.push(labelled(heading, cell, screen));
-                }
-            }
-            text += &line(kept.into_iter(), &kept_widths, NARROW_GAP, Some(screen));
-            text += &lines_below(&below, screen.columns);
+        let rows = self.rows.iter().map(|cells| self.painted_row(cells, widths, screen));
+        self.painted_header(widths, screen) + &String::from_iter(rows)
+    }
+
+    /// The lines for a terminal, with columns that are fitted to the rows without a long name. The other rows keep only their first column.
+    fn with_long_names_apart(&self, screen: &Screen) -> String {
+        let usual_rows = self.rows.iter().filter(|cells| !has_long_name(cells, screen));
+        let usual = Table { headings: self.headings.clone(), rows: usual_rows.cloned().collect() };
+        let usual_widths = fitted(&usual.widths(), screen.columns);
+        let only_name = fitted(&self.widths(), 0);
+        let mut text = self.painted_header(&usual_widths, screen);
+        for cells in &self.rows {
+            let widths = if has_long_name(cells, screen) { &only_name } else { &usual_widths };
+            text += &self.painted_row(cells, widths, screen);
         }
         text
+    }
+
+    fn painted_header(&self, widths: &[Option<usize>], screen: &Screen) -> String {
+        let kept = self.headings.iter().zip(widths).filter(|(_, width)| width.is_some());
+        let cells = kept.map(|(heading, _)| (heading.clone(), Some(Tone::Heading)));
+        line(cells, &kept_widths(widths), NARROW_GAP, Some(screen))
+    }
+
+    fn painted_row(&self, cells: &[String], widths: &[Option<usize>], screen: &Screen) -> String {
+        let mut kept = Vec::new();
+        let mut below = Vec::new();
+        for ((heading, cell), width) in self.headings.iter().zip(cells).zip(widths) {
+            let has_value = !cell.is_empty() && cell != DASH;
+            if width.is_some() {
+                kept.push((cell.clone(), tone_of(heading, cell)));
+            } else if has_value {
+                below.push(labelled(heading, cell, screen));
+            }
+        }
+        line(kept.into_iter(), &kept_widths(widths), NARROW_GAP, Some(screen)) + &lines_below(&below, screen.columns)
     }
 
     fn lines(&self) -> impl Iterator<Item = &Vec<String>> {
@@ -104,6 +129,15 @@ impl Table {
         let width = |column: usize| cells(column).map(|cell| measure_text_width(cell)).max();
         (0..self.headings.len()).map(|column| width(column).unwrap_or_default()).collect()
     }
+}
+
+/// Whether the first cell of a row takes more than half of the screen.
+fn has_long_name(cells: &[String], screen: &Screen) -> bool {
+    cells.first().is_some_and(|name| measure_text_width(name) > screen.columns / 2)
+}
+
+fn kept_widths(widths: &[Option<usize>]) -> Vec<usize> {
+    widths.iter().flatten().copied().collect()
 }
 
 /// One line of cells that are no wider than their columns.

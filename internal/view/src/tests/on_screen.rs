@@ -109,6 +109,24 @@ storefront.staging.example.org  /     shop        web      8080  OFF
 }
 
 #[test]
+fn one_very_long_domain_leaves_the_other_routes_on_one_line() {
+    let long = "customer-portal.staging.eu-central-1.internal.a-long-company-name.example.org";
+    let route = |domain: &str| v1::Route { domain: domain.into(), ..fixtures::route() };
+    let routes = Vec::from(["blog.example", long, "shop.example"].map(route));
+    let view = status::Status::try_from(v1::StatusResponse { routes, ..Default::default() }).unwrap();
+    let expected = "\
+Routes:
+DOMAIN        PATH  DEPLOYMENT  SERVICE  PORT  TLS  HOSTS
+blog.example  /     shop        web      8080  OFF  n1
+customer-portal.staging.eu-central-1.internal.a-long-company-name.example.org
+  path: /  deployment: shop  service: web  port: 8080  tls: OFF  hosts: n1
+shop.example  /     shop        web      8080  OFF  n1
+";
+    assert_eq!(view.on_screen(&Screen::plain(80, 24)), expected);
+    assert_eq!(view.on_screen(&Screen::plain(140, 24)).lines().count(), 5, "with room it is a row like the others");
+}
+
+#[test]
 fn a_filter_keeps_the_rows_that_have_its_text() {
     let view = status::Status::try_from(fixtures::status()).unwrap();
     let ids = |text: &str| view.matching(text).replicas.iter().map(|row| row.id.clone()).collect::<Vec<_>>();
