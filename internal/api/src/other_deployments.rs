@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, ErrorCode, Mount, Placeholder, RevisionCounter, ServiceName,
-    ServiceSpec, UserError, VolumeCopy, paths_overlap,
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, Mount, Placeholder, RevisionCounter, RouteSpec, ServiceName,
+    ServiceSpec, UserError, VolumeCopy, paths_overlap, repository_and_tag,
 };
 
 /// A volume or a path of the host that a spec writes to.
@@ -64,7 +64,8 @@ pub(crate) fn refuse_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(
     Ok(())
 }
 
-/// Warnings for a first apply that looks like another deployment under a new name: all data of that one has its counterpart in the spec.
+/// Warnings for a first apply that looks like another deployment under a new name: all data of that one has its counterpart in the spec,
+/// and nothing shows that the two are meant to run side by side. A deleted deployment has only its data left to compare.
 pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     if view.version::<RevisionCounter>(spec.name.as_str()).is_some() {
         return Vec::new();
@@ -87,13 +88,15 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     };
     by_deployment.retain(|other, _| view.preview(other).is_none());
     by_deployment.retain(|other, copies| **other != spec.name && copies.iter().all(has_counterpart));
+    let is_separate = |other: &DeploymentSpec| serves_other_routes(other, spec) || is_another_project(other, spec);
+    by_deployment.retain(|other, _| !view.active_spec(other).is_some_and(is_separate));
     let remark = |(other, copies): (_, Vec<&VolumeCopy>)| {
         let name = &spec.name;
         let mut names = Vec::from_iter(copies.iter().map(|copy| copy.name()));
         names.dedup();
         let text = format!(
-            "{name} starts on empty volumes. If it is {other} under a new name, it leaves {} behind; `jaco volume backup` and \
-             `jaco volume restore` take each along",
+            "{name} starts on empty volumes, which is right for a second environment or another project. If instead it is \
+             {other} under a new name, it leaves {} behind; `jaco volume backup` and `jaco volume restore` take each along",
             names.join(", ")
         );
         jaco_proto::remark_to_wire(
@@ -104,11 +107,41 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     by_deployment.into_iter().map(remark).collect()
 }
 
+/// Whether `other` goes on serving its routes, and the new spec has only different ones. A renamed deployment brings its routes along.
+///
+/// Missing routes prove nothing: the first `jaco.yaml` of a project often adds both a name and routes.
+fn serves_other_routes(other: &DeploymentSpec, new: &DeploymentSpec) -> bool {
+    let is_stopped = other.services.values().all(|service| service.stopped.is_some());
+    let both_have_routes = !other.routes.is_empty() && !new.routes.is_empty();
+    let is_shared =
+        |route: &RouteSpec| other.routes.iter().any(|their| their.domain == route.domain && their.path == route.path);
+    !is_stopped && both_have_routes && !new.routes.iter().any(is_shared)
+}
+
+/// Whether each of the two has a service that the other lacks. If only one has, it may have been added or removed along with the new name.
+fn is_another_project(other: &DeploymentSpec, new: &DeploymentSpec) -> bool {
+    has_own_service(other, new) && has_own_service(new, other)
+}
+
+/// Whether `spec` has a service of which `other` has neither the name nor the image.
+fn has_own_service(spec: &DeploymentSpec, other: &DeploymentSpec) -> bool {
+    spec.services.iter().any(|(name, service)| {
+        let has_image = other.services.values().any(|their| repository(their) == repository(service));
+        !other.services.contains_key(name) && !has_image
+    })
+}
+
+/// The image of a service, without tag and digest.
+fn repository(service: &ServiceSpec) -> &str {
+    let image = service.container.image.as_str();
+    repository_and_tag(image.split_once('@').map_or(image, |(name, _)| name)).0
+}
+
 #[cfg(test)]
 mod tests {
     use jaco_state::Store;
     use jaco_testkit::{cluster_store, deployed, deployment_spec, service, service_name};
-    use jaco_types::{NodeId, VolumeName, VolumeSpec, Writer};
+    use jaco_types::{NodeId, StoppedService, VolumeName, VolumeSpec, Writer};
     use serde_json::json;
 
     use super::*;
@@ -184,5 +217,59 @@ mod tests {
             VolumeCopy::new("jaco_store_data".into(), NodeId(1), jaco_testkit::deployment_name("store"), "data".into());
         cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..restored })).unwrap();
         assert_eq!(warnings(("store", "data")), 0);
+    }
+
+    /// A spec with a database on a volume, further services by name and image, and a route for each domain.
+    fn project(name: &str, services: &[(&str, &str)], domains: &[&str]) -> DeploymentSpec {
+        let mut spec = with_mount(name, "volume", "data", false);
+        spec.services.extend(services.iter().map(|(key, image)| (service_name(key), service(image, 1))));
+        for domain in domains {
+            spec.routes.push(serde_json::from_value(json!({"domain": domain, "service": "db", "port": 80})).unwrap());
+        }
+        spec
+    }
+
+    /// The warnings at the first apply of `new`, while `old` is deployed and has written to its volume.
+    fn warnings_beside(old: &DeploymentSpec, new: &DeploymentSpec) -> Vec<String> {
+        let cluster = cluster_store(&["a"]);
+        let records = deployed(old.clone());
+        cluster.write(|transaction| records.put_into(transaction)).unwrap();
+        let writers = [Writer { deployment: old.name.clone(), service: service_name("db"), number: 0 }].into();
+        let copy = VolumeCopy::of_spec(old, &VolumeName::new("data").unwrap(), NodeId(1));
+        cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, writers, ..copy })).unwrap();
+        rename_remarks(&cluster.store.view(), new).into_iter().map(|remark| remark.message).collect()
+    }
+
+    #[test]
+    fn the_warning_begins_with_the_case_in_which_all_is_well() {
+        let expected = "store starts on empty volumes, which is right for a second environment or another project. If instead it is \
+                        shop under a new name, it leaves shop/data behind; `jaco volume backup` and `jaco volume restore` take each along";
+        assert_eq!(warnings_beside(&project("shop", &[], &[]), &project("store", &[], &[])), [expected]);
+    }
+
+    #[test]
+    fn a_deployment_that_goes_on_serving_other_routes_was_not_renamed() {
+        let mut shop = project("shop", &[], &["shop.example"]);
+        let staging = project("staging", &[], &["staging.example"]);
+        assert_eq!(warnings_beside(&shop, &staging).len(), 0);
+
+        assert_eq!(warnings_beside(&shop, &project("store", &[], &["store.example", "shop.example"])).len(), 1);
+        assert_eq!(warnings_beside(&shop, &project("store", &[], &[])).len(), 1);
+        assert_eq!(warnings_beside(&project("folder", &[], &[]), &shop).len(), 1, "the first jaco.yaml of a project");
+        let stopped = StoppedService { replicas: 1, placement: Default::default() };
+        shop.services.get_mut("db").unwrap().stopped = Some(stopped);
+        assert_eq!(warnings_beside(&shop, &staging).len(), 1, "a stopped deployment may make way for its new name");
+    }
+
+    #[test]
+    fn a_deployment_with_other_programs_beside_the_same_database_was_not_renamed() {
+        let shop = project("shop", &[("web", "registry.example:5000/shop:1@sha256:0123")], &[]);
+        let warnings = |services: &[(&str, &str)]| warnings_beside(&shop, &project("new", services, &[])).len();
+        assert_eq!(warnings(&[("wiki", "registry.example:5000/wiki:1")]), 0);
+
+        assert_eq!(warnings(&[("web", "store:1")]), 1, "the image was renamed too");
+        assert_eq!(warnings(&[("app", "registry.example:5000/shop:2")]), 1, "the service was renamed too");
+        assert_eq!(warnings(&[("web", "store:1"), ("cache", "redis:7")]), 1, "a service was added");
+        assert_eq!(warnings(&[]), 1, "a service was removed");
     }
 }
