@@ -86,7 +86,7 @@ impl Interpolator {
                     Err(problem) => {
                         self.mistakes += 1;
                         if self.mistakes <= MAX_PROBLEMS {
-                            diagnostics.push(report(&problem, &node.at, path));
+                            diagnostics.push(report(&problem, &node.at, path, &self.advised_file));
                         }
                     }
                 }
@@ -158,7 +158,7 @@ fn unset_source(text: &str, expanded: &Expanded, path: &[String], advised_file: 
     Some(error)
 }
 
-fn report(problem: &Problem, at: &Position, path: &[String]) -> Diagnostic {
+fn report(problem: &Problem, at: &Position, path: &[String], advised_file: &str) -> Diagnostic {
     let code = match problem {
         Problem::TooLong { .. } => ErrorCode::RequestTooLarge,
         Problem::Required { .. } | Problem::Syntax { .. } => ErrorCode::ValidationFailed,
@@ -171,6 +171,7 @@ fn report(problem: &Problem, at: &Position, path: &[String]) -> Diagnostic {
     }
     match problem {
         Problem::Required { name, .. } => {
+            diagnostic.message += &format!("; set it in {}", quote(advised_file));
             diagnostic.details.insert("variable".to_owned(), name.clone());
         }
         Problem::TooLong { limit } => {

@@ -136,9 +136,6 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
     let errors = manifest.errors.iter_mut().map(|error| (&mut error.message, &error.details));
     let remarks = manifest.remarks.iter_mut().map(|remark| (&mut remark.message, &remark.details));
     for (message, details) in errors.chain(remarks) {
-        if request.is_preview {
-            *message = message.replace("set it in `.env`", "set it in `.env.preview`");
-        }
         if let Some(name) = details.get("variable").filter(|name| environment(name).is_some()) {
             message.push_str(&format!("; this shell has it, and -e {name} takes it from there"));
         }

@@ -159,7 +159,10 @@ fn one_warning_for_each_unset_variable() {
 fn errors_have_a_position() {
     let (_, diagnostics) = document("services:\n  web:\n    image: ${TAG:?give a tag}\n    command: ${x\n");
     let shown: Vec<_> = diagnostics.iter().map(ToString::to_string).collect();
-    assert_eq!(shown[0], "compose.yml:3:12: services.web.image: the variable `TAG` is required: give a tag");
+    assert_eq!(
+        shown[0],
+        "compose.yml:3:12: services.web.image: the variable `TAG` is required: give a tag; set it in `.env`"
+    );
     assert!(
         shown[1].starts_with("compose.yml:4:14: services.web.command: `${` is not closed in `${x`"),
         "{}",

@@ -43,12 +43,9 @@ pub(super) fn collect(
     }
     let mut variables = Variables::new();
     let files = files(reader, jaco, request, &given)?;
-    if let Some((last, _)) = files.last().filter(|(path, _)| *path != default_file(reader)) {
-        let is_read_as_named =
-            !request.is_preview || request.env_files.contains(last) || last.ends_with(PREVIEW_ENDING);
-        reader.interpolator.advised_file =
-            if is_read_as_named { last.clone() } else { format!("{last}{PREVIEW_ENDING}") };
-    }
+    let last = files.last().map_or_else(|| default_file(reader), |(path, _)| path.clone());
+    let is_read_as_named = !request.is_preview || request.env_files.contains(&last) || last.ends_with(PREVIEW_ENDING);
+    reader.interpolator.advised_file = if is_read_as_named { last } else { format!("{last}{PREVIEW_ENDING}") };
     for (path, at) in files {
         let chosen = if request.env_files.contains(&path) { Some(path) } else { reader.variables_file(&path) };
         let Some(path) = chosen else { continue };

@@ -141,6 +141,17 @@ fn the_advice_for_an_unset_variable_names_the_file_that_is_read() {
 }
 
 #[test]
+fn the_error_for_a_required_variable_names_the_file_that_is_read_or_looked_for() {
+    let text = "services: {web: {image: 'a:${TAG:?}'}}";
+    Case::new(&[("compose.yml", text), ("vars.env", "")]).fails("the variable `TAG` is required; set it in `vars.env`");
+    Case::new(&[("compose.yml", text)]).fails("is required; set it in `.env`");
+    let mut in_folder = Case::new(&[("shop/compose.yml", text)]).compose(&["shop/compose.yml"]);
+    in_folder.fails("is required; set it in `shop/.env`");
+    in_folder.request.is_preview = true;
+    in_folder.fails("is required; set it in `shop/.env.preview`");
+}
+
+#[test]
 fn every_problem_is_reported() {
     let errors = Case::new(&[(
         "compose.yml",
