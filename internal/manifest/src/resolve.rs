@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use jaco_types::DeploymentSpec;
 
-use crate::diagnostic::{Diagnostics, Severity};
+use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::jaco_yaml::{self, JacoFile};
 use crate::model::{self, Options};
 use crate::source::{self, Files, Project, ProjectRequest};
@@ -121,19 +121,30 @@ fn build(
     if diagnostics.has_errors() { None } else { spec }
 }
 
-/// Adds the diagnostics of `more`, without those at the position of an earlier error. They only follow from that error: a value that
-/// could not be resolved is also wrong for its field.
+/// Adds the diagnostics of `more`, without those that only follow from an earlier error: a value that could not be resolved is also wrong
+/// for its field. Reading points to a value and the model to its key, so the field is compared as well as the position.
 fn add_unrelated(diagnostics: &mut Diagnostics, more: Diagnostics) {
-    let reported: HashSet<(String, usize, usize)> = diagnostics
-        .iter()
-        .filter(|diagnostic| diagnostic.severity == Severity::Error)
-        .filter_map(|diagnostic| diagnostic.at.as_ref())
-        .map(|at| (at.file.to_string(), at.line, at.column))
-        .collect();
+    let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
+    let positions: HashSet<_> = errors().filter_map(position_of).collect();
+    let fields: HashSet<_> = errors().filter_map(field_of).collect();
     for diagnostic in more.into_vec() {
-        let at = diagnostic.at.as_ref();
-        if at.is_none_or(|at| !reported.contains(&(at.file.to_string(), at.line, at.column))) {
+        let has_same_position = position_of(&diagnostic).is_some_and(|position| positions.contains(&position));
+        let has_same_field = field_of(&diagnostic).is_some_and(|field| fields.contains(&field));
+        let is_repeated = has_same_position || (has_same_field && diagnostic.severity == Severity::Error);
+        if !is_repeated {
             diagnostics.push(diagnostic);
         }
     }
+}
+
+/// Such as `compose.yaml:3:12`.
+fn position_of(diagnostic: &Diagnostic) -> Option<String> {
+    let at = diagnostic.at.as_ref()?;
+    Some(format!("{}:{}:{}", at.file, at.line, at.column))
+}
+
+/// Such as `compose.yaml: services.web.image`.
+fn field_of(diagnostic: &Diagnostic) -> Option<String> {
+    let field = diagnostic.field.as_ref().filter(|field| !field.is_empty())?;
+    Some(format!("{}: {field}", diagnostic.at.as_ref()?.file))
 }

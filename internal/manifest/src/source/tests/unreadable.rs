@@ -39,6 +39,14 @@ fn jaco_yaml_is_still_checked_without_its_variables() {
 }
 
 #[test]
+fn a_value_that_reading_has_refused_is_not_refused_again_for_its_key() {
+    let jaco = ("jaco.yaml", "deployment: d\nenvironment: [a]");
+    reports(&Case::new(&[NEEDS_VARIABLES, jaco]), &["environment: must be the path of a file, not a list"]);
+    let compose = ("compose.yml", "services: {web: {image: a, mem_limit: '${MEMORY:?}', init: maybe}}");
+    reports(&Case::new(&[compose]), &["mem_limit: the variable `MEMORY` is required", "init: must be true or false"]);
+}
+
+#[test]
 fn a_jaco_yaml_that_cannot_be_read_is_the_only_error() {
     let twice = ["the key `deployment` is already there"];
     let of_sandboxes = ("jaco.yaml", "deployment: d\ndeployment: d\nsandboxes: {templates: {base: {image: a}}}");
