@@ -290,6 +290,21 @@ fn a_global_option_is_suggested_only_for_its_misspelling_or_its_beginning() {
 }
 
 #[test]
+fn a_wrong_value_gets_the_possible_ones_and_the_closest() {
+    for (line, expected) in [
+        (
+            "jaco logs shop --source ingres",
+            "--source takes containers, ingress or builds, not \"ingres\"; did you mean ingress?",
+        ),
+        ("jaco apply --build=x", "--build takes node or local, not \"x\""),
+        ("jaco completions tcsh", "<SHELL> takes bash, zsh or fish, not \"tcsh\""),
+    ] {
+        assert_eq!(refused(line), expected);
+    }
+    assert!(refused("jaco logs shop --source").starts_with("a value is required"));
+}
+
+#[test]
 fn json_is_recognised_on_a_broken_line() {
     let json = |line: &str| asks_for_json(&line.split_whitespace().map(OsString::from).collect::<Vec<_>>());
     assert!(json("jaco -o json nonsense") && json("jaco nonsense --format=json") && json("jaco -ojson x"));

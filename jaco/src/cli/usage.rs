@@ -56,6 +56,7 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dy
         ErrorKind::MissingRequiredArgument => {
             error.get(ContextKind::InvalidArg).map(|missing| missing_words(&command, &values(missing), deployment_here))
         }
+        ErrorKind::InvalidValue => unknown_value(error),
         _ => None,
     };
     explained.unwrap_or_else(|| parser_text(&error.render().to_string()))
@@ -112,6 +113,19 @@ fn instead_of_option(command: &str, word: &str, suggestion: Option<String>) -> O
     }
     let meant = options::meant(&definition, word, suggestion).filter(|meant| !HARMFUL.contains(&meant.as_str()))?;
     Some(format!("did you mean {meant}?"))
+}
+
+/// Explains a value that is none of the possible ones. `None` if the value is missing.
+fn unknown_value(error: &clap::Error) -> Option<String> {
+    let word = values(error.get(ContextKind::InvalidValue)?).pop().filter(|word| !word.is_empty())?;
+    let argument = values(error.get(ContextKind::InvalidArg)?).pop()?;
+    // An option comes with its placeholder: `--source <SOURCE>`, or `--build[=<WHERE>]`.
+    let name = if argument.starts_with('-') { argument.split([' ', '[', '=']).next()? } else { argument.as_str() };
+    let mut possible = values(error.get(ContextKind::ValidValue)?);
+    let last = possible.pop()?;
+    let choice = if possible.is_empty() { last } else { format!("{} or {last}", possible.join(", ")) };
+    let tip = suggestion(error, ContextKind::SuggestedValue, &word).map(|meant| format!("; did you mean {meant}?"));
+    Some(format!("{name} takes {choice}, not {word:?}{}", tip.unwrap_or_default()))
 }
 
 /// Explains a word that the command has no argument for. Often it is a service, which must
