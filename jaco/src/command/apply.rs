@@ -15,7 +15,7 @@ use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::builds::{BuildPlace, Builds};
 use crate::files::deployed::Candidates;
-use crate::files::manifest::{Texts, compose_folders, compose_project};
+use crate::files::manifest::{Texts, compose_folders, compose_project, read};
 use crate::files::paths::{MOUNTED_EMPTY, PathChoices, described, missing, survey, to_wire};
 use crate::files::project::Selection;
 use crate::files::upload::upload;
@@ -83,7 +83,7 @@ pub const DIFFERENCES: u8 = 10;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let files = match &arguments.preview {
-        Some(label) => arguments.files.for_preview(label, invocation.environment())?,
+        Some(label) => preview_files(&arguments.files, label, invocation)?,
         None => arguments.files.clone(),
     };
     let candidates = Candidates::of(&files, invocation);
@@ -144,6 +144,19 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         Applied::new(answer, Some(outcome), manifest.remarks)
     })
     .await
+}
+
+/// The files for the preview with this label. Files without a name for the original are refused with their own mistakes.
+fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) -> Result<Selection, Failure> {
+    if let Some(named) = files.for_preview(label, invocation.environment())? {
+        return Ok(named);
+    }
+    let errors = read(&files.as_preview(), invocation.environment()).errors;
+    if errors.is_empty() {
+        let text = "these files name no deployment; `jaco validate` says why, and -p names the original";
+        return Err(UserError::new(ErrorCode::ValidationFailed, text).into());
+    }
+    Err(Failure::Errors(errors))
 }
 
 async fn look_up(

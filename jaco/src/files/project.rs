@@ -10,7 +10,7 @@ use std::path::Path;
 
 use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{COMPOSE_NAMES, Disk, Files, PROJECT_VARIABLE, ProjectRequest};
-use jaco_types::{DeploymentName, ErrorCode, UserError};
+use jaco_types::{DeploymentName, UserError};
 
 use self::kind::{Kind, kind_of};
 pub(super) use self::naming::folders_name;
@@ -101,20 +101,19 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
 }
 
 impl Selection {
-    /// The same files, read for the preview with this label.
+    /// The same files, read for the preview with this label. `None` if no name of the original can be read from them.
     ///
-    /// Errors: those of [`find`]; `validation_failed` for the label, and for files that name no deployment.
-    pub fn for_preview(&self, label: &str, environment: Environment<'_>) -> Result<Selection, UserError> {
+    /// Errors: those of [`find`]; `validation_failed` for the label.
+    pub fn for_preview(&self, label: &str, environment: Environment<'_>) -> Result<Option<Selection>, UserError> {
         // The original's name may come from a variable. Files that are refused as its own may still be right for a preview.
         let mut as_preview = self.as_preview();
         let mut name = find(self, environment)?.request.project_name;
         if name.is_none() {
             name = find(&as_preview, environment)?.request.project_name;
         }
-        let text = "these files name no deployment; `jaco validate` says why, and -p names the original";
-        let original = name.ok_or_else(|| UserError::new(ErrorCode::ValidationFailed, text))?;
+        let Some(original) = name else { return Ok(None) };
         as_preview.project_name = Some(jaco_types::preview_name(&original, label)?);
-        Ok(as_preview)
+        Ok(Some(as_preview))
     }
 }
 

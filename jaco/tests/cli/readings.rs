@@ -211,3 +211,19 @@ fn a_missing_directory_is_mounted_empty_unless_the_deployment_has_it() {
     deployed_as(std::fs::read_to_string(shop.folder.join("compose.yaml")).unwrap());
     assert!(refuses());
 }
+
+#[test]
+fn a_preview_of_broken_files_is_told_what_is_broken() {
+    let good = "services: {web: {image: a}}";
+    let cases: [(&[(&str, &str)], &str); 3] = [
+        (&[("jaco.yaml", "deployment: ["), ("compose.yaml", good)], "not valid YAML"),
+        (&[("jaco.yaml", "routes: []"), ("compose.yaml", good)], "`deployment` is missing"),
+        (&[("compose.yaml", "services: {web: {image: '${TAG:?}'}}")], "is required; set it in `.env.preview`"),
+    ];
+    for (files, expected) in cases {
+        let shop = Shop::with(files);
+        let end = shop.jaco(&["apply", "--preview", "pr-1"], &[]);
+        assert!(end.code == 3 && end.stderr.contains(expected), "{end:?}");
+        assert!(shop.fake.script.applied.lock().unwrap().is_none());
+    }
+}

@@ -100,7 +100,7 @@ impl Selection {
     }
 
     /// The same selection for a preview.
-    pub(super) fn as_preview(&self) -> Selection {
+    pub fn as_preview(&self) -> Selection {
         Selection { is_preview: true, ..self.clone() }
     }
 
