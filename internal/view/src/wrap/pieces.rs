@@ -79,17 +79,32 @@ fn quoted_value(words: &[Piece]) -> Option<usize> {
     (joined(words.get(..count)?).width() <= WIDEST_VALUE).then_some(count)
 }
 
-/// The number of words of a command without backticks with which `words` begins. It ends with its clause or its column.
+/// The number of words of a command without backticks with which `words` begins. `before` is the piece in front of them.
 fn bare_command(before: Option<&Piece>, words: &[Piece]) -> Option<usize> {
-    let first = words.first()?;
-    let in_parentheses = first.text.split_once('(').map(|(_, program)| program);
-    let is_program = PROGRAMS.contains(&in_parentheses.unwrap_or(&first.text));
-    let is_announced = before.is_none_or(|word| word.text.ends_with(':') || BEFORE_COMMAND.contains(&&*word.text));
-    if !is_program || !(is_announced || in_parentheses.is_some() || first.begins_column()) {
+    let (program, others) = words.split_first()?;
+    if !begins_command(before, program) {
         return None;
     }
-    let goes_on = |(word, next): &(&Piece, &Piece)| {
-        !word.text.ends_with([',', ';', ':', '.', ')']) && !next.begins_column() && !next.text.starts_with(['(', '`'])
-    };
-    Some(1 + words.iter().zip(words.iter().skip(1)).take_while(goes_on).count())
+    let arguments = words.iter().zip(others).take_while(|(word, next)| !command_ends_between(word, next));
+    Some(1 + arguments.count())
+}
+
+/// Whether a word is one of the programs, and stands where a command can begin. In "the user jaco" it is only a name.
+fn begins_command(before: Option<&Piece>, word: &Piece) -> bool {
+    if let Some((_, after_parenthesis)) = word.text.split_once('(') {
+        return PROGRAMS.contains(&after_parenthesis);
+    }
+    let begins_line = before.is_none();
+    let is_announced = before.is_some_and(announces_command);
+    PROGRAMS.contains(&word.text.as_str()) && (begins_line || word.begins_column() || is_announced)
+}
+
+fn announces_command(word: &Piece) -> bool {
+    word.text.ends_with(':') || BEFORE_COMMAND.contains(&word.text.as_str())
+}
+
+/// A command ends with its clause or its column, or before a remark in parentheses or a text in backticks.
+fn command_ends_between(word: &Piece, next: &Piece) -> bool {
+    let ends_clause = word.text.ends_with([',', ';', ':', '.', ')']);
+    ends_clause || next.begins_column() || next.text.starts_with(['(', '`'])
 }
