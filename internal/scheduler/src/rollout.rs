@@ -83,6 +83,7 @@
 //! |---|---|
 //! | this one | the next step, from the numbers of replicas in each condition |
 //! | `service/rolling.rs` | begins a rollout, counts its replicas, updates its record, and chooses the batch |
+//! | `service/timed_wait.rs` | how the record tells a `delay` from the watching of answers |
 //! | `changeover.rs` | compares the active revision with the baseline, and says when only an operator may go back |
 //! | `deployment.rs` | turns a failed rollout into an abort, and moves the baseline |
 //! | `intent/rollouts.rs` | the transactions of pause, resume and abort |

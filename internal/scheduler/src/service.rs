@@ -6,6 +6,7 @@ mod places;
 mod rolling;
 mod skipped;
 mod spares;
+mod timed_wait;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,7 @@
 
 use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, TrialState, service_key};
 
+use super::timed_wait::TimedWait;
 use super::*;
 use crate::failure::{self, Failure};
 use crate::rollout::{Decision, Health, next};
@@ -10,15 +11,6 @@ use crate::rollout::{Decision, Health, next};
 const PORTS_TRIED_MS: u64 = 1_500;
 /// With `max_5xx` a rollout stays open this long after its last trial: requests must have met the new containers.
 const ANSWERS_WATCHED_MS: u64 = 10_000;
-/// The reason of a rollout during that time. It is stored, and [`watched_since_ms`] reads it, so it must not be reworded.
-const WATCHING: &str = "it watches the answers of the routes";
-
-/// When a rollout began to watch the answers of the routes; `None` while it does not.
-///
-/// The record has one field for that time and for the beginning of a `delay`. Only its reason tells the two apart.
-fn watched_since_ms(rollout: &Rollout) -> Option<u64> {
-    if rollout.reason == WATCHING { rollout.batch_ended_at_ms } else { None }
-}
 
 /// When a replica gets its new container.
 enum Timing {
@@ -227,8 +219,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             self.plan.wake_at(ports_tried_ms);
             return (Decision::Wait, None);
         }
-        // A time in the future comes from a leader whose clock was ahead.
-        let since_ms = watched_since_ms(rollout).map_or(facts.wall_ms, |since_ms| since_ms.min(facts.wall_ms));
+        let since_ms = match TimedWait::of(rollout) {
+            // A time in the future comes from a leader whose clock was ahead.
+            Some(TimedWait::Answers { since_ms }) => since_ms.min(facts.wall_ms),
+            Some(TimedWait::Delay { .. }) | None => facts.wall_ms,
+        };
         let until_ms = since_ms + ANSWERS_WATCHED_MS;
         if decision == Decision::Complete && watches_answers && facts.wall_ms < until_ms {
             return (Decision::Delay { since_ms, until_ms }, None);
@@ -262,9 +257,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 rollout.batch_ended_at_ms = before.batch_ended_at_ms;
             }
             Decision::Delay { since_ms, until_ms } => {
-                rollout.batch_ended_at_ms = Some(since_ms);
                 let is_after_last_batch = health.outdated == 0;
-                rollout.reason = if is_after_last_batch { WATCHING } else { "it waits for its `delay`" }.to_owned();
+                let wait =
+                    if is_after_last_batch { TimedWait::Answers { since_ms } } else { TimedWait::Delay { since_ms } };
+                wait.write_to(&mut rollout);
                 self.plan.wake_at(until_ms);
             }
             Decision::Hold => {
