@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{is_random_name, label};
 
-use crate::engine::{HostSettings, MountSource, NewContainer, NewMount};
+use crate::engine::{FileSystems, MountSource, NewContainer, NewMount};
 
 /// Mounts the anonymous `volumes` of the previous container, given by their path, in the new one: where its spec has an anonymous volume,
 /// and where its image declares a volume and the spec mounts nothing else. Returns the rest.
@@ -19,7 +19,7 @@ pub(crate) fn take_over<'a>(
     declared: &[String],
     volumes: &'a BTreeMap<String, String>,
 ) -> BTreeMap<&'a String, &'a String> {
-    let HostSettings { mounts, binds, tmpfs, .. } = &mut body.host;
+    let FileSystems { mounts, binds, tmpfs, .. } = &mut body.host.file_systems;
     let bound = binds.iter().flatten().filter_map(|bind| bind.split(':').nth(1));
     let occupied: BTreeSet<&str> = bound.chain(tmpfs.keys().map(String::as_str)).map(plain).collect();
     let mut unmounted = BTreeMap::new();
@@ -65,6 +65,7 @@ fn plain(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::HostSettings;
 
     fn mount(target: &str, source: MountSource) -> NewMount {
         NewMount { source, target: target.to_owned(), read_only: None }
@@ -73,12 +74,13 @@ mod tests {
     #[test]
     fn only_volumes_that_are_anonymous_in_spec_or_image_are_taken_over() {
         let named = mount("/named", MountSource::volume("data".to_owned()));
-        let host = HostSettings {
+        let file_systems = FileSystems {
             mounts: Some(vec![mount("/asked", MountSource::Anonymous), named.clone()]),
             binds: Some(vec!["/srv:/bound:rw".to_owned()]),
             tmpfs: [("/memory".to_owned(), String::new())].into(),
             ..Default::default()
         };
+        let host = HostSettings { file_systems, ..Default::default() };
         let mut body = NewContainer { host, ..Default::default() };
         let places = ["/asked", "/named", "/bound", "/memory", "/declared", "/gone"];
         let before: BTreeMap<String, String> =
@@ -87,7 +89,7 @@ mod tests {
         let unmounted = take_over(&mut body, &declared, &before);
         remember(&mut body, unmounted);
         let taken_over = |target: &str| mount(target, MountSource::TakenOver { name: before[target].clone() });
-        assert_eq!(body.host.mounts.unwrap(), [taken_over("/asked"), named, taken_over("/declared")]);
+        assert_eq!(body.host.file_systems.mounts.unwrap(), [taken_over("/asked"), named, taken_over("/declared")]);
         let left = left_volumes(&body.labels);
         assert_eq!(left.keys().collect::<Vec<_>>(), ["/bound", "/gone", "/memory", "/named"]);
         assert_eq!(left["/gone"], before["/gone"]);

@@ -141,7 +141,7 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     }
     let (first, connect) = endpoints(input);
     let mut host = host::config(input, &mut left_out)?;
-    host.network_mode = Some(network_mode(input, first.as_ref().map(|(name, _)| name.as_str()))?);
+    host.network.mode = Some(network_mode(input, first.as_ref().map(|(name, _)| name.as_str()))?);
     let mut at_creation = BTreeMap::from_iter(first);
     let connect = if input.api >= SEVERAL_NETWORKS {
         at_creation.extend(connect);

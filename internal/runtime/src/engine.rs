@@ -44,7 +44,10 @@ pub(crate) use logs::LOG_MESSAGE_BYTES;
 pub use logs::{EngineLogs, LogOptions, OutputChunk, OutputStream};
 pub use mount::{MountSource, NewMount, Propagation};
 pub use networks::{EngineNetworks, Network, NewNetwork};
-pub use new_container::{CgroupNamespace, Endpoint, HealthCheck, HostSettings, LogSettings, NewContainer};
+pub use new_container::{
+    CgroupNamespace, Endpoint, FileSystems, HealthCheck, HostSettings, LogSettings, Namespaces, NetworkSettings,
+    NewContainer, Privileges,
+};
 pub use volumes::{EngineVolumes, NewVolume, Volume};
 
 /// A version of the engine API, compared by number.

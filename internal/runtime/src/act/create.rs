@@ -53,7 +53,7 @@ impl StepRunner {
         let mut own_files = Vec::from_iter(addressing.resolv_conf.clone());
         for mount in self.files.options.layout.mounts(&target.desired, &service.container) {
             own_files.extend(mount.source.name().map(str::to_owned));
-            body.host.mounts.get_or_insert_default().push(mount);
+            body.host.file_systems.mounts.get_or_insert_default().push(mount);
         }
         body.stdin_once = target.one_off.is_some();
         if !target.volumes.is_empty() {
@@ -67,7 +67,7 @@ impl StepRunner {
             }
         }
         if self.engine.has_selinux().await.map_err(|error| step_error(job, &error))? {
-            container::selinux::label(&mut body.host, &own_files);
+            container::selinux::label(&mut body.host.file_systems, &own_files);
         }
         let id = match self.engine.create_container(&name, platform.as_deref(), body).await {
             Ok(id) => id,

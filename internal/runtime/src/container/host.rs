@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use jaco_types::{ContainerSpec, Logging, Mount, NetworkMode, ServiceName, VolumeName, volume_name};
 
 use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, sibling};
-use crate::engine::{CgroupNamespace, HostSettings, LogSettings, MountSource, NewMount, Propagation};
+use crate::engine::{
+    CgroupNamespace, FileSystems, HostSettings, LogSettings, MountSource, Namespaces, NetworkSettings, NewMount,
+    Privileges, Propagation,
+};
 use crate::network::RESOLV_CONF;
 
 /// Log rotation where the spec sets no logging: 3 files of 10 MB, so that a container cannot fill the disk with its output.
@@ -20,22 +23,53 @@ const OPEN_SYSTEM_PATHS: &str = "systempaths=unconfined";
 
 pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Result<HostSettings, CreateError> {
     let spec = &input.service.container;
+    Ok(HostSettings {
+        file_systems: file_systems(input, left_out)?,
+        network: name_resolution(input),
+        namespaces: namespaces(input)?,
+        privileges: privileges(spec),
+        resources: spec.resources.clone(),
+        ulimits: spec.ulimits.clone().into_iter().collect(),
+        runtime: spec.runtime.clone(),
+        annotations: if input.api >= ANNOTATIONS { spec.annotations.clone() } else { BTreeMap::new() },
+        init: spec.init,
+        log: Some(log(spec.logging.as_ref())),
+        // Only the runtime restarts containers: the engine would also start a replica that has moved to another node.
+        forbids_restart: true,
+        auto_remove: false,
+    })
+}
+
+fn file_systems(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Result<FileSystems, CreateError> {
+    let spec = &input.service.container;
     let (binds, mut mounts) = mounts(input, left_out)?;
     mounts.extend(resolv_conf(input));
-    Ok(HostSettings {
+    Ok(FileSystems {
         mounts: some(mounts),
         binds: some(binds),
         tmpfs: spec.tmpfs.clone(),
         volumes_from: volumes_from(input)?,
         read_only: Some(spec.read_only),
         shm_size: spec.shm_size,
+    })
+}
 
+/// The network settings without the mode, which depends on the container's first network.
+fn name_resolution(input: CreateInput<'_>) -> NetworkSettings {
+    let spec = &input.service.container;
+    NetworkSettings {
+        mode: None,
         // The engine answers at 127.0.0.11 until the container has its rules. It must pass on the names of other nodes.
         dns: input.addressing.resolver.iter().map(ToString::to_string).chain(spec.dns.clone()).collect(),
         dns_search: spec.dns_search.clone(),
         dns_options: spec.dns_options.clone(),
         extra_hosts: spec.extra_hosts.clone(),
+    }
+}
 
+fn namespaces(input: CreateInput<'_>) -> Result<Namespaces, CreateError> {
+    let spec = &input.service.container;
+    Ok(Namespaces {
         ipc_mode: namespace(input, spec.ipc.as_deref())?,
         pid_mode: namespace(input, spec.pid.as_deref())?,
         uts_mode: spec.uts.clone(),
@@ -43,7 +77,11 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
         cgroup_namespace: spec.cgroup.as_deref().map(cgroup_namespace).transpose()?,
         cgroup_parent: spec.cgroup_parent.clone(),
         sysctls: sysctls(spec),
+    })
+}
 
+fn privileges(spec: &ContainerSpec) -> Privileges {
+    Privileges {
         privileged: Some(spec.privileged),
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
@@ -53,18 +91,7 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
         devices: spec.devices.clone(),
         device_cgroup_rules: spec.device_cgroup_rules.clone(),
         device_requests: spec.device_requests.clone(),
-
-        resources: spec.resources.clone(),
-        ulimits: spec.ulimits.clone().into_iter().collect(),
-
-        runtime: spec.runtime.clone(),
-        annotations: if input.api >= ANNOTATIONS { spec.annotations.clone() } else { BTreeMap::new() },
-        init: spec.init,
-        log: Some(log(spec.logging.as_ref())),
-        // Only the runtime restarts containers: the engine would also start a replica that has moved to another node.
-        forbids_restart: true,
-        ..Default::default()
-    })
+    }
 }
 
 fn sysctls(spec: &ContainerSpec) -> BTreeMap<String, String> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use jaco_types::{ContainerSpec, HealthTest, Resources, SandboxTemplate, Ulimit, label};
 
-use crate::engine::{HealthCheck, HostSettings, LogSettings, NewContainer};
+use crate::engine::{FileSystems, HealthCheck, HostSettings, LogSettings, NetworkSettings, NewContainer, Privileges};
 use crate::files::layout::bind;
 
 const HOME: &str = "/home/user";
@@ -76,15 +76,24 @@ fn host_settings(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> Ho
     let log_options = [("max-size", "2m"), ("max-file", "2")].map(|(name, value)| (name.to_owned(), value.to_owned()));
     HostSettings {
         runtime: template.runtime.clone(),
-        network_mode: Some(sandbox.network.clone()),
-        // The engine's own resolver would else ask the node's name servers for a sandbox that may reach nothing.
-        dns: vec![sandbox.resolver.to_string()],
-        read_only: Some(true),
-        tmpfs: sizes.map(tmpfs).collect(),
-        shm_size: Some(SMALL_BYTES),
-        mounts: Some(sandbox.files.iter().map(|(source, target)| bind(source, target, true)).collect()),
-        cap_drop: vec!["ALL".to_owned()],
-        security_opt: vec!["no-new-privileges".to_owned()],
+        network: NetworkSettings {
+            mode: Some(sandbox.network.clone()),
+            // The engine's own resolver would else ask the node's name servers for a sandbox that may reach nothing.
+            dns: vec![sandbox.resolver.to_string()],
+            ..Default::default()
+        },
+        file_systems: FileSystems {
+            read_only: Some(true),
+            tmpfs: sizes.map(tmpfs).collect(),
+            shm_size: Some(SMALL_BYTES),
+            mounts: Some(sandbox.files.iter().map(|(source, target)| bind(source, target, true)).collect()),
+            ..Default::default()
+        },
+        privileges: Privileges {
+            cap_drop: vec!["ALL".to_owned()],
+            security_opt: vec!["no-new-privileges".to_owned()],
+            ..Default::default()
+        },
         init: Some(false),
         resources: Resources {
             nano_cpus: Some(template.nano_cpus),
@@ -120,10 +129,10 @@ mod tests {
             resolver: Ipv4Addr::LOCALHOST,
         };
         let body = body(&sandbox, &["/data/".into(), "/tmp".into()]);
-        let host = body.host;
-        assert_eq!((host.privileged, host.cap_add, host.read_only), (None, Vec::new(), Some(true)));
+        let HostSettings { privileges, file_systems, .. } = body.host;
+        assert_eq!((privileges.privileged, privileges.cap_add, file_systems.read_only), (None, Vec::new(), Some(true)));
         assert_eq!((body.user.unwrap().as_str(), body.labels[label::REPLICA_ID].as_str()), ("70001:70001", ""));
-        let tmpfs = host.tmpfs;
+        let tmpfs = file_systems.tmpfs;
         assert!(tmpfs["/data"].contains("size=16777216") && tmpfs["/tmp"].contains("size=67108864"), "{tmpfs:?}");
     }
 }

@@ -3,11 +3,11 @@
 //! With SELinux a container may read nothing below `/var/lib` or `/run`, so it would lack its resolver, secrets and project files. The
 //! engine labels only what is bound in the short form.
 
-use crate::engine::{HostSettings, MountSource, NewMount};
+use crate::engine::{FileSystems, MountSource, NewMount};
 
 /// Turns the binds of `own` sources into the short form with `z`. That label is shared, as replicas share files. Paths of the host are
 /// left alone: a new label there could lock the host's own programs out.
-pub(crate) fn label(host: &mut HostSettings, own: &[String]) {
+pub(crate) fn label(file_systems: &mut FileSystems, own: &[String]) {
     let short_form = |mount: &NewMount| {
         let NewMount { source: MountSource::Bind { path, .. }, target, read_only } = mount else { return None };
         let access = if *read_only == Some(true) { "ro" } else { "rw" };
@@ -15,11 +15,11 @@ pub(crate) fn label(host: &mut HostSettings, own: &[String]) {
         fits.then(|| format!("{path}:{target}:{access},z"))
     };
     let mut binds = Vec::new();
-    if let Some(mounts) = &mut host.mounts {
+    if let Some(mounts) = &mut file_systems.mounts {
         binds.extend(mounts.iter().filter_map(short_form));
         mounts.retain(|mount| short_form(mount).is_none());
     }
-    host.binds.get_or_insert_default().extend(binds);
+    file_systems.binds.get_or_insert_default().extend(binds);
 }
 
 #[cfg(test)]
@@ -33,10 +33,10 @@ mod tests {
     fn the_nodes_own_files_get_a_label_and_paths_of_the_host_do_not() {
         let of_host = bind(Path::new("/srv"), "/srv", false);
         let mounts = vec![bind(Path::new("/run/jaco/s"), "/run/secrets", true), of_host.clone()];
-        let mut host = HostSettings { mounts: Some(mounts), ..Default::default() };
-        label(&mut host, &["/run/jaco/s".to_owned()]);
+        let mut file_systems = FileSystems { mounts: Some(mounts), ..Default::default() };
+        label(&mut file_systems, &["/run/jaco/s".to_owned()]);
         assert_eq!(
-            (host.binds.unwrap(), host.mounts.unwrap()),
+            (file_systems.binds.unwrap(), file_systems.mounts.unwrap()),
             (vec!["/run/jaco/s:/run/secrets:ro,z".to_owned()], vec![of_host])
         );
     }

@@ -63,7 +63,7 @@ fn several_networks_by_api_version_in_the_order_of_priority() {
     assert_eq!(names(&new), ["jaco_shop_a", "jaco_shop_b", "jaco_shop_c"]);
     assert!(new.connect.is_empty());
     for request in [old, new] {
-        assert_eq!(request.body.host.network_mode.as_deref(), Some("jaco_shop_b"));
+        assert_eq!(request.body.host.network.mode.as_deref(), Some("jaco_shop_b"));
     }
 }
 
@@ -90,7 +90,7 @@ fn fields_of_newer_engines_are_named_or_refused_on_older_ones() {
         });
     });
     assert!(matches!(request(&subpath, OLD), Err(CreateError::EngineTooOld { field: "volumes.subpath", .. })));
-    let mounts = request(&subpath, NEW).unwrap().body.host.mounts.unwrap();
+    let mounts = request(&subpath, NEW).unwrap().body.host.file_systems.mounts.unwrap();
     let part = MountSource::Volume { name: "jaco_shop_data".to_owned(), no_copy: false, subpath: Some("x".to_owned()) };
     assert_eq!(mounts[0].source, part);
 }
@@ -100,7 +100,7 @@ fn a_shared_namespace_needs_the_container_that_it_belongs_to() {
     let follows =
         |name: &str| service(|spec| spec.network_mode = NetworkMode::Service(ServiceName::new(name).unwrap()));
     let host = request(&follows("db"), OLD).unwrap().body.host;
-    assert_eq!(host.network_mode.as_deref(), Some("container:cafe"));
+    assert_eq!(host.network.mode.as_deref(), Some("container:cafe"));
     let missing = request(&follows("cache"), OLD).unwrap_err();
     assert_eq!(missing, CreateError::SiblingMissing { service: ServiceName::new("cache").unwrap() });
 }
@@ -108,7 +108,7 @@ fn a_shared_namespace_needs_the_container_that_it_belongs_to() {
 #[test]
 fn a_container_in_networks_has_one_clock_for_its_timestamps_unless_it_says_otherwise() {
     let timestamps = |change: &dyn Fn(&mut ContainerSpec)| {
-        let sysctls = request(&service(change), OLD).unwrap().body.host.sysctls;
+        let sysctls = request(&service(change), OLD).unwrap().body.host.namespaces.sysctls;
         Vec::from_iter(sysctls.into_values()).join(" ")
     };
     assert_eq!(timestamps(&|_| ()), "2");
@@ -148,11 +148,11 @@ fn thousands_of_exposed_ranges_of_a_stored_spec_are_not_expanded() {
 
 #[test]
 fn full_privileges_reach_the_engine() {
-    let host = |change: fn(&mut ContainerSpec)| request(&service(change), OLD).unwrap().body.host;
-    let plain = host(|_| {});
+    let privileges = |change: fn(&mut ContainerSpec)| request(&service(change), OLD).unwrap().body.host.privileges;
+    let plain = privileges(|_| {});
     assert_eq!((plain.privileged, plain.security_opt, plain.opens_system_paths), (Some(false), Vec::new(), false));
-    assert_eq!(host(|spec| spec.privileged = true).privileged, Some(true));
-    let open = host(|spec| {
+    assert_eq!(privileges(|spec| spec.privileged = true).privileged, Some(true));
+    let open = privileges(|spec| {
         spec.security_opt = ["seccomp=unconfined", "systempaths=unconfined", "label=disable"].map(str::to_owned).into();
     });
     assert_eq!(open.security_opt, ["seccomp=unconfined", "label=disable"]);

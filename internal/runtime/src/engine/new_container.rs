@@ -80,9 +80,38 @@ pub struct Endpoint {
     pub address: Option<Ipv4Addr>,
 }
 
-/// What a container gets of its node: mounts, namespaces, privileges and limits.
+/// What a container gets of its node, and how the engine runs it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostSettings {
+    /// What is mounted in it.
+    pub file_systems: FileSystems,
+    /// Its network, and how it resolves names.
+    pub network: NetworkSettings,
+    /// The namespaces that it shares with the node or another container.
+    pub namespaces: Namespaces,
+    /// What its processes may do on the node.
+    pub privileges: Privileges,
+    /// Its limits. Reserved processors concern only the scheduler, and are not sent.
+    pub resources: Resources,
+    /// Limits of its processes, each with its name, in the order in which they are sent.
+    pub ulimits: Vec<(String, Ulimit)>,
+    /// The runtime that runs it, such as `runsc`; `None`: the engine's default.
+    pub runtime: Option<String>,
+    /// Annotations for that runtime.
+    pub annotations: BTreeMap<String, String>,
+    /// Whether the engine's own init is its process 1; `None`: as the engine is set up.
+    pub init: Option<bool>,
+    /// `None`: the engine's default log.
+    pub log: Option<LogSettings>,
+    /// Whether the request says that the engine must never start it again.
+    pub forbids_restart: bool,
+    /// Whether the engine removes it when it ends.
+    pub auto_remove: bool,
+}
+
+/// The file systems of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FileSystems {
     /// Its mounts.
     pub mounts: Option<Vec<NewMount>>,
     /// Binds in the short form `source:target[:options]`. Only this form makes a missing source, or labels it.
@@ -95,9 +124,13 @@ pub struct HostSettings {
     pub read_only: Option<bool>,
     /// Size of `/dev/shm`, bytes.
     pub shm_size: Option<u64>,
+}
 
+/// The network namespace of a container, and its resolver.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NetworkSettings {
     /// `none`, `host`, `container:<id>`, or the name of its first network.
-    pub network_mode: Option<String>,
+    pub mode: Option<String>,
     /// Name servers.
     pub dns: Vec<String>,
     /// Domains to search.
@@ -106,7 +139,11 @@ pub struct HostSettings {
     pub dns_options: Vec<String>,
     /// Lines of `/etc/hosts`, as `name:address`.
     pub extra_hosts: Vec<String>,
+}
 
+/// The other namespaces of a container, and its place among the control groups.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Namespaces {
     /// Its IPC namespace, such as `private` or `container:<id>`.
     pub ipc_mode: Option<String>,
     /// Its process namespace: `host` or `container:<id>`.
@@ -121,7 +158,11 @@ pub struct HostSettings {
     pub cgroup_parent: Option<String>,
     /// Kernel settings of its namespaces.
     pub sysctls: BTreeMap<String, String>,
+}
 
+/// The capabilities, confinement and devices of a container. The default is the engine's usual confinement.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Privileges {
     /// Whether it has all privileges and devices.
     pub privileged: Option<bool>,
     /// Capabilities beyond the default ones.
@@ -140,24 +181,6 @@ pub struct HostSettings {
     pub device_cgroup_rules: Vec<String>,
     /// Devices that a driver chooses, such as GPUs.
     pub device_requests: Vec<DeviceRequest>,
-
-    /// Its limits. Reserved processors concern only the scheduler, and are not sent.
-    pub resources: Resources,
-    /// Limits of its processes, each with its name, in the order in which they are sent.
-    pub ulimits: Vec<(String, Ulimit)>,
-
-    /// The runtime that runs it, such as `runsc`; `None`: the engine's default.
-    pub runtime: Option<String>,
-    /// Annotations for that runtime.
-    pub annotations: BTreeMap<String, String>,
-    /// Whether the engine's own init is its process 1; `None`: as the engine is set up.
-    pub init: Option<bool>,
-    /// `None`: the engine's default log.
-    pub log: Option<LogSettings>,
-    /// Whether the request says that the engine must never start it again.
-    pub forbids_restart: bool,
-    /// Whether the engine removes it when it ends.
-    pub auto_remove: bool,
 }
 
 /// The control groups that a container sees.

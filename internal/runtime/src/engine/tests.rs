@@ -96,9 +96,10 @@ async fn mount_sources_are_reported(engine: &dyn Engine, image: &str, run: &str)
         mount(MountSource::volume(volume.clone()), "/named"),
         mount(MountSource::Anonymous, "/anonymous"),
     ];
-    let first = make("first", HostSettings { mounts: Some(mounts), ..Default::default() }).await;
-    let taken = HostSettings { volumes_from: vec![format!("{first}:ro")], ..Default::default() };
-    let second = make("second", taken).await;
+    let host = |file_systems| HostSettings { file_systems, ..Default::default() };
+    let first = make("first", host(FileSystems { mounts: Some(mounts), ..Default::default() })).await;
+    let taken = FileSystems { volumes_from: vec![format!("{first}:ro")], ..Default::default() };
+    let second = make("second", host(taken)).await;
     for container in [second, first] {
         let found = engine.inspect(&container).await.unwrap().unwrap();
         assert_eq!(found.sources, BTreeSet::from([volume.clone(), "/tmp".to_owned()]));

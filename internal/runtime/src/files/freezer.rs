@@ -36,9 +36,9 @@ impl Files {
         let socket = bind(&self.options.engine_socket, SOCKET, false);
         let mut body = self.own_container(&["freezer", SOCKET], vec![socket], Vec::new());
         // It must be able to kill a process of the runtime that a pause has caught, or else the engine cannot end that pause.
-        body.host.pid_mode = Some("host".to_owned());
-        body.host.userns_mode = Some("host".to_owned());
-        body.host.security_opt.push("apparmor=unconfined".to_owned());
+        body.host.namespaces.pid_mode = Some("host".to_owned());
+        body.host.namespaces.userns_mode = Some("host".to_owned());
+        body.host.privileges.security_opt.push("apparmor=unconfined".to_owned());
         let container = self.create_from(body).await?;
         let attached = self.engine.attach(&container, false).await?;
         self.engine.start(&container).await?;

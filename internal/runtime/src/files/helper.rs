@@ -16,7 +16,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::Files;
 use super::layout::{Location, bind};
 use crate::engine::{
-    EngineError, ExecInput, HostSettings, LogSettings, MountSource, NewContainer, NewMount, OutputStream,
+    EngineError, ExecInput, FileSystems, HostSettings, LogSettings, MountSource, NetworkSettings, NewContainer,
+    NewMount, OutputStream, Privileges,
 };
 use crate::error::{FileError, HelperError};
 
@@ -91,13 +92,19 @@ impl Files {
         );
         let texts = |texts: &[&str]| texts.iter().map(|&text| text.to_owned()).collect();
         let host = HostSettings {
-            mounts: Some(mounts),
-            binds: Some(binds),
-            network_mode: Some("none".to_owned()),
-            cap_drop: texts(&["ALL"]),
-            cap_add: texts(&CAPABILITIES),
-            security_opt: texts(&["no-new-privileges", "label=disable"]),
-            read_only: Some(true),
+            file_systems: FileSystems {
+                mounts: Some(mounts),
+                binds: Some(binds),
+                read_only: Some(true),
+                ..Default::default()
+            },
+            network: NetworkSettings { mode: Some("none".to_owned()), ..Default::default() },
+            privileges: Privileges {
+                cap_drop: texts(&["ALL"]),
+                cap_add: texts(&CAPABILITIES),
+                security_opt: texts(&["no-new-privileges", "label=disable"]),
+                ..Default::default()
+            },
             resources: Resources { memory: Some(MEMORY_BYTES), ..Default::default() },
             auto_remove: true,
             // Its output is the content of volumes.

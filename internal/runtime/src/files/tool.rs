@@ -44,8 +44,8 @@ impl Files {
         let binds = tool.new_directories.iter().map(|path| format!("{path}:{path}")).collect();
         let mut body = self.own_container(&Vec::from_iter(tool.arguments.iter().map(String::as_str)), mounts, binds);
         body.network_disabled = Some(!tool.has_network);
-        body.host.network_mode = Some(if tool.has_network { "host" } else { "none" }.to_owned());
-        body.host.tmpfs = [("/tmp".to_owned(), String::new())].into();
+        body.host.network.mode = Some(if tool.has_network { "host" } else { "none" }.to_owned());
+        body.host.file_systems.tmpfs = [("/tmp".to_owned(), String::new())].into();
         // Its need for memory grows with the repository, so no limit fits all.
         body.host.resources = Resources {
             memory: None,

@@ -19,7 +19,7 @@ impl Runtime {
         let mut body = sandbox::body(sandbox, &image.volumes);
         if engine.has_selinux().await? {
             let own = Vec::from_iter(sandbox.files.iter().map(|(source, _)| source.display().to_string()));
-            selinux::label(&mut body.host, &own);
+            selinux::label(&mut body.host.file_systems, &own);
         }
         let id = engine.create_container(&sandbox.name, None, body).await?;
         if let Err(error) = engine.start(&id).await {

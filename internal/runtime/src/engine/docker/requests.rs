@@ -14,8 +14,8 @@ use bollard::models::{
 use jaco_types::{DeviceMapping, DeviceRequest, HealthTest, Resources, Ulimit, label};
 
 use crate::engine::{
-    CgroupNamespace, Endpoint, HealthCheck, HostSettings, LogSettings, MountSource, NewContainer, NewMount, NewNetwork,
-    NewVolume, Propagation,
+    CgroupNamespace, Endpoint, FileSystems, HealthCheck, HostSettings, LogSettings, MountSource, Namespaces,
+    NetworkSettings, NewContainer, NewMount, NewNetwork, NewVolume, Privileges, Propagation,
 };
 
 pub(super) fn container(container: NewContainer) -> ContainerCreateBody {
@@ -96,33 +96,10 @@ pub(super) fn endpoint(Endpoint { aliases, address }: Endpoint) -> EndpointSetti
 
 fn host_config(host: HostSettings) -> HostConfig {
     let HostSettings {
-        mounts,
-        binds,
-        tmpfs,
-        volumes_from,
-        read_only,
-        shm_size,
-        network_mode,
-        dns,
-        dns_search,
-        dns_options,
-        extra_hosts,
-        ipc_mode,
-        pid_mode,
-        uts_mode,
-        userns_mode,
-        cgroup_namespace,
-        cgroup_parent,
-        sysctls,
-        privileged,
-        cap_add,
-        cap_drop,
-        group_add,
-        security_opt,
-        opens_system_paths,
-        devices,
-        device_cgroup_rules,
-        device_requests,
+        file_systems,
+        network,
+        namespaces,
+        privileges,
         resources,
         ulimits,
         runtime,
@@ -132,7 +109,26 @@ fn host_config(host: HostSettings) -> HostConfig {
         forbids_restart,
         auto_remove,
     } = host;
+    let config = limits(resources);
+    let config = with_file_systems(config, file_systems);
+    let config = with_network(config, network);
+    let config = with_namespaces(config, namespaces);
+    let config = with_privileges(config, privileges);
     let no_restart = RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: Some(0) };
+    HostConfig {
+        ulimits: list(ulimits.into_iter().map(ulimit).collect()),
+        runtime,
+        annotations: map(annotations),
+        init,
+        log_config: log.map(log_config),
+        restart_policy: forbids_restart.then_some(no_restart),
+        auto_remove: auto_remove.then_some(true),
+        ..config
+    }
+}
+
+fn with_file_systems(config: HostConfig, file_systems: FileSystems) -> HostConfig {
+    let FileSystems { mounts, binds, tmpfs, volumes_from, read_only, shm_size } = file_systems;
     HostConfig {
         mounts: mounts.map(|mounts| mounts.into_iter().map(mount).collect()),
         binds,
@@ -140,11 +136,25 @@ fn host_config(host: HostSettings) -> HostConfig {
         volumes_from: list(volumes_from),
         readonly_rootfs: read_only,
         shm_size: shm_size.map(signed),
-        network_mode,
+        ..config
+    }
+}
+
+fn with_network(config: HostConfig, network: NetworkSettings) -> HostConfig {
+    let NetworkSettings { mode, dns, dns_search, dns_options, extra_hosts } = network;
+    HostConfig {
+        network_mode: mode,
         dns: list(dns),
         dns_search: list(dns_search),
         dns_options: list(dns_options),
         extra_hosts: list(extra_hosts),
+        ..config
+    }
+}
+
+fn with_namespaces(config: HostConfig, namespaces: Namespaces) -> HostConfig {
+    let Namespaces { ipc_mode, pid_mode, uts_mode, userns_mode, cgroup_namespace, cgroup_parent, sysctls } = namespaces;
+    HostConfig {
         ipc_mode,
         pid_mode,
         uts_mode,
@@ -152,6 +162,23 @@ fn host_config(host: HostSettings) -> HostConfig {
         cgroupns_mode: cgroup_namespace.map(cgroup_mode),
         cgroup_parent,
         sysctls: map(sysctls),
+        ..config
+    }
+}
+
+fn with_privileges(config: HostConfig, privileges: Privileges) -> HostConfig {
+    let Privileges {
+        privileged,
+        cap_add,
+        cap_drop,
+        group_add,
+        security_opt,
+        opens_system_paths,
+        devices,
+        device_cgroup_rules,
+        device_requests,
+    } = privileges;
+    HostConfig {
         privileged,
         cap_add: list(cap_add),
         cap_drop: list(cap_drop),
@@ -163,14 +190,7 @@ fn host_config(host: HostSettings) -> HostConfig {
         devices: list(devices.into_iter().map(device).collect()),
         device_cgroup_rules: list(device_cgroup_rules),
         device_requests: list(device_requests.into_iter().map(device_request).collect()),
-        ulimits: list(ulimits.into_iter().map(ulimit).collect()),
-        runtime,
-        annotations: map(annotations),
-        init,
-        log_config: log.map(log_config),
-        restart_policy: forbids_restart.then_some(no_restart),
-        auto_remove: auto_remove.then_some(true),
-        ..limits(resources)
+        ..config
     }
 }
 

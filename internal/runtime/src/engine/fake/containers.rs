@@ -22,11 +22,11 @@ impl State {
             return Err(EngineError::Conflict { message: format!("the name {name:?} is in use") });
         }
         let host = body.host;
-        let volumes_from = host.volumes_from;
+        let volumes_from = host.file_systems.volumes_from;
         let shared = volumes_from.iter().filter_map(|text| self.containers.get(text.split(':').next()?));
         let mut sources: BTreeSet<String> = shared.flat_map(|container| container.sources.clone()).collect();
         let mut anonymous: BTreeMap<String, String> = BTreeMap::new();
-        let mounts = host.mounts.unwrap_or_default();
+        let mounts = host.file_systems.mounts.unwrap_or_default();
         let declared = self.image_volumes.get(&image).into_iter().flatten().cloned();
         let unnamed = mounts.iter().filter(|mount| mount.source == MountSource::Anonymous);
         for target in unnamed.map(|mount| mount.target.clone()).chain(declared) {
@@ -80,7 +80,7 @@ impl State {
             networks: joined.into_iter().map(|(name, endpoint)| (name, endpoint.address.map(IpAddr::V4))).collect(),
             network_namespace: String::new(),
             resolv_conf: None,
-            shares: [host.network_mode, host.pid_mode, host.ipc_mode]
+            shares: [host.network.mode, host.namespaces.pid_mode, host.namespaces.ipc_mode]
                 .into_iter()
                 .flatten()
                 .filter_map(|mode| mode.strip_prefix("container:").map(str::to_owned))

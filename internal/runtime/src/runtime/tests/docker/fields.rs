@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::container::{CreateInput, config};
-use crate::engine::{ApiVersion, EngineNetworks, HostSettings, NewVolume};
+use crate::engine::{ApiVersion, EngineNetworks, HostSettings, Namespaces, NewVolume};
 use crate::testing::full_specs::{everything, sibling, the_rest};
 
 type Row = (&'static str, &'static str, Value);
@@ -134,7 +134,10 @@ async fn every_field_reaches_the_engine() {
     let body = NewContainer {
         image: lab.image.clone(),
         labels: [(jaco_types::label::CLUSTER_ID.to_owned(), lab.cluster.clone())].into(),
-        host: HostSettings { ipc_mode: Some("shareable".to_owned()), ..Default::default() },
+        host: HostSettings {
+            namespaces: Namespaces { ipc_mode: Some("shareable".to_owned()), ..Default::default() },
+            ..Default::default()
+        },
         ..Default::default()
     };
     let other = lab.engine.create_container(&format!("{}-sibling", lab.deployment), None, body).await.unwrap();
