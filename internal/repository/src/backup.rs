@@ -14,9 +14,10 @@ use jaco_types::{BackupResult, BackupSubject, Deployment, DeploymentName, NodeId
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use crate::catalog::Tags;
+use crate::catalog::{Tags, maker_tag};
 use crate::error::BackupError;
 use crate::lockstep::PartCall;
+use crate::ownership::Labels;
 use crate::part::SETTLED_LIMIT;
 use crate::restic::{Command, Label, failure};
 use crate::{Backups, Report, added_bytes, cluster_key, copies, drill, joined, settings};
@@ -74,6 +75,7 @@ pub(crate) async fn back_up(
     backups: &Backups,
     view: &View,
     deployments: &BTreeSet<DeploymentName>,
+    labels: &Labels,
     report: Report<'_>,
 ) -> Result<BTreeMap<BackupSubject, Outcome>, UserError> {
     let settings = settings::settings(view)?;
@@ -88,7 +90,7 @@ pub(crate) async fn back_up(
 
     let tags = Tags { cluster: cluster_key(view), run: format!("{:016x}", rand::random::<u64>()) };
     let is_writable = SetOnce::new();
-    let mut run = Run { backups, view, tags, report, next_part: 0, is_writable: &is_writable };
+    let mut run = Run { backups, view, labels, tags, report, next_part: 0, is_writable: &is_writable };
     let mut outcomes = BTreeMap::new();
     let open = async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| drop(is_writable.set(()))) };
     let save_volumes = async {
@@ -135,6 +137,7 @@ pub(crate) async fn back_up(
 struct Run<'a> {
     backups: &'a Backups,
     view: &'a View,
+    labels: &'a Labels,
     tags: Tags,
     report: Report<'a>,
     next_part: u32,
@@ -202,7 +205,10 @@ impl<'a> Run<'a> {
         let time_ms = self.backups.now_ms().next_multiple_of(1000);
         let revision = self.view.get::<Deployment>(name.as_str()).map_or(0, |deployment| deployment.active_revision);
         let upload = |part: &Part<'_>| {
-            Order::Upload(Upload { tags: self.tags.of_part(part.number, name, revision, &part.volumes), time_ms })
+            let mut tags = self.tags.of_part(part.number, name, revision, &part.volumes);
+            let confirmed = part.copies.iter().filter(|copy| self.labels.confirm(self.view, copy));
+            tags.extend(confirmed.map(|copy| maker_tag(&copy.volume, &copy.deployment)));
+            Order::Upload(Upload { tags, time_ms })
         };
         self.step(&mut parts, outcome, upload).await;
         for Part { number, reached, volumes, .. } in parts {

@@ -52,6 +52,8 @@ pub(crate) struct Catalog {
     pub(crate) backups: Vec<Backup>,
     /// The parts of runs that have failed or not ended, each with its time.
     pub(crate) unconfirmed: Vec<(String, u64)>,
+    /// The makers that tags name, by the snapshot and then by the volume.
+    makers: BTreeMap<String, BTreeMap<String, DeploymentName>>,
 }
 
 /// The result of one run.
@@ -148,6 +150,19 @@ impl Tags {
     }
 }
 
+/// The tag of a part that says which deployment has made one of its volumes, by the label that the backup has seen.
+pub(crate) fn maker_tag(volume: &str, maker: &DeploymentName) -> String {
+    format!("jaco-maker={volume};{maker}")
+}
+
+fn read_makers(part: &Snapshot) -> BTreeMap<String, DeploymentName> {
+    let read = |tag: &str| {
+        let (volume, maker) = tag.split_once(';')?;
+        Some((volume.to_owned(), DeploymentName::new(maker).ok()?))
+    };
+    part.values("maker").filter_map(read).collect()
+}
+
 /// restic splits a tag at commas, and trims it.
 fn escape(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte);
@@ -197,7 +212,13 @@ impl Catalog {
         let mut backups = Vec::from_iter(own().filter_map(|store| read_backup(store, &mut parts)));
         backups.sort_by_key(|backup| std::cmp::Reverse(backup.taken_at_ms));
         let unconfirmed = parts.values().filter_map(|part| Some((part.id.clone(), part.time_ms()?))).collect();
-        Ok(Catalog { backups, unconfirmed })
+        let makers = own().map(|part| (part.id.clone(), read_makers(part))).filter(|(_, makers)| !makers.is_empty());
+        Ok(Catalog { backups, unconfirmed, makers: makers.collect() })
+    }
+
+    /// The deployment that has made a saved volume, if the backup has seen its label.
+    pub(crate) fn maker(&self, snapshot: &str, volume: &str) -> Option<&DeploymentName> {
+        self.makers.get(snapshot)?.get(volume)
     }
 
     /// The backups of a deployment, the newest first.
@@ -294,7 +315,15 @@ mod tests {
             is_whole: true,
             deployments: [(shop, saved)].into(),
         };
-        assert_eq!(read(&[&PART, &STORE], "c1"), Catalog { backups: vec![backup], unconfirmed: Vec::new() });
+        assert_eq!(read(&[&PART, &STORE], "c1"), Catalog { backups: vec![backup], ..Catalog::default() });
+    }
+
+    #[test]
+    fn the_tag_of_a_maker_is_written_and_read_as_it_is_here() {
+        let (tag, blog) = ("jaco-maker=jaco_shop_data;blog", deployment_name("blog"));
+        assert_eq!(maker_tag("jaco_shop_data", &blog), tag);
+        let catalog = read(&[&[&PART[..], &[tag]].concat(), &STORE], "c1");
+        assert_eq!([catalog.maker("s0", "jaco_shop_data"), catalog.maker("s0", "other")], [Some(&blog), None]);
     }
 
     #[test]

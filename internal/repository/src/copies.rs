@@ -2,17 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use jaco_scheduler::intent::{is_awaited_by, is_of_host, needs_copy};
+use jaco_scheduler::intent::{holder, is_awaited_by, is_of_host, needs_copy};
 use jaco_state::View;
 use jaco_types::{
     BackupSettings, DeploymentName, DeploymentSpec, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume,
     ServiceName, ServiceSpec, Tombstone, VolumeCopy,
 };
 
+use crate::catalog::{Catalog, SavedDeployment};
+
 /// The valid copies that hold data of the cluster's own, with those that are left out. That of previews is thrown away.
 pub(crate) fn with_data(view: &View) -> impl Iterator<Item = &VolumeCopy> {
-    let with_data = view.list::<VolumeCopy>().filter(|copy| copy.is_written && !copy.is_older && !copy.is_external);
-    with_data.filter(|copy| view.preview(copy.current_deployment()).is_none())
+    view.list::<VolumeCopy>().filter(move |copy| has_data(view, copy))
+}
+
+/// Whether a copy is one of [`with_data`].
+pub(crate) fn has_data(view: &View, copy: &VolumeCopy) -> bool {
+    copy.is_written && !copy.is_older && !copy.is_external && view.preview(holder(view, copy)).is_none()
 }
 
 /// The copies that backups have, by their deployments. One that was lost with its node counts only while a replica waits for it.
@@ -25,7 +31,7 @@ pub(crate) fn to_save<'v>(
         // The other hosts of a global service have whole data without it.
         let is_left_by_host = copy.awaits_restore && is_of_host(view, copy);
         if !is_lost(view, copy.node) || (is_needed(view, copy) && !is_left_by_host) {
-            found.entry(copy.current_deployment()).or_default().push(copy);
+            found.entry(holder(view, copy)).or_default().push(copy);
         }
     }
     found
@@ -47,7 +53,7 @@ pub(crate) fn host_of(view: &View, node: NodeId) -> String {
 
 /// Whether a service of the active revision mounts it.
 pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(copy.current_deployment()) else { return false };
+    let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
     let is_left_by_run = copy.owner.is_some() && copy.writers.is_empty();
     !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
 }
@@ -57,14 +63,9 @@ pub(crate) fn is_own_in(spec: &DeploymentSpec, volume: &str) -> bool {
     spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume))
 }
 
-/// Whether a spec declares a volume external, and so may use another deployment's.
-pub(crate) fn is_external_in(spec: &DeploymentSpec, volume: &str) -> bool {
-    spec.volumes.iter().any(|(key, own)| own.external && spec.is_volume_of(key, volume))
-}
-
 /// Whether a replica waits while it is missing.
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(copy.current_deployment()) else { return false };
+    let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
     spec.services.iter().any(|(name, service)| match &copy.owner {
         Some(_) if copy.awaits_restore => is_awaited_by(view, spec, name, copy),
         Some(owner) => {
@@ -147,6 +148,60 @@ pub(crate) fn find_saved<'a, T>(
         // Nothing tells which of several is meant.
         (Some(_), Some(_)) | (None, _) => None,
     }
+}
+
+/// The data of a copy in a backup.
+pub(crate) struct Found<'c> {
+    /// The deployment under which the backup has it.
+    pub(crate) deployment: &'c DeploymentName,
+    /// As [`SavedDeployment::revision`].
+    pub(crate) revision: u64,
+    pub(crate) snapshot: &'c String,
+    pub(crate) saved: &'c SavedVolume,
+}
+
+/// Finds the data of a copy in one backup of its holder.
+pub(crate) fn find_in<'c>(
+    view: &View,
+    copy: &VolumeCopy,
+    deployment: &'c DeploymentName,
+    backup: &'c SavedDeployment,
+) -> Option<Found<'c>> {
+    let (snapshot, saved) = find_saved(view, copy, backup.volumes.iter(), |(_, volume)| volume)?;
+    Some(Found { deployment, revision: backup.revision, snapshot, saved })
+}
+
+/// Finds the newest backup of a copy up to a time.
+///
+/// A backup may have the volume of a maker under another of its writers: one that has borrowed it then, or one that the backup has taken
+/// for the maker, as it saw no label.
+pub(crate) fn find_newest<'c>(
+    view: &View,
+    catalog: &'c Catalog,
+    copy: &VolumeCopy,
+    at_ms: Option<u64>,
+) -> Option<Found<'c>> {
+    let holder = holder(view, copy);
+    let host = host_of(view, copy.node);
+    let is_same_copy = |snapshot: &str, saved: &SavedVolume| {
+        let has_other_maker = catalog.maker(snapshot, &saved.volume).is_some_and(|maker| maker != holder);
+        saved.volume == copy.volume && saved.host == host && !has_other_maker
+    };
+    for (deployment, backup) in catalog.backups.iter().flat_map(|backup| &backup.deployments) {
+        let is_writer = copy.writers.iter().any(|writer| writer.deployment == *deployment);
+        let found = if deployment == holder {
+            find_in(view, copy, deployment, backup)
+        } else if is_writer && *holder == copy.deployment {
+            let same = backup.volumes.iter().find(|(snapshot, saved)| is_same_copy(snapshot, saved));
+            same.map(|(snapshot, saved)| Found { deployment, revision: backup.revision, snapshot, saved })
+        } else {
+            None
+        };
+        if found.is_some() && at_ms.is_none_or(|at_ms| backup.taken_at_ms() <= at_ms) {
+            return found;
+        }
+    }
+    None
 }
 
 #[cfg(test)]

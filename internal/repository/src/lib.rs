@@ -16,6 +16,8 @@ mod init;
 mod launch;
 mod lockstep;
 mod lost_cluster;
+mod makers;
+mod ownership;
 mod part;
 mod restic;
 mod restore;
@@ -31,6 +33,7 @@ mod tunnel;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use jaco_controlplane::{Deployments, Sealing};
@@ -64,6 +67,8 @@ pub trait Peers: Send + Sync + 'static {
     ) -> Call<'a, Answers<v1::PartAnswer>>;
     /// Calls [`Backups::lead`] on a node.
     fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>>;
+    /// Calls [`Volumes::list`] on a node, and waits this long for its answer.
+    fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>>;
 }
 
 /// The files of a backup that are no volumes.

@@ -71,12 +71,8 @@ impl LostCluster {
         let mut volumes = Vec::new();
         let awaited = copies_to_await(view, &self.repository.volumes);
         for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy) || awaited.contains(copy)) {
-            let backups =
-                self.catalog.backups.iter().filter_map(|backup| backup.deployments.get(copy.current_deployment()));
-            let mut backups = backups.filter(|saved| at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms));
-            let found =
-                backups.find_map(|saved| copies::find_saved(view, copy, saved.volumes.iter(), |(_, volume)| volume));
-            volumes.push((copy.name(), copies::host_of(view, copy.node), found.map(|(_, volume)| volume)));
+            let found = copies::find_newest(view, &self.catalog, copy, at_ms);
+            volumes.push((copy.name(), copies::host_of(view, copy.node), found.map(|found| found.saved)));
         }
         volumes
     }

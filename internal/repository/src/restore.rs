@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_proto::v1::{self, restore_plan};
-use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes, take_restored};
+use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes, holder, take_restored};
 use jaco_scheduler::{namesake_on, node_name};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{BackupResult, BackupSubject, DeploymentName, NodeId, Requester, SavedVolume, UserError, VolumeCopy};
@@ -21,6 +21,7 @@ use jaco_volumes::Output;
 
 use crate::error::RestoreError;
 use crate::lockstep::PartCall;
+use crate::ownership::Labels;
 use crate::{Backups, Report, copies, done, event, joined, reporter, results, time_text};
 
 /// What a restore will do.
@@ -90,7 +91,16 @@ impl Restore<'_> {
             return Err(RestoreError::PruneRuns.into());
         }
         let catalog = backups.catalog(&view, &backups.access(&view)?).await?;
-        let facts = plan::Facts { view: &view, catalog: &catalog, listed: self.listed, request };
+        let labels = Labels::of(&self.listed.volumes);
+        let with_data = corrected_copies(&view, &labels);
+        let facts = plan::Facts {
+            view: &view,
+            catalog: &catalog,
+            listed: self.listed,
+            labels: &labels,
+            with_data: &with_data,
+            request,
+        };
         let second =
             if request.second.is_empty() { None } else { Some(second::Second::plan(&facts, backups, self.by)?) };
         let in_place = if second.is_some() { Plan::default() } else { facts.plan()? };
@@ -129,7 +139,7 @@ impl Restore<'_> {
     /// Restores one deployment after the other. One that fails does not keep the others from being restored.
     async fn carry_out(&self, view: &View, plan: &Plan, report: Report<'_>) -> Result<v1::BackupEvent, UserError> {
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&Step>> = BTreeMap::new();
-        plan.steps.iter().for_each(|step| by_deployment.entry(step.copy.current_deployment()).or_default().push(step));
+        plan.steps.iter().for_each(|step| by_deployment.entry(holder(view, &step.copy)).or_default().push(step));
         let mut lines = Vec::new();
         let mut errors = Vec::new();
         for (name, steps) in by_deployment {
@@ -268,6 +278,12 @@ impl Restore<'_> {
             .map(drop)
             .map_err(UpdateError::into_user_error)
     }
+}
+
+/// The copies with data, each with the maker that its label names. A dry run must not write, so the records stay until the next backup.
+fn corrected_copies(view: &View, labels: &Labels) -> Vec<VolumeCopy> {
+    let all = view.list::<VolumeCopy>().map(|copy| labels.correction(view, copy).unwrap_or_else(|| copy.clone()));
+    all.filter(|copy| copies::has_data(view, copy)).collect()
 }
 
 fn restored(view: &View, step: &Step) -> String {

@@ -66,10 +66,7 @@ fn kept_parts<'c>(
     }
     // A volume that was left out, or lost with its node, is in no newer backup. Its last one stays as long as its record.
     for copy in copies::with_data(view) {
-        let mut backups = catalog.of(copy.current_deployment());
-        let newest =
-            backups.find_map(|saved| copies::find_saved(view, copy, saved.volumes.iter(), |(_, volume)| volume));
-        kept.extend(newest.map(|(snapshot, _)| snapshot));
+        kept.extend(copies::find_newest(view, catalog, copy, None).map(|found| found.snapshot));
     }
     kept
 }

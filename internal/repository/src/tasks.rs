@@ -9,10 +9,11 @@ use std::time::Duration;
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{self, backup_task_request};
+use jaco_scheduler::intent::holder;
 use jaco_state::{Leadership, Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
     Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, Node, Stored,
-    UserError, VolumeCopy, size_text,
+    UserError, size_text,
 };
 use jaco_volumes::Output;
 use tokio::time::Instant;
@@ -20,10 +21,13 @@ use tokio::time::Instant;
 use crate::backup::{Outcome, back_up};
 use crate::error::TaskError;
 use crate::lockstep::PartCall;
+use crate::ownership::Labels;
 use crate::restic::Command;
 use crate::restic::failure::is_damage;
 use crate::results::{newest_volumes, result_of};
-use crate::{Backups, Report, copies, done, drill, init, joined, reporter, retention, schedule, settings, status};
+use crate::{
+    Backups, Report, copies, done, drill, init, joined, makers, reporter, retention, schedule, settings, status,
+};
 
 /// How often a task looks whether it must end.
 const INTERRUPTION_CHECK: Duration = Duration::from_secs(1);
@@ -31,7 +35,7 @@ const INTERRUPTION_CHECK: Duration = Duration::from_secs(1);
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
 enum Task {
-    Backup(BTreeSet<DeploymentName>),
+    Backup { deployments: BTreeSet<DeploymentName>, labels: Labels },
     Drill(Option<RecoveryKey>),
     Prune,
 }
@@ -39,8 +43,8 @@ enum Task {
 impl Task {
     fn subjects(&self) -> Vec<BackupSubject> {
         match self {
-            Task::Backup(names) => {
-                names.iter().cloned().map(BackupSubject::Volumes).chain([BackupSubject::Store]).collect()
+            Task::Backup { deployments, .. } => {
+                deployments.iter().cloned().map(BackupSubject::Volumes).chain([BackupSubject::Store]).collect()
             }
             Task::Drill(_) => vec![BackupSubject::Drill],
             Task::Prune => vec![BackupSubject::Prune],
@@ -53,10 +57,12 @@ pub(crate) async fn run_for_operator(
     request: v1::BackupTaskRequest,
     output: &Output<v1::BackupEvent>,
 ) -> Result<v1::BackupEvent, UserError> {
+    let is_backup = matches!(request.task, Some(backup_task_request::Task::Backup(_)));
+    // The makers decide which deployments have data.
+    let labels = if is_backup { makers::correct(backups).await? } else { Labels::default() };
     let view = backups.current_view().await?;
-    let task = wanted_task(&view, request.task)?;
+    let task = wanted_task(&view, request.task, labels)?;
     let _turn = backups.0.turn.try_lock().map_err(|_| TaskError::AnotherRuns)?;
-    let is_backup = matches!(task, Task::Backup(_));
     let cancelled = async {
         drop(output.while_wanted(std::future::pending::<Result<(), _>>()).await);
         UserError::from(TaskError::Cancelled)
@@ -69,7 +75,7 @@ pub(crate) async fn run_for_operator(
     Ok(done(lines, status.map(|status| status.warnings).unwrap_or_default()))
 }
 
-fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>) -> Result<Task, UserError> {
+fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>, labels: Labels) -> Result<Task, UserError> {
     use backup_task_request::Task as Wanted;
     let settings = settings::settings(view)?;
     match wanted {
@@ -83,7 +89,8 @@ fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>) -> Result
                 |name: &DeploymentName| settings.deployments.get(name).is_some_and(|own| own.is_off == Some(true));
             let is_wanted =
                 |name: &&DeploymentName| if named.is_empty() { !is_off(name) } else { named.contains(*name) };
-            Ok(Task::Backup(copies::to_save(view, settings).into_keys().filter(is_wanted).cloned().collect()))
+            let deployments = copies::to_save(view, settings).into_keys().filter(is_wanted).cloned().collect();
+            Ok(Task::Backup { deployments, labels })
         }
         Some(Wanted::Prune(_)) => Ok(Task::Prune),
         None => Err(TaskError::Unknown.into()),
@@ -103,20 +110,27 @@ pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
     let Ok(_turn) = backups.0.turn.try_lock() else { return Ok(()) };
     backups.current_view().await?;
     record(backups, term, Actor::System, end_cut_off).await?;
-    let view = backups.parts().store.view();
-    let due = schedule::due(&view, settings::settings(&view)?, backups.now_ms());
+    let is_backup = matches!(due_subjects(backups)?.first(), Some(BackupSubject::Store | BackupSubject::Volumes(_)));
+    // The makers decide which deployments have data, and so which are due.
+    let labels = if is_backup { makers::correct(backups).await? } else { Labels::default() };
+    let due = due_subjects(backups)?;
     let task = match due.first() {
         None => return Ok(()),
         Some(BackupSubject::Drill) => Task::Drill(None),
         Some(BackupSubject::Prune) => Task::Prune,
         Some(BackupSubject::Store | BackupSubject::Volumes(_)) => {
-            Task::Backup(due.iter().filter_map(BackupSubject::deployment).cloned().collect())
+            Task::Backup { deployments: due.iter().filter_map(BackupSubject::deployment).cloned().collect(), labels }
         }
     };
     if let Err(error) = run(backups, task, Actor::System, std::future::pending(), &|_, _, _| {}).await {
         tracing::warn!(%error, "a scheduled task on the repository of backups has failed");
     }
     Ok(())
+}
+
+fn due_subjects(backups: &Backups) -> Result<Vec<BackupSubject>, UserError> {
+    let view = backups.parts().store.view();
+    Ok(schedule::due(&view, settings::settings(&view)?, backups.now_ms()))
 }
 
 /// The caller has the turn, so a task that is recorded as running has ended with another leader or daemon.
@@ -204,8 +218,8 @@ async fn work(
     report: Report<'_>,
 ) -> Result<(BTreeMap<BackupSubject, Outcome>, Vec<String>), UserError> {
     match task {
-        Task::Backup(deployments) => {
-            let outcomes = back_up(backups, view, &deployments, report).await?;
+        Task::Backup { deployments, labels } => {
+            let outcomes = back_up(backups, view, &deployments, &labels, report).await?;
             let lines = outcomes.iter().map(|(subject, outcome)| summary(subject, outcome)).collect();
             Ok((outcomes, lines))
         }
@@ -298,7 +312,7 @@ fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSub
         let names = Vec::from_iter(outcomes.keys().filter_map(BackupSubject::deployment).map(DeploymentName::as_str));
         transaction.audit("backup_taken", [("deployments", names.join(","))]);
     }
-    let with_data = BTreeSet::from_iter(copies::with_data(view).map(VolumeCopy::current_deployment));
+    let with_data = BTreeSet::from_iter(copies::with_data(view).map(|copy| holder(view, copy)));
     let is_spent = |result: &&BackupResult| {
         !outcomes.contains_key(&result.subject)
             && result.subject.deployment().is_some_and(|name| !with_data.contains(name))

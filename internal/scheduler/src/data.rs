@@ -7,6 +7,7 @@
 pub(crate) mod awaited;
 mod binding;
 mod data_mounts;
+pub(crate) mod holder;
 mod homes;
 mod missing;
 mod unassigned;

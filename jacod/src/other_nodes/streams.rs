@@ -1,8 +1,10 @@
 //! Lets backups and volumes open their streams to other nodes. The type of the messages chooses the call.
 
+use std::time::Duration;
+
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use jaco_api::open;
+use jaco_api::{ask, open};
 use jaco_proto::v1;
 use jaco_types::Node;
 use jaco_volumes::{Answers, Call};
@@ -30,6 +32,10 @@ impl jaco_repository::Peers for OtherDaemons {
 
     fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>> {
         Box::pin(open(self, node, stream::iter([request]).boxed()))
+    }
+
+    fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>> {
+        Box::pin(async move { ask(self, node, v1::ListRequest {}, deadline).await.map(|listed| listed.volumes) })
     }
 }
 

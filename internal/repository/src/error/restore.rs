@@ -15,13 +15,18 @@ pub(crate) enum RestoreError {
     CopyLeft { name: String, host: String },
     #[error("{name} has driver_opts, so its nodes may share it; stop its services, and restore it alone with --node")]
     SharedByNodes { name: String },
-    #[error("on {host} the volume of {name} belongs to deployment {owner}, so it stays as it is; rename one of them")]
-    OfOtherDeployment { name: String, host: String, owner: String },
+    #[error("on {host} the volume of {name} belongs to deployment {maker}, so it stays as it is; {advice}")]
+    OfOtherDeployment { name: String, host: String, maker: DeploymentName, advice: String },
     #[error(
-        "backups have {name} of {host} under deployment {other}, which has a volume of the same name, so it is left \
-         out; {advice}"
+        "backups have {name} of {host} under deployment {other}, so it is left out; restore it with \
+         `jaco backup restore {name}`"
     )]
-    SavedUnderOther { name: String, host: String, other: DeploymentName, advice: String },
+    SavedUnderOther { name: String, host: String, other: DeploymentName },
+    #[error(
+        "{deployment} and {rival} both claim the volume {volume} of {host}, and neither that node nor the backup tells \
+         whose it is; take its files out with plain restic, and give them to `jaco volume restore`"
+    )]
+    UnknownMaker { deployment: DeploymentName, rival: DeploymentName, volume: String, host: String },
     #[error(
         "{host} has not listed its volumes ({reason}), so it is not known whose data {name} has there, and nothing \
          was restored; run the command again once {host} answers or is down"
@@ -66,6 +71,7 @@ impl From<RestoreError> for UserError {
             | RestoreError::SharedByNodes { .. }
             | RestoreError::OfOtherDeployment { .. }
             | RestoreError::SavedUnderOther { .. }
+            | RestoreError::UnknownMaker { .. }
             | RestoreError::NodeIsUp { .. } => coded(ErrorCode::Conflict),
             RestoreError::NodeIsSilent { host, .. } => coded(ErrorCode::Unreachable).with("host", host),
             RestoreError::NoData { .. } => coded(ErrorCode::VolumeNotFound),

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use jaco_scheduler::intent::{find_node, has_heir, heir_on, is_of_host, new_homes};
+use jaco_scheduler::intent::{find_node, has_heir, heir_on, holder, is_of_host, new_homes};
 use jaco_scheduler::node_name;
 use jaco_types::{Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
 
@@ -56,7 +56,7 @@ impl Facts<'_> {
 
     /// Whether it is a global service's data of one host, and each node has or gets that of another. No replica waits for it then.
     pub(super) fn is_one_host_too_many(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
-        let Some(spec) = self.view.active_spec(copy.current_deployment()) else { return false };
+        let Some(spec) = self.view.active_spec(holder(self.view, copy)) else { return false };
         let nodes = new_homes(self.view, spec, &copy.volume).nodes;
         copy.awaits_restore
             && is_of_host(self.view, copy)
@@ -67,7 +67,7 @@ impl Facts<'_> {
     /// The node for a lost copy, or what to do for one.
     pub(super) fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
         let view = self.view;
-        let Some(spec) = view.active_spec(copy.current_deployment()) else {
+        let Some(spec) = view.active_spec(holder(view, copy)) else {
             return Ok(Err("apply its deployment".to_owned()));
         };
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {

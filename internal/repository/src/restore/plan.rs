@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::find_node;
+use jaco_scheduler::intent::{find_node, holder};
 use jaco_scheduler::node_name;
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentName, Hostname, NodeId, SavedVolume, UserError, VolumeCopy};
+use jaco_types::{Deployment, DeploymentName, Hostname, Node, NodeId, SavedVolume, UserError, VolumeCopy};
 
 use super::{Plan, Step};
 use crate::catalog::{Catalog, SavedDeployment};
+use crate::copies::Found;
 use crate::error::RestoreError;
+use crate::ownership::{Claimant, Labels, Ownership, is_named_in};
 use crate::{copies, settings, time_text};
 
 /// All that a plan is made from.
@@ -18,6 +20,10 @@ pub(super) struct Facts<'a> {
     pub(super) view: &'a View,
     pub(super) catalog: &'a Catalog,
     pub(super) listed: &'a v1::ListVolumesResponse,
+    /// Those of `listed`.
+    pub(super) labels: &'a Labels,
+    /// The copies with data, as these labels correct their records.
+    pub(super) with_data: &'a [VolumeCopy],
     pub(super) request: &'a v1::RestoreBackupRequest,
 }
 
@@ -29,24 +35,24 @@ impl<'a> Facts<'a> {
         // Host by host, and no other copy takes the node that has the name of a lost one.
         wanted.sort_by_cached_key(|copy| (self.namesake(copy).is_none(), copies::host_of(self.view, copy.node)));
         for copy in wanted {
-            by_deployment.entry(copy.current_deployment()).or_default().push(copy);
+            by_deployment.entry(holder(self.view, copy)).or_default().push(copy);
         }
         let is_deployment = !self.request.name.is_empty() && !self.request.name.contains('/');
         for (name, wanted) in by_deployment {
             // A deployment goes back to one moment. A single volume, or a lost one, takes the newest backup that has it.
-            let backups = if is_deployment { vec![self.whole_backup(name, &mut plan)?] } else { self.backups_of(name) };
+            let whole = if is_deployment { Some(self.whole_backup(name, &mut plan)?) } else { None };
             let mut revisions = BTreeSet::new();
             for copy in wanted {
-                let in_backup = |saved: &&'a SavedDeployment| {
-                    Some((
-                        saved.revision,
-                        copies::find_saved(self.view, copy, saved.volumes.iter(), |(_, volume)| volume)?,
-                    ))
+                let found = match whole {
+                    Some(backup) => copies::find_in(self.view, copy, name, backup),
+                    None => self.newest_backup(copy),
                 };
-                match backups.iter().find_map(in_backup) {
-                    Some((revision, (snapshot, saved))) => {
-                        revisions.insert(revision);
-                        self.add_step(&mut plan, copy, snapshot, saved)?;
+                match found {
+                    Some(found) => {
+                        if found.deployment == name {
+                            revisions.insert(found.revision);
+                        }
+                        self.add_step(&mut plan, copy, &found)?;
                     }
                     None if is_deployment && !self.is_missing(copy) => {
                         plan.notes.push(format!("{} is not in that backup, and stays as it is.", copy.name()));
@@ -54,7 +60,7 @@ impl<'a> Facts<'a> {
                     None => plan.unmet.push(self.no_backup_of(copy)),
                 }
             }
-            let own = Vec::from_iter(plan.steps.iter().filter(|step| step.copy.current_deployment() == name));
+            let own = Vec::from_iter(plan.steps.iter().filter(|step| holder(self.view, &step.copy) == name));
             self.check_shares(name, &own)?;
             if own.windows(2).any(|pair| pair[0].saved.saved_at_ms != pair[1].saved.saved_at_ms) {
                 plan.notes.push(format!(
@@ -86,7 +92,7 @@ impl<'a> Facts<'a> {
     }
 
     fn is_member(&self, node: NodeId) -> bool {
-        self.view.version::<jaco_types::Node>(&node.to_string()).is_some()
+        self.view.version::<Node>(&node.to_string()).is_some()
     }
 
     /// Whether a node has answered that it has content in a volume.
@@ -95,75 +101,94 @@ impl<'a> Facts<'a> {
         self.listed.volumes.iter().any(|found| found.engine_name == volume && found.host == host)
     }
 
-    /// The deployment that has made a volume on a host, as that reports it.
-    pub(super) fn label_on(&self, volume: &str, host: &str) -> Option<DeploymentName> {
-        let found = self.listed.volumes.iter().find(|found| found.engine_name == volume && found.host == host)?;
-        DeploymentName::new(&found.deployment).ok()
+    /// Whose data a backup has in a volume. A backup with a tag for the maker was saved by the label, and is found only for the holder.
+    pub(super) fn ownership_of_saved(
+        &self,
+        claimant: &Claimant<'_>,
+        snapshot: &str,
+        saved: &SavedVolume,
+        records: &[&VolumeCopy],
+    ) -> Ownership {
+        if self.catalog.maker(snapshot, &saved.volume).is_some() {
+            return Ownership::Ours;
+        }
+        claimant.ownership(&saved.volume, self.labels.maker(&saved.volume, &saved.host), records)
     }
 
-    /// The deployment whose data a restore of this copy would overwrite on a node, if the restore is not for that one.
+    /// The reason for which a deployment does not get the data that a copy has on a host; `None` if that is its own.
     ///
-    /// Placeholders can give two deployments one name. The record then has writers of both, and only the label tells whose it is.
-    fn other_owner(&self, copy: &VolumeCopy, node: NodeId) -> Option<String> {
-        let owner = self.label_on(&copy.volume, &node_name(self.view, node))?;
-        let meant = copy.current_deployment();
-        let is_named_as_owners = owner == copy.deployment && self.request.name == copy.name();
-        let is_taken_over = match self.view.active_spec(meant) {
-            Some(spec) => copies::is_external_in(spec, &copy.volume),
-            // No spec tells any more, so only a deployment that still exists is protected.
-            None => self.view.active_spec(&owner).is_none(),
+    /// Errors: `unreachable` if the host may still tell whose it is.
+    fn refusal(
+        &self,
+        claimant: &Claimant<'_>,
+        ownership: Ownership,
+        copy: &VolumeCopy,
+        host: &str,
+    ) -> Result<Option<UserError>, RestoreError> {
+        let name = format!("{}/{}", claimant.name, copy.source);
+        let host = host.to_owned();
+        let refusal = match ownership {
+            Ownership::Ours => return Ok(None),
+            Ownership::Anothers { maker } => {
+                let advice = match claimant.spec {
+                    Some(_) => format!("rename the volume of {}", claimant.name),
+                    None => format!("`jaco backup restore {maker}/{}` restores it for {maker}", copy.source),
+                };
+                RestoreError::OfOtherDeployment { name, host, maker, advice }
+            }
+            Ownership::Unknown { rival } => {
+                self.check_has_answered(&name, &host)?;
+                let deployment = claimant.name.clone();
+                RestoreError::UnknownMaker { deployment, rival, volume: copy.volume.clone(), host }
+            }
         };
-        if owner == *meant || is_named_as_owners || is_taken_over {
-            return None;
-        }
-        Some(owner.to_string())
+        Ok(Some(refusal.into()))
     }
 
-    /// The error for a copy that may have a deployment's data, although backups have it under another: that of its first writer.
-    fn saved_under_other(&self, copy: &VolumeCopy, deployment: &DeploymentName) -> Option<UserError> {
+    /// Says why the restore of a deployment leaves out a copy that another holds, if the deployment has that volume too.
+    fn leave_out(&self, plan: &mut Plan, claimant: &Claimant<'_>, copy: &VolumeCopy) -> Result<(), RestoreError> {
         let view = self.view;
-        let other = copy.current_deployment();
-        if other == deployment {
-            return None;
+        let still_has_it = claimant.spec.is_none_or(|spec| copies::is_own_in(spec, &copy.volume));
+        if !is_named_in(copy, claimant.name) || !still_has_it {
+            return Ok(());
         }
-        let host = copies::host_of(view, copy.node);
-        let may_have_made_it = match self.label_on(&copy.volume, &host) {
-            Some(owner) => owner == *deployment,
-            None => copy.writers.iter().any(|writer| writer.deployment == *deployment),
-        };
-        let still_has_it = view.active_spec(deployment).is_none_or(|spec| copies::is_own_in(spec, &copy.volume));
-        let is_taken_over = view.active_spec(other).is_some_and(|spec| copies::is_external_in(spec, &copy.volume));
-        if !may_have_made_it || !still_has_it || is_taken_over {
-            return None;
+        let by_label = self.labels.maker(&copy.volume, &node_name(view, copy.node));
+        let maker = by_label.or_else(|| self.catalog.maker(self.newest_backup(copy)?.snapshot, &copy.volume));
+        let ownership = claimant.ownership(&copy.volume, maker, &[copy]);
+        if let Some(refusal) = self.refusal(claimant, ownership, copy, &copies::host_of(view, copy.node))? {
+            plan.unmet.push(refusal);
+        } else if claimant.spec.is_some() {
+            let other = holder(view, copy);
+            let name = copy.name();
+            plan.notes.push(format!(
+                "{name} is left out: {other} uses it too, and backups have it under {other}. \
+                 `jaco backup restore {name}` restores it."
+            ));
         }
-        let name = copy.name();
-        let advice = if copy.deployment == *deployment {
-            format!("restore it with `jaco backup restore {name}`, and rename the volume of {other}")
-        } else {
-            format!("rename the volume of {other}")
-        };
-        Some(RestoreError::SavedUnderOther { name, host, other: other.clone(), advice }.into())
+        Ok(())
     }
 
-    /// The note on a deployment's own volume that backups have under another deployment, which declares it external.
-    fn shared_with_other(&self, copy: &VolumeCopy, deployment: &DeploymentName) -> Option<String> {
-        let other = copy.current_deployment();
-        let is_own = self.view.active_spec(deployment).is_some_and(|spec| copies::is_own_in(spec, &copy.volume));
-        let is_shared = self.view.active_spec(other).is_some_and(|spec| copies::is_external_in(spec, &copy.volume));
-        if other == deployment || !is_own || !is_shared {
+    /// The error for a copy that the whole backup of its holder lacks, because backups have it under another deployment.
+    fn saved_under_other(&self, copy: &'a VolumeCopy) -> Option<UserError> {
+        let holder = holder(self.view, copy);
+        let other = self.newest_backup(copy)?.deployment;
+        let whole = self.backups_of(holder).into_iter().find(|saved| saved.is_whole);
+        if other == holder || whole.is_some_and(|whole| copies::find_in(self.view, copy, holder, whole).is_some()) {
             return None;
         }
-        let name = copy.name();
-        Some(format!(
-            "{name} is left out: {other} uses it too, and backups have it under {other}. `jaco backup restore {name}` restores it."
-        ))
+        let host = copies::host_of(self.view, copy.node);
+        Some(RestoreError::SavedUnderOther { name: copy.name(), host, other: other.clone() }.into())
     }
 
     /// Without a node's list its labels are not known. The whole restore waits, so that a deployment's volumes stay of one moment.
-    fn check_has_answered(&self, copy: &VolumeCopy, node: NodeId) -> Result<(), RestoreError> {
-        let host = node_name(self.view, node);
-        let Some(reason) = self.listed.unanswered.get(&host).cloned() else { return Ok(()) };
-        Err(RestoreError::NodeIsSilent { name: copy.name(), host, reason })
+    /// `name` is that of the volume.
+    pub(super) fn check_has_answered(&self, name: &str, host: &str) -> Result<(), RestoreError> {
+        let Some(reason) = self.listed.unanswered.get(host) else { return Ok(()) };
+        let is_up = |node: &Node| node.hostname.as_str() == host && !copies::is_lost(self.view, node.id);
+        if !self.view.list::<Node>().any(is_up) {
+            return Ok(());
+        }
+        Err(RestoreError::NodeIsSilent { name: name.to_owned(), host: host.to_owned(), reason: reason.clone() })
     }
 
     /// A node that is only silent may still have its copy.
@@ -177,7 +202,7 @@ impl<'a> Facts<'a> {
         let v1::RestoreBackupRequest { name, node, .. } = self.request;
         let is_on_node =
             |copy: &&VolumeCopy| node.is_empty() || copies::host_of(view, copy.node).eq_ignore_ascii_case(node);
-        let all = copies::with_data(view).filter(is_on_node);
+        let all = self.with_data.iter().filter(is_on_node);
         let named = if name.is_empty() {
             self.check_node_is_lost()?;
             // What no service uses is only named, and only if it has gone with its node. Runs may have left hundreds without a name.
@@ -189,13 +214,7 @@ impl<'a> Facts<'a> {
             Vec::from_iter(all.filter(|copy| copy.name() == *name))
         } else {
             let deployment = settings::known_deployment(view, settings::settings(view)?, name)?;
-            let is_deleted = view.active_spec(&deployment).is_none();
-            let on_node = copies::with_data(view).filter(is_on_node);
-            plan.unmet.extend(on_node.filter_map(|copy| self.saved_under_other(copy, &deployment)));
-            let on_node = copies::with_data(view).filter(is_on_node);
-            plan.notes.extend(on_node.filter_map(|copy| self.shared_with_other(copy, &deployment)));
-            let of_deployment = all.filter(|copy| *copy.current_deployment() == deployment);
-            Vec::from_iter(of_deployment.filter(|copy| is_deleted || copies::is_used(view, copy)))
+            self.of_deployment(plan, &deployment, all)?
         };
         if named.is_empty() && !name.is_empty() && plan.unmet.is_empty() {
             return Err(RestoreError::NoData { name: name.clone(), node: node.clone() }.into());
@@ -222,6 +241,29 @@ impl<'a> Facts<'a> {
         Ok(wanted)
     }
 
+    /// Chooses the copies that the restore of a deployment takes, and says why it leaves out others that it has.
+    fn of_deployment(
+        &self,
+        plan: &mut Plan,
+        deployment: &DeploymentName,
+        all: impl Iterator<Item = &'a VolumeCopy>,
+    ) -> Result<Vec<&'a VolumeCopy>, RestoreError> {
+        let claimant = Claimant::new(self.view, deployment);
+        let is_deleted = claimant.spec.is_none();
+        let mut taken = Vec::new();
+        for copy in all {
+            if holder(self.view, copy) != deployment {
+                self.leave_out(plan, &claimant, copy)?;
+            } else if is_deleted || copies::is_used(self.view, copy) {
+                match self.saved_under_other(copy) {
+                    Some(error) => plan.unmet.push(error),
+                    None => taken.push(copy),
+                }
+            }
+        }
+        Ok(taken)
+    }
+
     /// `--node` alone says that a server is dead. That must be the cluster's view too, or else the volumes are there.
     fn check_node_is_lost(&self) -> Result<(), UserError> {
         let view = self.view;
@@ -246,6 +288,11 @@ impl<'a> Facts<'a> {
             .of(name)
             .filter(|saved| self.request.at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms))
             .collect()
+    }
+
+    /// Up to the chosen time.
+    fn newest_backup(&self, copy: &VolumeCopy) -> Option<Found<'a>> {
+        copies::find_newest(self.view, self.catalog, copy, self.request.at_ms)
     }
 
     pub(super) fn whole_backup(
@@ -287,20 +334,21 @@ impl<'a> Facts<'a> {
         })
     }
 
-    fn add_step(
-        &self,
-        plan: &mut Plan,
-        copy: &VolumeCopy,
-        snapshot: &str,
-        saved: &SavedVolume,
-    ) -> Result<(), UserError> {
+    fn add_step(&self, plan: &mut Plan, copy: &VolumeCopy, found: &Found<'_>) -> Result<(), UserError> {
+        let claimant = Claimant::new(self.view, holder(self.view, copy));
+        let of_saved = self.ownership_of_saved(&claimant, found.snapshot, found.saved, &[copy]);
+        if let Some(refusal) = self.refusal(&claimant, of_saved, copy, &found.saved.host)? {
+            plan.unmet.push(refusal);
+            return Ok(());
+        }
         let placed = if copies::is_lost(self.view, copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
         match placed {
             Ok(node) => {
-                self.check_has_answered(copy, node)?;
-                if let Some(owner) = self.other_owner(copy, node) {
-                    let host = copies::host_of(self.view, node);
-                    plan.unmet.push(RestoreError::OfOtherDeployment { name: copy.name(), host, owner }.into());
+                let host = copies::host_of(self.view, node);
+                self.check_has_answered(&copy.name(), &host)?;
+                let of_present = claimant.ownership(&copy.volume, self.labels.maker(&copy.volume, &host), &[]);
+                if let Some(refusal) = self.refusal(&claimant, of_present, copy, &host)? {
+                    plan.unmet.push(refusal);
                     return Ok(());
                 }
                 if node != copy.node
@@ -317,8 +365,8 @@ impl<'a> Facts<'a> {
                 plan.steps.push(Step {
                     copy: copy.clone(),
                     node,
-                    snapshot: snapshot.to_owned(),
-                    saved: saved.clone(),
+                    snapshot: found.snapshot.clone(),
+                    saved: found.saved.clone(),
                     replaces_content,
                 });
             }

@@ -13,7 +13,8 @@ use jaco_types::{
 
 use super::plan::Facts;
 use super::{Plan, Step};
-use crate::error::SecondError;
+use crate::error::{RestoreError, SecondError};
+use crate::ownership::{Claimant, Ownership, is_named_in};
 use crate::{Backups, copies, settings};
 
 pub(super) struct Second {
@@ -40,15 +41,8 @@ impl Second {
         let spec = beside(&revision.spec, &name)?;
 
         for (snapshot, volume) in &saved.volumes {
-            // Placeholders can give two deployments one name, and the backup may then have the other's data.
-            if let Some(owner) = facts.label_on(&volume.volume, &volume.host)
-                && owner != first
-                && copies::is_own_in(&revision.spec, &volume.volume)
-            {
-                plan.notes.push(format!(
-                    "On {} the volume {} belongs to deployment {owner}, so its backup is left out.",
-                    volume.host, volume.volume
-                ));
+            if let Some(note) = foreign_data(facts, &revision.spec, snapshot, volume)? {
+                plan.notes.push(note);
                 continue;
             }
             let Some(copy) = copy_for(facts, &plan, (&revision.spec, &spec), volume)? else { continue };
@@ -105,6 +99,37 @@ impl Second {
         };
         update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
         backups.parts().deployments.apply(self.command.clone()).await.map(drop)
+    }
+}
+
+/// The note on a saved volume that has another deployment's data; `None` if it has that of the first deployment.
+///
+/// Errors: `unreachable` if only a silent node knows whose it is, and `conflict` if nothing tells.
+fn foreign_data(
+    facts: &Facts<'_>,
+    first: &DeploymentSpec,
+    snapshot: &str,
+    saved: &SavedVolume,
+) -> Result<Option<String>, RestoreError> {
+    let view = facts.view;
+    let SavedVolume { volume, host, .. } = saved;
+    if !copies::is_own_in(first, volume) {
+        return Ok(None);
+    }
+    // The copy may have left that host since.
+    let may_be_it = |copy: &&VolumeCopy| is_named_in(copy, &first.name) || copies::host_of(view, copy.node) == *host;
+    let records = Vec::from_iter(view.copies_of(volume).filter(may_be_it));
+    let claimant = Claimant { view, name: &first.name, spec: Some(first) };
+    match facts.ownership_of_saved(&claimant, snapshot, saved, &records) {
+        Ownership::Ours => Ok(None),
+        Ownership::Anothers { maker } => {
+            Ok(Some(format!("On {host} the volume {volume} belongs to deployment {maker}, so its backup is left out.")))
+        }
+        Ownership::Unknown { rival } => {
+            facts.check_has_answered(&format!("{}/{}", first.name, saved.source), host)?;
+            let deployment = first.name.clone();
+            Err(RestoreError::UnknownMaker { deployment, rival, volume: volume.clone(), host: host.clone() })
+        }
     }
 }
 

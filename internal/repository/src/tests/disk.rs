@@ -15,6 +15,8 @@ use tokio::time::sleep;
 pub(super) struct DiskState {
     /// With the staged copies, whose names begin with `staged-`.
     pub(super) volumes: BTreeMap<String, Vec<u8>>,
+    /// The deployment that has made a volume, for those that have a label.
+    pub(super) labels: BTreeMap<String, String>,
     /// Made for a restore, and not whole yet.
     pub(super) incomplete: BTreeSet<String>,
     pub(super) kept_aside: Vec<Vec<u8>>,
@@ -78,12 +80,12 @@ impl Drop for Standstill {
 
 impl Disk for MemoryDisk {
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
-        done(
-            self.with_content()
-                .into_iter()
-                .map(|engine_name| v1::Volume { engine_name, ..Default::default() })
-                .collect(),
-        )
+        let listed = |engine_name: String| {
+            let deployment = self.lock().labels.get(&engine_name).cloned().unwrap_or_default();
+            let source = engine_name.rsplit('_').next().unwrap().to_owned();
+            v1::Volume { engine_name, deployment, source, ..Default::default() }
+        };
+        done(self.with_content().into_iter().map(listed).collect())
     }
 
     fn deployment_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
@@ -95,9 +97,10 @@ impl Disk for MemoryDisk {
         done(Box::new(self.volume(name)))
     }
 
-    fn open_for_restore<'a>(&'a self, _: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+    fn open_for_restore<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         if !self.lock().volumes.contains_key(name) {
             self.lock().incomplete.insert(name.to_owned());
+            self.lock().labels.insert(name.to_owned(), spec.name.to_string());
         }
         done(Box::new(self.volume(name)))
     }

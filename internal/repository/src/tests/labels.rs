@@ -1,8 +1,13 @@
-//! Tests that a restore goes by the labels that the nodes report, where two deployments have a volume of one name.
+//! Tests that backups and restores go by the labels that the nodes report, where two deployments have a volume of one name.
+
+use std::time::Duration;
 
 use jaco_proto::v1::{self, ListVolumesResponse, RestoreBackupRequest};
+use jaco_scheduler::intent::is_of_host;
 use jaco_testkit::{deployed, deployment_name, service_name};
-use jaco_types::{DeploymentSpec, ErrorCode, NodeState, Requester, VolumeSpec, Writer};
+use jaco_types::{
+    Deployment, DeploymentSpec, ErrorCode, NodeState, Placement, Preview, Requester, VolumeCopy, VolumeSpec, Writer,
+};
 
 use super::restores::{apply, backed_up};
 use super::rig::{DB, Ended, FILES, Rig, end_of, node, shop};
@@ -13,6 +18,7 @@ fn labelled(owner: &str) -> ListVolumesResponse {
         engine_name: name.into(),
         host: host.into(),
         deployment: deployment.into(),
+        source: name.rsplit('_').next().unwrap().into(),
         ..Default::default()
     };
     ListVolumesResponse { volumes: vec![volume(DB, "b", owner), volume(FILES, "c", "shop")], ..Default::default() }
@@ -28,6 +34,10 @@ fn without_b() -> ListVolumesResponse {
 
 fn of(name: &str) -> RestoreBackupRequest {
     RestoreBackupRequest { name: name.into(), ..Default::default() }
+}
+
+fn beside(name: &str) -> RestoreBackupRequest {
+    RestoreBackupRequest { second: "old".into(), dry_run: true, ..of(name) }
 }
 
 async fn restore(rig: &Rig, request: RestoreBackupRequest, listed: ListVolumesResponse) -> (v1::RestorePlan, Ended) {
@@ -67,53 +77,191 @@ async fn nothing_is_overwritten_while_the_node_of_a_copy_has_not_listed_its_volu
     assert_eq!(rig.content("c", DB), rig.saved(DB), "a node that is down never answers");
 }
 
-/// `app` has the database's volume too, and is its first writer. So the one backup has the volume under `app`.
-async fn saved_under_app(external: bool) -> Rig {
+/// `other` has the database's volume too. It is the first writer, and the record names it as the maker.
+async fn claimed_by(other: &str, external: bool) -> Rig {
     let mut rig = Rig::new().await;
-    let mut app = DeploymentSpec { name: deployment_name("app"), ..shop() };
-    let volume = VolumeSpec { literal_name: Some(DB.into()), external, ..Default::default() };
-    app.volumes.insert("db".parse().unwrap(), volume);
-    let mut copy = rig.view().copy_on(DB, node("b")).unwrap().clone();
-    copy.writers.insert(Writer { deployment: deployment_name("app"), service: service_name("db"), number: 0 });
-    rig.cluster.write(|transaction| deployed(app).put_into(transaction)).unwrap();
-    rig.cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
-    rig.back_up().await.unwrap();
     rig.shop = None;
+    let mut spec = DeploymentSpec { name: deployment_name(other), ..shop() };
+    let volume = VolumeSpec { literal_name: Some(DB.into()), external, ..Default::default() };
+    spec.volumes.insert("db".parse().unwrap(), volume);
+    let mut copy = record(&rig);
+    copy.deployment = deployment_name(other);
+    copy.writers.insert(Writer { deployment: deployment_name(other), service: service_name("db"), number: 0 });
+    rig.cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
+    rig.cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
+    rig
+}
+
+fn record(rig: &Rig) -> VolumeCopy {
+    rig.view().copy_on(DB, node("b")).unwrap().clone()
+}
+
+fn record_maker(rig: &Rig, maker: &str) {
+    let copy = VolumeCopy { deployment: deployment_name(maker), ..record(rig) };
+    rig.cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
+}
+
+fn label_as_shops(rig: &Rig) {
+    rig.disk("b").lock().labels.insert(DB.into(), "shop".into());
+}
+
+/// The deployment under which the newest backup has the database's volume.
+fn saved_under(rig: &Rig) -> Option<String> {
+    let repository = rig.repository();
+    let path = crate::restic::volume_path(DB);
+    let (label, _) = repository.snapshots.values().rev().find(|(_, paths)| paths.contains_key(&path))?;
+    label.tags.iter().find_map(|tag| tag.strip_prefix("jaco-deployment=")).map(str::to_owned)
+}
+
+/// The one backup knows no label, like those of earlier versions, and has the volume under `app`. The record names `shop`.
+async fn saved_under_app(external: bool) -> Rig {
+    let rig = claimed_by("app", external).await;
+    rig.back_up().await.unwrap();
+    assert_eq!(saved_under(&rig).as_deref(), Some("app"));
+    record_maker(&rig, "shop");
+    rig.disk("b").lock().volumes.insert(DB.into(), vec![9]);
     rig
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_backup_has_a_volume_under_the_deployment_of_its_label() {
+    for (recorded, is_scheduled) in [("app", false), ("app", true), ("shop", false)] {
+        let rig = claimed_by("app", false).await;
+        record_maker(&rig, recorded);
+        label_as_shops(&rig);
+        if is_scheduled {
+            rig.pass(Duration::from_hours(4));
+            rig.leader.run_due().await.unwrap();
+        } else {
+            rig.back_up().await.unwrap();
+        }
+        assert_eq!(saved_under(&rig).as_deref(), Some("shop"), "{recorded} {is_scheduled}");
+        assert_eq!(record(&rig).name(), "shop/db");
+        assert!(rig.status().volumes.iter().all(|volume| volume.deployment == "shop" && volume.saved_at_ms.is_some()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_has_a_volume_whose_first_writer_is_a_refused_preview() {
+    let rig = claimed_by("app--pr-1", false).await;
+    let preview = Preview {
+        name: deployment_name("app--pr-1"),
+        original: deployment_name("app"),
+        slot: 0,
+        expires_at_ms: u64::MAX,
+        began_empty_on: [].into(),
+        has_ended: false,
+        cleared_by: [].into(),
+    };
+    rig.cluster.write(|transaction| _ = transaction.put(preview)).unwrap();
+    label_as_shops(&rig);
+    rig.back_up().await.unwrap();
+    assert_eq!(saved_under(&rig).as_deref(), Some("shop"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_writer_does_not_hide_that_a_copy_is_of_a_global_service() {
+    let rig = claimed_by("app", false).await;
+    record_maker(&rig, "shop");
+    apply(&rig, |spec| spec.services.get_mut("db").unwrap().placement = Placement::Global);
+    assert!(is_of_host(&rig.view(), &record(&rig)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_has_seen_the_label_is_restored_for_its_deployment_without_the_node() {
+    let rig = claimed_by("app", false).await;
+    label_as_shops(&rig);
+    rig.back_up().await.unwrap();
+    assert_eq!(restore(&rig, beside("shop"), without_b()).await.0.volumes.len(), 2);
+    assert_eq!(restore(&rig, beside("app"), without_b()).await.1.unwrap_err().code, ErrorCode::BackupNotFound);
+
+    rig.set_state("b", NodeState::Down);
+    let text = "on b the volume of app/db belongs to deployment shop, so it stays as it is; rename the volume of app";
+    assert_eq!(restore(&rig, of("app"), without_b()).await.1.unwrap_err().message, text);
+    restore(&rig, of(""), without_b()).await.1.unwrap();
+    assert_eq!(rig.content("c", DB), rig.saved(DB));
+    assert_eq!(rig.disk("c").lock().labels[DB], "shop");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_two_deployments_claim_is_not_restored_without_a_label() {
+    let rig = saved_under_app(false).await;
+    assert_eq!(restore(&rig, beside("app"), without_b()).await.1.unwrap_err().code, ErrorCode::Unreachable);
+
+    rig.set_state("b", NodeState::Down);
+    let text = |name: &str, rival: &str| {
+        format!(
+            "{name} and {rival} both claim the volume jaco_shop_db of b, and neither that node nor the backup tells \
+             whose it is; take its files out with plain restic, and give them to `jaco volume restore`"
+        )
+    };
+    for (request, text) in
+        [(beside("app"), text("app", "shop")), (of("app"), text("app", "shop")), (of(""), text("shop", "app"))]
+    {
+        let error = restore(&rig, request, without_b()).await.1.unwrap_err();
+        assert_eq!((error.code, error.message), (ErrorCode::Conflict, text));
+    }
+    assert_eq!(rig.disk("c").with_content(), [FILES]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_no_other_deployment_claims_is_restored_without_a_label() {
+    let rig = backed_up().await;
+    assert_eq!(restore(&rig, beside("shop"), without_b()).await.0.volumes.len(), 2);
+
+    let rig = saved_under_app(true).await;
+    assert_eq!(restore(&rig, beside("app"), without_b()).await.0.volumes.len(), 1);
+    rig.set_state("b", NodeState::Down);
+    rig.cluster.write(|transaction| _ = transaction.delete::<Deployment>("app")).unwrap();
+    restore(&rig, of(""), without_b()).await.1.unwrap();
+    assert_eq!(rig.content("c", DB), rig.saved(DB));
+}
+
+const SAVED_UNDER_APP: &str =
+    "backups have shop/db of b under deployment app, so it is left out; restore it with `jaco backup restore shop/db`";
+
+#[tokio::test(start_paused = true)]
 async fn a_restore_names_the_volume_that_backups_have_under_another_deployment() {
     let rig = saved_under_app(false).await;
-    let text = "backups have shop/db of b under deployment app, which has a volume of the same name, so it is left \
-                out; restore it with `jaco backup restore shop/db`, and rename the volume of app";
     let (plan, ended) = restore(&rig, of("shop"), labelled("shop")).await;
-    assert_eq!(plan.unmet, [text]);
+    assert_eq!(plan.unmet, [SAVED_UNDER_APP]);
     assert_eq!((ended.unwrap_err().code, rig.content("c", FILES)), (ErrorCode::Conflict, rig.saved(FILES)));
     let only_on_b = RestoreBackupRequest { node: "b".into(), ..of("shop") };
-    assert_eq!(restore(&rig, only_on_b, labelled("shop")).await.1.unwrap_err().message, text);
+    assert_eq!(restore(&rig, only_on_b, labelled("shop")).await.1.unwrap_err().message, SAVED_UNDER_APP);
 
     restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
 
-    // The data is that of app.
-    restore(&rig, of("shop"), labelled("app")).await.1.unwrap();
-    rig.set_state("b", NodeState::Down);
-    assert_eq!(restore(&rig, of("shop"), without_b()).await.0.unmet, [text], "no label tells");
+    // The label counts before a backup has corrected the record.
+    let (plan, ended) = restore(&rig, of("app"), labelled("app")).await;
+    ended.unwrap();
+    assert_eq!(plan.volumes[0].name, "app/db");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_advice_is_to_rename_the_volume_of_a_deleted_deployment() {
+    let rig = saved_under_app(false).await;
+    record_maker(&rig, "app");
+    rig.cluster.write(|transaction| _ = transaction.delete::<Deployment>("app")).unwrap();
+    assert_eq!(restore(&rig, of("shop"), labelled("shop")).await.0.unmet, [SAVED_UNDER_APP]);
+    let text = "on b the volume of app/db belongs to deployment shop, so it stays as it is; \
+                `jaco backup restore shop/db` restores it for shop";
+    assert_eq!(restore(&rig, of("app"), labelled("shop")).await.1.unwrap_err().message, text);
+    restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
+    assert_eq!(rig.content("b", DB), rig.saved(DB));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_second_deployment_gets_the_data_of_another_only_if_the_first_declares_it_external() {
-    let beside = || RestoreBackupRequest { second: "old".into(), dry_run: true, ..of("app") };
     let rig = saved_under_app(false).await;
-    let (plan, ended) = restore(&rig, beside(), labelled("shop")).await;
+    let (plan, ended) = restore(&rig, beside("app"), labelled("shop")).await;
     ended.unwrap();
     assert_eq!(plan.volumes.len(), 0);
     assert_eq!(plan.notes[0], "On b the volume jaco_shop_db belongs to deployment shop, so its backup is left out.");
-    assert_eq!(restore(&rig, beside(), labelled("app")).await.0.volumes.len(), 1);
+    assert_eq!(restore(&rig, beside("app"), labelled("app")).await.0.volumes.len(), 1);
 
     let rig = saved_under_app(true).await;
-    assert_eq!(restore(&rig, beside(), labelled("shop")).await.0.volumes.len(), 1);
+    assert_eq!(restore(&rig, beside("app"), labelled("shop")).await.0.volumes.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -87,6 +87,10 @@ impl Peers for Link {
     fn lead<'a>(&'a self, _: &'a Node, _: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>> {
         unreachable!("the tests call the leader")
     }
+
+    fn volumes<'a>(&'a self, node: &'a Node, _: Duration) -> Call<'a, Vec<v1::Volume>> {
+        self.nodes.get().unwrap()[&node.id].parts().volumes.disk().list()
+    }
 }
 
 impl jaco_volumes::Peers for Link {

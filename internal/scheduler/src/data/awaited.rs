@@ -12,6 +12,7 @@ use jaco_types::{
 };
 
 use super::data_mounts::{data_mounts, is_global, renamed_on};
+use super::holder::holder;
 use super::homes::homes;
 use super::missing::Missing;
 
@@ -22,7 +23,7 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
         copy.is_written && !copy.is_older && saved.contains(&copy.volume) && !settings.left_out.contains(&copy.name())
     };
     let is_wanted = |copy: &&VolumeCopy| {
-        let Some(spec) = view.active_spec(copy.current_deployment()) else { return false };
+        let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
         // A share outlives the cluster.
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
             return false;
@@ -52,7 +53,7 @@ pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, cop
 
 /// Whether it is the data that a global service has had on one host.
 pub fn is_of_host(view: &View, copy: &VolumeCopy) -> bool {
-    view.active_spec(copy.current_deployment())
+    view.active_spec(holder(view, copy))
         .is_some_and(|spec| users(view, spec, copy).any(|(_, service)| is_global(service)))
 }
 

@@ -21,7 +21,7 @@ pub struct VolumeCopy {
     pub volume: String,
     /// The node.
     pub node: NodeId,
-    /// The deployment that had it first.
+    /// The deployment that has made it. A backup corrects it by the volume's label.
     pub deployment: DeploymentName,
     /// Its key in the compose file, its directory in the project, or its [`DataOwner`].
     pub source: String,
@@ -108,11 +108,6 @@ impl VolumeCopy {
     /// The key of a copy. Those of one volume are next to each other.
     pub fn key_of(volume: &str, node: NodeId) -> String {
         format!("{volume}/{node}")
-    }
-
-    /// The deployment that has it now. Another than the one that made it may have taken the volume over by its name.
-    pub fn current_deployment(&self) -> &DeploymentName {
-        self.writers.first().map_or(&self.deployment, |writer| &writer.deployment)
     }
 
     /// The generation of a copy from docker compose. An operator has chosen it, so also services that only read it must follow it.

@@ -1,0 +1,52 @@
+//! Asks the nodes for the labels of their volumes before a backup, and corrects the records that name another maker.
+//! [`crate::ownership`] says why.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jaco_proto::v1;
+use jaco_state::{Retry, Transaction, UpdateError, View, update};
+use jaco_types::{Actor, Node, Stored, UserError, VolumeCopy};
+
+use crate::ownership::{Labels, has_label};
+use crate::{Backups, copies};
+
+/// A node that is silent for longer must not hold up the backups of the others.
+const LIST_LIMIT: Duration = Duration::from_secs(5);
+
+/// Returns the labels. The volumes of a node that does not answer are saved as their records say, without a tag for their maker.
+pub(crate) async fn correct(backups: &Backups) -> Result<Labels, UserError> {
+    let view = backups.current_view().await?;
+    let is_asked = |node: &&Node| {
+        // The labels of a node that was put back to a snapshot are as old as its data.
+        let is_current = !copies::is_lost(&view, node.id) && !view.data_waits(node.id);
+        is_current && view.on_node::<VolumeCopy>(node.id).any(has_label)
+    };
+    let mut lists = Vec::new();
+    for node in view.list::<Node>().filter(is_asked) {
+        lists.push(volumes_of(backups, node));
+    }
+    let labels = Labels::of(&join_all(lists).await.concat());
+    let plan = |view: &View| Ok::<_, UserError>(corrections(view, &labels));
+    update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
+    Ok(labels)
+}
+
+/// Empty if the node does not answer.
+async fn volumes_of(backups: &Backups, node: &Node) -> Vec<v1::Volume> {
+    let parts = backups.parts();
+    let list = if node.id == parts.node { parts.volumes.disk().list() } else { parts.peers.volumes(node, LIST_LIMIT) };
+    let Ok(Ok(volumes)) = tokio::time::timeout(LIST_LIMIT, list).await else {
+        tracing::warn!(host = %node.hostname, "a node has not listed its volumes, so the backup lacks their labels");
+        return Vec::new();
+    };
+    volumes.into_iter().map(|volume| v1::Volume { host: node.hostname.to_string(), ..volume }).collect()
+}
+
+fn corrections(view: &View, labels: &Labels) -> Option<Transaction> {
+    let mut transaction = Transaction::new(Actor::System);
+    for copy in view.list::<VolumeCopy>().filter_map(|copy| labels.correction(view, copy)) {
+        transaction.check_unchanged::<VolumeCopy>(copy.key(), view.version::<VolumeCopy>(&copy.key())).put(copy);
+    }
+    if transaction.is_empty() { None } else { Some(transaction) }
+}

@@ -1,0 +1,23 @@
+//! Tells for which deployment a copy is backed up and restored. Pure.
+
+use jaco_state::View;
+use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
+
+/// The first writer of a copy that may mount it, or else the deployment that has made it.
+///
+/// A replica becomes a writer when it is placed, also if its node then refuses it the volume of another deployment.
+pub fn holder<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
+    let maker = &copy.deployment;
+    let may_mount_it =
+        |name: &&DeploymentName| *name == maker || borrows(view, view.active_spec(name), &copy.volume, maker);
+    copy.writers.iter().map(|writer| &writer.deployment).find(may_mount_it).unwrap_or(maker)
+}
+
+/// Whether the deployment with this spec may use a volume that `maker` has made. A deleted deployment has no spec.
+pub fn borrows(view: &View, spec: Option<&DeploymentSpec>, volume: &str, maker: &DeploymentName) -> bool {
+    match spec {
+        Some(spec) => spec.volumes.iter().any(|(key, own)| own.external && spec.is_volume_of(key, volume)),
+        // Nothing tells whether it has declared the volume external, so only a maker that still exists is protected.
+        None => view.active_spec(maker).is_none(),
+    }
+}
