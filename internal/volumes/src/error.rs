@@ -95,6 +95,11 @@ pub(crate) enum TargetError {
     UnknownPath { name: String, ways_out: String },
     #[error("{name} is on {host}; restore it there, or remove that copy first")]
     OnOtherNode { name: String, host: String },
+    #[error(
+        "{first} and {second} have each lost a volume {volume}, and that node cannot tell for which of them to make it; \
+         rename the volume of one, and restore the other"
+    )]
+    LostByTwo { volume: String, first: DeploymentName, second: DeploymentName },
 }
 
 impl From<TargetError> for UserError {
@@ -105,14 +110,11 @@ impl From<TargetError> for UserError {
 
 /// A command is for one deployment, and another has made the volume of that name.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "on that node the volume {volume} belongs to deployment {owner}, so it stays as it is; rename the volume of \
-     {meant}"
-)]
+#[error("on that node the volume {volume} belongs to deployment {owner}, so it stays as it is; {advice}")]
 pub(crate) struct OfOtherDeployment {
     pub(crate) volume: String,
     pub(crate) owner: String,
-    pub(crate) meant: DeploymentName,
+    pub(crate) advice: String,
 }
 
 impl From<OfOtherDeployment> for UserError {

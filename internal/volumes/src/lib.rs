@@ -210,7 +210,12 @@ impl Volumes {
 
     async fn check_belongs_to(&self, volume: &str, meant: &DeploymentName) -> Result<(), UserError> {
         let Some(owner) = self.other_owner(volume, meant).await? else { return Ok(()) };
-        Err(OfOtherDeployment { volume: volume.to_owned(), owner, meant: meant.clone() }.into())
+        let advice = if self.store.view().active_spec(meant).is_some() {
+            format!("rename the volume of {meant}")
+        } else {
+            format!("apply {meant} with another name for the volume, and restore that")
+        };
+        Err(OfOtherDeployment { volume: volume.to_owned(), owner, advice }.into())
     }
 
     async fn carry_out(

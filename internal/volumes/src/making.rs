@@ -1,6 +1,7 @@
 //! Finds the volume that a restore writes to on a node, and the spec by which it is made if the node lacks it. Pure.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use jaco_scheduler::intent::VolumeMove;
 use jaco_scheduler::{namesake_on, node_name};
@@ -41,13 +42,11 @@ pub(crate) fn target<'v>(
     {
         return Err(TargetError::UnknownPath { name: copy.name(), ways_out: copy.ways_out() });
     }
-    if let Some(spec) = meant_spec(view, named, deployment).or_else(|| VolumeMove::owner(view, named)) {
+    if let Some(spec) = meant_spec(view, named, node, deployment)?.or_else(|| VolumeMove::owner(view, named)) {
         return Ok(Target { spec: Some(with_name_filled(view, spec, named, &volume)), volume });
     }
     // The client takes the volume for a new one if the node that has it did not answer the list.
-    let is_up =
-        |node: NodeId| view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state != NodeState::Down);
-    let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_older && is_up(copy.node);
+    let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_older && is_up(view, copy.node);
     let is_new_here = view.copy_on(named, node).is_none();
     if is_new_here && let Some(copy) = view.copies_of(named).find(is_unseen) {
         return Err(TargetError::OnOtherNode { name: copy.name(), host: node_name(view, copy.node) });
@@ -56,25 +55,41 @@ pub(crate) fn target<'v>(
     Ok(Target { volume, spec: spec.map(Cow::Owned) })
 }
 
+fn is_up(view: &View, node: NodeId) -> bool {
+    view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state != NodeState::Down)
+}
+
 /// Placeholders can give two specs one name, and the spec decides a new volume's label. The named deployment goes first. A restore
-/// from the repository names none, so the records decide if they agree.
-fn meant_spec<'v>(view: &'v View, volume: &str, named: Option<&DeploymentName>) -> Option<&'v DeploymentSpec> {
+/// from the repository names none, so the record of the copy that it replaces decides: that of this node, or else a lost one.
+fn meant_spec<'v>(
+    view: &'v View,
+    volume: &str,
+    node: NodeId,
+    named: Option<&DeploymentName>,
+) -> Result<Option<&'v DeploymentSpec>, TargetError> {
     if view.unnamed_copy(volume).is_some() {
-        return None;
+        return Ok(None);
     }
     let spec_with_it = |deployment: &DeploymentName| {
         let spec = view.active_spec(deployment)?;
         spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume)).then_some(spec)
     };
     if let Some(spec) = named.and_then(spec_with_it) {
-        return Some(spec);
+        return Ok(Some(spec));
     }
-    let mut valid = view.copies_of(volume).filter(|copy| !copy.is_older);
-    let recorded = &valid.next()?.deployment;
-    if valid.any(|copy| copy.deployment != *recorded) {
-        return None;
+    let mut records = Vec::from_iter(view.copies_of(volume).filter(|copy| !copy.is_older));
+    if records.iter().any(|copy| copy.node == node) {
+        records.retain(|copy| copy.node == node);
+    } else if records.iter().any(|copy| !is_up(view, copy.node)) {
+        records.retain(|copy| !is_up(view, copy.node));
     }
-    spec_with_it(recorded)
+    let makers = BTreeSet::from_iter(records.iter().map(|copy| &copy.deployment));
+    let specs = Vec::from_iter(makers.into_iter().filter_map(spec_with_it));
+    if let [first, second, ..] = specs[..] {
+        let volume = volume.to_owned();
+        return Err(TargetError::LostByTwo { volume, first: first.name.clone(), second: second.name.clone() });
+    }
+    Ok(specs.first().copied())
 }
 
 /// A name with placeholders stands for many volumes. Only one that has a record is made, under the name that it has on this node.
@@ -165,6 +180,32 @@ mod tests {
             let made = [Some("blog"), Some("shop"), Some("gone"), None].map(made_for);
             assert_eq!(made, ["blog", "shop", recorded, recorded]);
         }
+    }
+
+    #[test]
+    fn of_two_recorded_deployments_the_one_with_the_lost_copy_gets_the_volume_and_of_two_such_none() {
+        let cluster = cluster_store(&["a", "b"]);
+        let record = |name: &str, node: u64| {
+            let copy = VolumeCopy::new("db-0".into(), NodeId(node), deployment_name(name), "db-0".into());
+            cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
+        };
+        for (name, node) in [("blog", 2), ("shop", 9)] {
+            let mut spec = deployment_spec(name, [("db", service("db:1", 1))]);
+            let each_its_own = VolumeSpec { literal_name: Some("db-{{.Task.Slot}}".into()), ..VolumeSpec::default() };
+            spec.volumes.insert(VolumeName::new("data").unwrap(), each_its_own);
+            cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
+            record(name, node);
+        }
+        let made_on = |node: u64| {
+            let view = cluster.store.view();
+            let made = target(&view, "db-0", NodeId(node), None);
+            made.map(|made| made.spec.unwrap().name.to_string()).map_err(|error| error.to_string())
+        };
+        assert_eq!([made_on(1), made_on(2)], [Ok("shop".to_owned()), Ok("blog".to_owned())]);
+        record("blog", 8);
+        let text = "blog and shop have each lost a volume db-0, and that node cannot tell for which of them to make it; \
+                    rename the volume of one, and restore the other";
+        assert_eq!(made_on(1), Err(text.to_owned()));
     }
 
     #[test]

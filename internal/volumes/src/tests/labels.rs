@@ -31,6 +31,16 @@ async fn a_restore_does_not_overwrite_the_volume_of_another_deployment() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deleted_deployment_is_not_told_to_rename_its_volume() {
+    let rig = Rig::new();
+    label(&rig, NAMES[0], "shop");
+    let error = ended(rig.start(restore_for("gone"), [Ok(vec![7_u8].into())])).await.unwrap_err();
+    let text = "on that node the volume jaco_shop_data belongs to deployment shop, so it stays as it is; \
+                apply gone with another name for the volume, and restore that";
+    assert_eq!((error.code, error.message.as_str()), (ErrorCode::Conflict, text));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_move_does_not_take_along_the_volume_of_another_deployment() {
     for (of_second, node) in [("blog", OLD), ("shop", NEW)] {
         let rig = Rig::new();
