@@ -214,7 +214,13 @@ impl Drop for Partial<'_> {
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> UserError {
-    UserError::new(ErrorCode::Usage, format!("{} cannot be written: {error}", path.display()))
+    let reason = match path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
+        Some(folder) if error.kind() == io::ErrorKind::NotFound && !folder.exists() => {
+            format!("there is no folder {}; make it, mount its disk, or choose another path", folder.display())
+        }
+        Some(_) | None => error.to_string(),
+    };
+    UserError::new(ErrorCode::Usage, format!("{} cannot be written: {reason}", path.display()))
         .with("path", path.display())
 }
 

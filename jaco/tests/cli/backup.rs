@@ -79,6 +79,20 @@ fn an_incomplete_backup_leaves_no_file() {
 }
 
 #[test]
+fn a_backup_into_a_missing_folder_names_the_folder_and_what_to_do() {
+    let fake = Fake::start();
+    let parent = tempfile::tempdir().unwrap();
+    let folder = parent.path().join("none").display().to_string();
+    let path = format!("{folder}/b.tar.gz");
+    let end = run(&mut jaco_at(&fake.socket(), &["backup", "--file", &path]));
+    let text = format!(
+        "Error: usage: {path} cannot be written: there is no folder {folder}; make it, mount its disk, or choose \
+         another path\n"
+    );
+    assert_eq!((end.code, end.stderr), (2, text));
+}
+
+#[test]
 fn rotate_key_sends_a_request_id_and_prints_the_number_of_the_key() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["cluster", "rotate-key"]));
