@@ -13,6 +13,27 @@ use crate::progress::Meter;
 use crate::text::one_line;
 use crate::view::repository::Report;
 
+/// Chooses the reports that the one line of progress shows.
+#[derive(Default)]
+struct Line {
+    /// What each subject has last reported that it does.
+    doings: BTreeMap<String, String>,
+    /// The subject that is shown.
+    subject: String,
+}
+
+impl Line {
+    /// Whether a report is to be shown. Several nodes report at once, and the line stays with one until another does something new.
+    fn takes(&mut self, Progress { subject, doing, .. }: &Progress) -> bool {
+        let is_new = self.doings.insert(subject.clone(), doing.clone()).as_ref() != Some(doing);
+        if !is_new && *subject != self.subject {
+            return false;
+        }
+        self.subject.clone_from(subject);
+        true
+    }
+}
+
 /// `other` gets the events that are neither progress nor the end, and may print them.
 pub async fn follow(
     mut events: Events<BackupEvent>,
@@ -21,23 +42,19 @@ pub async fn follow(
     mut other: impl FnMut(Event),
 ) -> Result<Done, UserError> {
     let mut meter = Meter::new(name, invocation);
-    let mut doings = BTreeMap::new();
-    let mut shown = String::new();
+    let mut line = Line::default();
     loop {
         let next = events.next().await?;
         let ended =
             || UserError::new(ErrorCode::Unreachable, "the connection has ended too early; see `jaco backup status`");
         match next.ok_or_else(ended)?.event {
-            Some(Event::Progress(Progress { subject, doing, bytes })) => {
-                // Several nodes report at once. The line stays with one until another does something new.
-                let is_new = doings.insert(subject.clone(), doing.clone()).as_ref() != Some(&doing);
-                if is_new || subject == shown {
-                    meter.show(&format!("{subject}: {doing}"), bytes);
-                    shown = subject;
+            Some(Event::Progress(progress)) => {
+                if line.takes(&progress) {
+                    meter.show(&format!("{}: {}", progress.subject, progress.doing), progress.bytes);
                 }
             }
             Some(Event::Done(done)) => {
-                if !shown.is_empty() {
+                if !line.subject.is_empty() {
                     meter.show("done", 0);
                 }
                 done.remarks.iter().for_each(|remark| invocation.warn(&one_line(&remark.message)));
