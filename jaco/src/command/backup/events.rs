@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jaco_client::Events;
 use jaco_proto::v1::BackupEvent;
 use jaco_proto::v1::backup_event::{Done, Event, Progress};
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, UserError, size_text};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -20,15 +20,21 @@ struct Line {
     doings: BTreeMap<String, String>,
     /// The subject that is shown.
     subject: String,
+    /// Its bytes, as they are shown.
+    amount: String,
 }
 
 impl Line {
     /// Whether a report is to be shown. Several nodes report at once, and the line stays with one until another does something new.
-    fn takes(&mut self, Progress { subject, doing, .. }: &Progress) -> bool {
+    fn takes(&mut self, Progress { subject, doing, bytes }: &Progress) -> bool {
         let is_new = self.doings.insert(subject.clone(), doing.clone()).as_ref() != Some(doing);
-        if !is_new && *subject != self.subject {
+        let amount = size_text(*bytes);
+        // Where lines cannot be replaced, the meter would write the same one again every few seconds.
+        let has_advanced = *subject == self.subject && amount != self.amount;
+        if !is_new && !has_advanced {
             return false;
         }
+        self.amount = amount;
         self.subject.clone_from(subject);
         true
     }
@@ -49,9 +55,10 @@ pub async fn follow(
             || UserError::new(ErrorCode::Unreachable, "the connection has ended too early; see `jaco backup status`");
         match next.ok_or_else(ended)?.event {
             Some(Event::Progress(progress)) => {
-                if line.takes(&progress) {
-                    meter.show(&format!("{}: {}", progress.subject, progress.doing), progress.bytes);
+                if !line.takes(&progress) {
+                    continue;
                 }
+                meter.show(&format!("{}: {}", progress.subject, progress.doing), progress.bytes);
             }
             Some(Event::Done(done)) => {
                 if !line.subject.is_empty() {
@@ -73,4 +80,26 @@ pub async fn follow(
 pub async fn report(events: Events<BackupEvent>, name: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let lines = follow(events, name, invocation, drop).await?.lines;
     invocation.printer().show(&Report { lines })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_shown_only_if_it_changes_the_line() {
+        let mut line = Line::default();
+        for (subject, doing, bytes, is_shown) in [
+            ("shop on a", "sending", 0, true),
+            ("shop on a", "sending", 0, false),
+            ("shop on a", "sending", 40_000_000, true),
+            ("shop on a", "sending", 40_000_001, false),
+            ("shop on b", "sending", 40_000_001, true),
+            ("shop on a", "sending", 90_000_000, false),
+            ("shop on b", "sending", 90_000_000, true),
+        ] {
+            let report = Progress { subject: subject.into(), doing: doing.into(), bytes };
+            assert_eq!(line.takes(&report), is_shown, "{report:?}");
+        }
+    }
 }
