@@ -88,9 +88,6 @@ fn find_for<'a>(
             volume.host
         ));
     }
-    if is_used && is_removal {
-        invocation.warn(&format!("this is the valid copy; without it {} starts empty", volume.services.join(", ")));
-    }
     let may_mean_unlisted_copy = choice.node.is_none() && !listed.unanswered.is_empty();
     let must_be_sure = is_removal || !is_used;
     if may_mean_unlisted_copy && must_be_sure {
@@ -209,6 +206,10 @@ async fn remove(
 ) -> Result<(), Failure> {
     let volume = find_for(choice, listed, VolumeCommand::Remove, invocation)?;
     Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
+    // The node refuses a volume that is mounted, so the warning waits for its answer.
+    if !volume.services.is_empty() {
+        invocation.warn(&format!("that was the valid copy; without it {} starts empty", volume.services.join(", ")));
+    }
     let name = name(volume);
     done(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)
 }

@@ -18,6 +18,8 @@ pub struct FakeVolumes {
     pub move_refusal: Mutex<Option<Status>>,
     /// The error that ends a move which has begun.
     pub move_failure: Mutex<Option<Status>>,
+    /// The error that refuses a removal.
+    pub remove_refusal: Mutex<Option<Status>>,
     /// The volumes that were removed, by their names in the engine.
     pub removed: Mutex<Vec<String>>,
 }
@@ -64,6 +66,9 @@ impl Volumes for FakeVolumes {
     }
 
     async fn remove(&self, request: Request<VolumeOnNode>) -> Result<Response<Events>, Status> {
+        if let Some(refusal) = self.remove_refusal.lock().unwrap().clone() {
+            return Err(refusal);
+        }
         self.removed.lock().unwrap().push(request.into_inner().engine_name);
         Ok(ending(None))
     }
