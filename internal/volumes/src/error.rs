@@ -96,8 +96,8 @@ pub(crate) enum TargetError {
     #[error("{name} is on {host}; restore it there, or remove that copy first")]
     OnOtherNode { name: String, host: String },
     #[error(
-        "{first} and {second} have each lost a volume {volume}, and that node cannot tell for which of them to make it; \
-         rename the volume of one, and restore the other"
+        "{first} and {second} have each lost a volume {volume}, and that node cannot tell for which of them to \
+         make it; rename the volume of one, and restore the other"
     )]
     LostByTwo { volume: String, first: DeploymentName, second: DeploymentName },
 }

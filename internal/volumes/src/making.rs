@@ -203,8 +203,8 @@ mod tests {
         };
         assert_eq!([made_on(1), made_on(2)], [Ok("shop".to_owned()), Ok("blog".to_owned())]);
         record("blog", 8);
-        let text = "blog and shop have each lost a volume db-0, and that node cannot tell for which of them to make it; \
-                    rename the volume of one, and restore the other";
+        let text = "blog and shop have each lost a volume db-0, and that node cannot tell for which of them to \
+                    make it; rename the volume of one, and restore the other";
         assert_eq!(made_on(1), Err(text.to_owned()));
     }
 

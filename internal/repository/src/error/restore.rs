@@ -23,8 +23,8 @@ pub(crate) enum RestoreError {
     )]
     SavedUnderOther { name: String, host: String, other: DeploymentName },
     #[error(
-        "{deployment} and {rival} both claim the volume {volume} of {host}, and neither that node nor the backup tells \
-         whose it is; take its files out with plain restic, and give them to `jaco volume restore`"
+        "{deployment} and {rival} both claim the volume {volume} of {host}, and neither that node nor the backup \
+         tells whose it is; take its files out with plain restic, and give them to `jaco volume restore`"
     )]
     UnknownMaker { deployment: DeploymentName, rival: DeploymentName, volume: String, host: String },
     #[error(
