@@ -5,18 +5,27 @@ a_second_environment() {
     in_new_folder shop
     page docs/guides/second-environment.md
     block 'image: postgres:15' >compose.yaml
-    block 'only-for-staging' >staging.env
+    block 'node.labels.use' >compose.override.yaml
+    block 'DB_SECRET=' >staging.env
     block 'deployment: shop-staging' >jaco.staging.yaml
-    printf 'TAG=1.22\nDB_PASSWORD=of-production\n' >.env
+    printf 'TAG=1.22\nDB_SECRET=db_password\n' >.env
     echo 'deployment: shop' >jaco.yaml
-    follow 'jaco apply jaco.staging.yaml'
-    says only-for-staging jaco exec shop-staging/db printenv POSTGRES_PASSWORD
-    says of-production jaco exec shop/db printenv POSTGRES_PASSWORD
+    printf of-production | jaco secret set db_password
+    follow 'jaco node label' node1 host1 node2 host2 node3 host3
+    follow 'jaco apply jaco.staging.yaml' < <(printf only-for-staging)
+    says only-for-staging jaco exec shop-staging/db cat /run/secrets/db_password
+    says of-production jaco exec shop/db cat /run/secrets/db_password
+    name=shop-staging says host3 replicas db host
+    name=shop lacks host3 replicas db host
     soon says 200 visit staging.example.org
     refuses '' jaco exec shop-staging/web getent hosts db.shop
     follow 'jaco delete shop-staging'
     lacks shop-staging jaco volume list
     says shop/db jaco volume list
+    jaco delete shop --wait
+    jaco secret remove db_password
+    jaco secret remove staging_db_password
+    for host in host1 host2 host3; do jaco node label "$host" use-; done
 }
 
 # log_in PASSWORD: an empty one stands for that with which the application has started.
@@ -47,18 +56,21 @@ changing_a_password() {
 }
 
 ci_and_previews() {
-    local fingerprint
     write_the_shop
     # The lab has no registry, and a limited token may run the own images of nodes only once an admin has applied them.
     sed -i 's/^    image: .*/&\n    pull_policy: never/' compose.yaml
-    fingerprint=$(openssl x509 -in /var/lib/jaco/node/ca.crt -outform der | sha256sum | cut -c 1-64)
-    as_job() { export JACO_SERVER=${node2:?}:7000 JACO_CA_FINGERPRINT=$fingerprint JACO_TOKEN=$1; }
+    # The block that was followed last has printed the token, and then the fingerprint.
+    as_job() {
+        local values
+        mapfile -t values < <(grep -E '^[0-9a-f]{64}$' "${said:?}")
+        export JACO_SERVER=${node2:?}:7000 JACO_TOKEN=${values[0]} JACO_CA_FINGERPRINT=${values[1]}
+    }
     as_operator() { unset JACO_SERVER JACO_CA_FINGERPRINT JACO_TOKEN; }
 
     apply
     page docs/guides/deploying-from-ci.md
     follow 'jaco token issue'
-    as_job "$(grep -E '^[0-9a-f]{64}$' "${said:?}")"
+    as_job
     COMMIT=1.22 follow 'jaco whoami'
     printed 'shop-ci*Applied revision'
     as_operator
@@ -79,7 +91,7 @@ ci_and_previews() {
     says of-previews jaco exec shop--pr-42/web cat /run/secrets/stripe
     follow 'jaco delete shop--pr-42'
     follow '--previews-of'
-    as_job "$(grep -E '^[0-9a-f]{64}$' "$said")"
+    as_job
     NUMBER=43 follow '.preview.urls'
     printed 'http://pr-43.previews.example.org'
     NUMBER=43 follow 'it has expired'
