@@ -6,8 +6,9 @@ bucket=(https://s3.example.com "http://${outside:?}:8333")
 a_database_with_backups() {
     cp "${repository:?}/tests/backups/s3.env" .
     soon curl -sS "http://$outside:8333"
-    echo DB_PASSWORD=sesame >.env
     page docs/guides/database.md
+    tested_by 'jaco backup init' backups_and_the_ways_back
+    follow 'jaco secret set' < <(printf sesame)
     block 'stop_grace_period' 'volumes: {db: {}}' '  cache: {image: "redis:7", volumes: ["cache:/data"]}
 volumes: {db: {}, cache: {}}' >compose.yaml
     apply
@@ -49,6 +50,7 @@ backups_without_restic() {
     follow 'jaco backup verify'
     printed 'can be restored with this recovery key'
     tested_by 'sudo jaco restore' a_backup_becomes_a_new_cluster
+    not_run 'jaco.old' 'it needs systemd on a node of an old incarnation'
 }
 
 the_checklist() {
@@ -65,6 +67,7 @@ one_server_is_lost() {
     follow 'jaco backup restore --node' node2 "$1 --yes"
     soon says 'first order' sql shop 'TABLE orders'
     tested_by 'sudo jaco restore' postgres_has_every_row_after_a_dropped_table_a_dead_server_and_a_lost_cluster
+    not_run 'jaco.old' 'it needs systemd on a node of an old incarnation'
 
     page docs/guides/leaked-keys.md
     follow 'jaco cluster rotate-key'
@@ -82,6 +85,7 @@ what_other_suites_run() {
     not_run 'jaco.old' 'it needs systemd on a node of an old incarnation'
     page docs/guides/leaked-keys.md
     not_run '--drop-old' 'it needs a fourth node that is off'
+    not_run 'jaco.old' 'it needs systemd on that node'
     page docs/guides/server-snapshots.md
     tested_by 'jaco node reset' a_server_is_copied_and_put_back
     tested_by 'accept-data' a_server_is_copied_and_put_back
