@@ -37,6 +37,14 @@ getting_started() {
 }
 
 coming_from_compose() {
+    # The route and the job are for a service `web`, which the project below lacks.
+    (
+        write_the_shop
+        page docs/guides/coming-from-compose.md
+        block 'schedule:' >jaco.yaml
+        jaco validate
+    )
+
     mkdir -p /root/.docker/cli-plugins /srv/notes/uploads
     ln -sf /etc/docker/programs/docker-compose /root/.docker/cli-plugins
     cd /srv/notes || return
