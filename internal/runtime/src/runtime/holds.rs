@@ -71,7 +71,10 @@ impl Runtime {
                     report("stopping its services");
                     deadline = Instant::now() + STOP_LIMIT;
                 }
-                Hold::Settling => deadline = Instant::now() + STOP_LIMIT,
+                Hold::Settling => {
+                    report("waiting for a container that starts or stops");
+                    deadline = Instant::now() + STOP_LIMIT;
+                }
                 Hold::Settled(containers) => return Ok((intervention, containers.clone())),
                 Hold::Idle => return Ok((intervention, Vec::new())),
             }

@@ -92,6 +92,18 @@ async fn nothing_is_frozen_before_the_job_has_ended_and_nothing_starts_until_the
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_freeze_says_that_it_waits_for_a_container_that_starts() {
+    let (fixture, said, volumes) = (with_job().await, std::sync::Mutex::new(Vec::new()), [VOLUME.to_owned()]);
+    fixture.engine.exit("shop-job-0", 0);
+    fixture.engine.state().start_takes = Duration::from_secs(8);
+    fixture.engine.exit("shop-web-0", 1);
+    sleep(Duration::from_secs(4)).await;
+    let settled = fixture.runtime.settle(&volumes, |doing| said.lock().unwrap().push(doing.to_owned())).await;
+    assert!(settled.is_ok());
+    assert_eq!(*said.lock().unwrap(), ["waiting for a container that starts or stops"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_freeze_that_passes_its_limit_fails_also_if_the_work_was_just_done() {
     for work_takes in [Duration::from_secs(9), Duration::from_hours(1)] {
         let fixture = with_job().await;
