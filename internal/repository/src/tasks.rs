@@ -58,11 +58,22 @@ pub(crate) async fn run_for_operator(
     output: &Output<v1::BackupEvent>,
 ) -> Result<v1::BackupEvent, UserError> {
     let is_backup = matches!(request.task, Some(backup_task_request::Task::Backup(_)));
-    // The makers decide which deployments have data.
-    let labels = if is_backup { makers::correct(backups).await? } else { Labels::default() };
-    let view = backups.current_view().await?;
+    let mut view = backups.current_view().await?;
+    if is_backup && settings::settings(&view)?.is_paused {
+        return Err(TaskError::Paused.into());
+    }
+    let Ok(_turn) = backups.0.turn.try_lock() else {
+        // Waiting would not help a request that has a mistake, so that is reported first.
+        wanted_task(&view, request.task, Labels::default())?;
+        return Err(TaskError::AnotherRuns.into());
+    };
+    let mut labels = Labels::default();
+    if is_backup {
+        // The makers decide which deployments have data.
+        labels = makers::correct(backups).await?;
+        view = backups.current_view().await?;
+    }
     let task = wanted_task(&view, request.task, labels)?;
-    let _turn = backups.0.turn.try_lock().map_err(|_| TaskError::AnotherRuns)?;
     let cancelled = async {
         drop(output.while_wanted(std::future::pending::<Result<(), _>>()).await);
         UserError::from(TaskError::Cancelled)

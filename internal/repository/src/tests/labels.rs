@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_proto::v1::{self, ListVolumesResponse, RestoreBackupRequest};
+use jaco_proto::v1::{self, ListVolumesResponse, RestoreBackupRequest, backup_task_request};
 use jaco_scheduler::intent::is_of_host;
 use jaco_testkit::{deployed, deployment_name, service_name};
 use jaco_types::{
@@ -274,4 +274,29 @@ async fn a_restore_says_that_it_leaves_out_a_volume_that_another_deployment_shar
     assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
     restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_is_refused_corrects_no_record() {
+    let bare = Rig::bare();
+    record_maker(&bare, "app");
+    label_as_shops(&bare);
+    bare.back_up().await.unwrap_err();
+    assert_eq!(record(&bare).name(), "app/db", "there is no repository");
+
+    let rig = claimed_by("app", false).await;
+    label_as_shops(&rig);
+    let _turn = rig.leader.0.turn.try_lock().unwrap();
+    let cases = [
+        (true, "gone", "backups are paused"),
+        (false, "gone", "there is no deployment"),
+        (false, "shop", "a backup, a drill"),
+    ];
+    for (is_paused, name, refusal) in cases {
+        rig.set(|change| change.is_paused = Some(is_paused)).await.unwrap();
+        let backup = backup_task_request::Backup { deployments: vec![name.into()] };
+        let error = end_of(rig.start(backup_task_request::Task::Backup(backup))).await.1.unwrap_err();
+        assert!(error.message.starts_with(refusal), "{error}");
+        assert_eq!(record(&rig).name(), "app/db", "{refusal}");
+    }
 }
