@@ -94,7 +94,9 @@ pub(crate) async fn back_up(
     let mut outcomes = BTreeMap::new();
     let open = async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| drop(is_writable.set(()))) };
     let save_volumes = async {
-        for (name, all) in copies::to_save(view, settings).into_iter().filter(|(name, _)| deployments.contains(*name)) {
+        let to_save = copies::to_save(view, settings);
+        for (name, mut all) in to_save.into_iter().filter(|(name, _)| deployments.contains(*name)) {
+            all.retain(|copy| !labels.give_to_preview(view, copy));
             let began = Instant::now();
             let mut outcome = Outcome::default();
             for moment in moments(view, &all) {

@@ -112,6 +112,12 @@ impl Labels {
         Some(VolumeCopy { deployment: origin.maker.clone(), source: origin.source.clone(), ..copy.clone() })
     }
 
+    /// Whether the label proves that a copy has the data of a preview, which its holder may not use.
+    pub(crate) fn give_to_preview(&self, view: &View, copy: &VolumeCopy) -> bool {
+        let Some(Origin { maker, .. }) = self.origin_of(view, copy) else { return false };
+        view.preview(maker).is_some() && !borrows(view, view.active_spec(holder(view, copy)), &copy.volume, maker)
+    }
+
     /// Whether the label proves that a copy has the data of its holder.
     pub(crate) fn confirm(&self, view: &View, copy: &VolumeCopy) -> bool {
         let is_maker_right = self.origin_of(view, copy).is_some_and(|origin| origin.maker == copy.deployment);

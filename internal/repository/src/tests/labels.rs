@@ -141,12 +141,12 @@ async fn a_backup_has_a_volume_under_the_deployment_of_its_label() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_backup_has_a_volume_whose_first_writer_is_a_refused_preview() {
-    let rig = claimed_by("app--pr-1", false).await;
+async fn claimed_by_preview_of(original: &str) -> Rig {
+    let name = format!("{original}--pr-1");
+    let rig = claimed_by(&name, false).await;
     let preview = Preview {
-        name: deployment_name("app--pr-1"),
-        original: deployment_name("app"),
+        name: deployment_name(&name),
+        original: deployment_name(original),
         slot: 0,
         expires_at_ms: u64::MAX,
         began_empty_on: [].into(),
@@ -154,9 +154,25 @@ async fn a_backup_has_a_volume_whose_first_writer_is_a_refused_preview() {
         cleared_by: [].into(),
     };
     rig.cluster.write(|transaction| _ = transaction.put(preview)).unwrap();
+    rig
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_has_a_volume_whose_first_writer_is_a_refused_preview() {
+    let rig = claimed_by_preview_of("app").await;
     label_as_shops(&rig);
     rig.back_up().await.unwrap();
     assert_eq!(saved_under(&rig).as_deref(), Some("shop"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_a_preview_claims_too_is_left_out_only_by_its_label() {
+    for (label, expected) in [(None, Some("shop")), (Some("zed--pr-1"), None)] {
+        let rig = claimed_by_preview_of("zed").await;
+        rig.disk("b").lock().labels.extend(label.map(|label| (DB.to_owned(), label.to_owned())));
+        rig.back_up().await.unwrap();
+        assert_eq!(saved_under(&rig).as_deref(), expected);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,12 +5,15 @@ use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
 
 /// The first writer of a copy that may mount it, or else the deployment that has made it.
 ///
-/// A replica becomes a writer when it is placed, also if its node then refuses it the volume of another deployment.
+/// A replica becomes a writer when it is placed, also if its node then refuses it the volume of another deployment. So the record may
+/// name a refused preview as the maker. As backups leave previews out, a preview holds only a copy whose record names no other deployment.
 pub fn holder<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     let maker = &copy.deployment;
     let may_mount_it =
         |name: &&DeploymentName| *name == maker || borrows(view, view.active_spec(name), &copy.volume, maker);
-    copy.writers.iter().map(|writer| &writer.deployment).find(may_mount_it).unwrap_or(maker)
+    let named = || copy.writers.iter().map(|writer| &writer.deployment).chain([maker]);
+    let lasting = || named().filter(|name| view.preview(name).is_none());
+    lasting().find(may_mount_it).or_else(|| lasting().next()).or_else(|| named().find(may_mount_it)).unwrap_or(maker)
 }
 
 /// Whether the deployment with this spec may use a volume that `maker` has made. A deleted deployment has no spec.
