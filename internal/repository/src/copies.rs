@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use jaco_scheduler::intent::{holder, is_awaited_by, is_of_host, needs_copy};
+use jaco_scheduler::intent::{borrows, holder, is_awaited_by, is_of_host, needs_copy};
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, DeploymentName, DeploymentSpec, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume,
-    ServiceName, ServiceSpec, Tombstone, VolumeCopy,
+    BackupSettings, DeploymentName, DeploymentRevision, DeploymentSpec, Node, NodeId, NodeState, NodeStatus,
+    Reschedule, SavedVolume, ServiceName, ServiceSpec, Tombstone, VolumeCopy,
 };
 
 use crate::catalog::{Catalog, SavedDeployment};
@@ -182,26 +182,59 @@ pub(crate) fn find_newest<'c>(
     at_ms: Option<u64>,
 ) -> Option<Found<'c>> {
     let holder = holder(view, copy);
-    let host = host_of(view, copy.node);
-    let is_same_copy = |snapshot: &str, saved: &SavedVolume| {
-        let has_other_maker = catalog.maker(snapshot, &saved.volume).is_some_and(|maker| maker != holder);
-        saved.volume == copy.volume && saved.host == host && !has_other_maker
-    };
-    for (deployment, backup) in catalog.backups.iter().flat_map(|backup| &backup.deployments) {
-        let is_writer = copy.writers.iter().any(|writer| writer.deployment == *deployment);
-        let found = if deployment == holder {
-            find_in(view, copy, deployment, backup)
-        } else if is_writer && *holder == copy.deployment {
-            let same = backup.volumes.iter().find(|(snapshot, saved)| is_same_copy(snapshot, saved));
-            same.map(|(snapshot, saved)| Found { deployment, revision: backup.revision, snapshot, saved })
-        } else {
-            None
-        };
-        if found.is_some() && at_ms.is_none_or(|at_ms| backup.taken_at_ms() <= at_ms) {
-            return found;
+    let is_writer = |name: &DeploymentName| copy.writers.iter().any(|writer| writer.deployment == *name);
+    for run in &catalog.backups {
+        let mut backups = Vec::from_iter(&run.deployments);
+        backups.retain(|(_, backup)| at_ms.is_none_or(|at_ms| backup.taken_at_ms() <= at_ms));
+        backups.sort_by_key(|(deployment, _)| *deployment != holder);
+        for (deployment, backup) in backups {
+            let found = if deployment == holder {
+                find_in(view, copy, deployment, backup)
+            } else if is_writer(deployment) && *holder == copy.deployment {
+                let revision = backup.revision;
+                let mut all =
+                    backup.volumes.iter().map(|(snapshot, saved)| Found { deployment, revision, snapshot, saved });
+                all.find(|found| may_be_of_maker(view, catalog, copy, found))
+            } else {
+                None
+            };
+            if found.is_some() {
+                return found;
+            }
         }
     }
     None
+}
+
+/// Whether a volume that was saved under another deployment may be this copy. That deployment may have had a volume of its own under the
+/// name before, of which today's label says nothing.
+fn may_be_of_maker(view: &View, catalog: &Catalog, copy: &VolumeCopy, found: &Found<'_>) -> bool {
+    let maker = &copy.deployment;
+    let saved = found.saved;
+    if saved.volume != copy.volume || saved.host != host_of(view, copy.node) {
+        return false;
+    }
+    if let Some(tagged) = catalog.maker(found.snapshot, &saved.volume) {
+        return tagged == maker;
+    }
+    let spec_then = view.spec(found.deployment, found.revision);
+    if spec_then.is_some() && borrows(view, spec_then, &copy.volume, maker) {
+        return true;
+    }
+    // A global service is no writer, so a backup cannot name its replicas.
+    let replicas = Vec::from_iter(copy.writers.iter().filter(|writer| writer.deployment == *maker));
+    let names_its_replica = replicas.is_empty()
+        || replicas.iter().any(|writer| saved.writers.contains(&(writer.service.clone(), writer.number)));
+    // A backup names a replica without its deployment, and two may call their services alike.
+    names_its_replica && !came_after(view, maker, saved)
+}
+
+/// Whether the revisions of a deployment prove that it got the name of a volume only after that was saved.
+fn came_after(view: &View, name: &DeploymentName, saved: &SavedVolume) -> bool {
+    let revisions = Vec::from_iter(view.of_deployment::<DeploymentRevision>(name));
+    let are_all_kept = revisions.last().is_some_and(|last| last.revision == revisions.len() as u64);
+    let mut earlier = revisions.iter().filter(|revision| revision.applied_at_ms <= saved.saved_at_ms);
+    are_all_kept && !earlier.any(|revision| is_own_in(&revision.spec, &saved.volume))
 }
 
 #[cfg(test)]

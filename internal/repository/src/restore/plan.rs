@@ -334,6 +334,20 @@ impl<'a> Facts<'a> {
         })
     }
 
+    /// The note on a backup that only its writers tie to a copy.
+    fn doubt(&self, copy: &VolumeCopy, found: &Found<'_>) -> Option<String> {
+        let other = found.deployment;
+        if other == holder(self.view, copy) || self.catalog.maker(found.snapshot, &found.saved.volume).is_some() {
+            return None;
+        }
+        let name = copy.name();
+        let host = &found.saved.host;
+        Some(format!(
+            "The backup of {name} is under {other}, and has no label. If {other} had a volume of that name on \
+             {host} then, this is its data."
+        ))
+    }
+
     fn add_step(&self, plan: &mut Plan, copy: &VolumeCopy, found: &Found<'_>) -> Result<(), UserError> {
         let claimant = Claimant::new(self.view, holder(self.view, copy));
         let of_saved = self.ownership_of_saved(&claimant, found.snapshot, found.saved, &[copy]);
@@ -361,6 +375,7 @@ impl<'a> Facts<'a> {
                          `jaco volume use {name} --node {host}` takes that in place of a restore."
                     ));
                 }
+                plan.notes.extend(self.doubt(copy, found));
                 let replaces_content = self.has_content(&copy.volume, node);
                 plan.steps.push(Step {
                     copy: copy.clone(),

@@ -10,7 +10,7 @@ use jaco_types::{
 };
 
 use super::restores::{apply, backed_up};
-use super::rig::{DB, Ended, FILES, Rig, end_of, node, shop};
+use super::rig::{DB, Ended, FILES, NEW_YEAR_2027, Rig, end_of, node, shop};
 
 /// The list in which b reports that `owner` has made the volume of the database.
 fn labelled(owner: &str) -> ListVolumesResponse {
@@ -315,4 +315,38 @@ async fn a_backup_that_is_refused_corrects_no_record() {
         assert!(error.message.starts_with(refusal), "{error}");
         assert_eq!(record(&rig).name(), "app/db", "{refusal}");
     }
+}
+
+async fn assert_db_has_no_backup(rig: &Rig) {
+    let error = restore(rig, of("shop/db"), labelled("shop")).await.1.unwrap_err();
+    assert_eq!((error.code, rig.content("b", DB)), (ErrorCode::BackupNotFound, vec![9]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backup_of_an_earlier_volume_of_another_deployment_is_not_restored() {
+    let rig = claimed_by("app", false).await;
+    let of_app = Writer { deployment: deployment_name("app"), service: service_name("db"), number: 1 };
+    let of_shop = Writer { deployment: deployment_name("shop"), service: service_name("db"), number: 0 };
+    let earlier = VolumeCopy { writers: [of_app.clone()].into(), ..record(&rig) };
+    rig.cluster.write(|transaction| _ = transaction.put(earlier)).unwrap();
+    rig.back_up().await.unwrap();
+    let anew = VolumeCopy { deployment: deployment_name("shop"), writers: [of_app, of_shop].into(), ..record(&rig) };
+    rig.cluster.write(|transaction| _ = transaction.put(anew)).unwrap();
+    rig.disk("b").lock().volumes.insert(DB.into(), vec![9]);
+    assert_db_has_no_backup(&rig).await;
+
+    // The replicas of both have the same service and number, and shop is applied after the backup.
+    let rig = saved_under_app(false).await;
+    let mut later = deployed(shop());
+    later.revision.applied_at_ms = NEW_YEAR_2027 + 3_600_000;
+    rig.cluster.write(|transaction| later.put_into(transaction)).unwrap();
+    assert_db_has_no_backup(&rig).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_says_that_it_takes_a_backup_of_another_deployment() {
+    let rig = saved_under_app(false).await;
+    let note = "The backup of shop/db is under app, and has no label. If app had a volume of that name on b then, \
+                this is its data.";
+    assert_eq!(restore(&rig, of("shop/db"), labelled("shop")).await.0.notes, [note]);
 }
