@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use jaco_scheduler::intent::{borrows, holder, is_awaited_by, is_of_host, needs_copy};
+use jaco_scheduler::intent::{borrows, holder, is_awaited_by, is_of_host, is_own_in, needs_copy};
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, DeploymentName, DeploymentRevision, DeploymentSpec, Node, NodeId, NodeState, NodeStatus,
-    Reschedule, SavedVolume, ServiceName, ServiceSpec, Tombstone, VolumeCopy,
+    BackupSettings, DeploymentName, DeploymentRevision, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume,
+    ServiceName, ServiceSpec, Tombstone, VolumeCopy,
 };
 
 use crate::catalog::{Catalog, SavedDeployment};
@@ -56,11 +56,6 @@ pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
     let is_left_by_run = copy.owner.is_some() && copy.writers.is_empty();
     !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
-}
-
-/// Whether a spec has a volume that it makes itself.
-pub(crate) fn is_own_in(spec: &DeploymentSpec, volume: &str) -> bool {
-    spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume))
 }
 
 /// Whether a replica waits while it is missing.

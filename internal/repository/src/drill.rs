@@ -147,6 +147,7 @@ async fn restore_volumes(
         saved_name: volume.volume.clone(),
         engine_name: String::new(),
         bytes: volume.bytes,
+        deployment: String::new(),
     };
     let order = Order::Drill(Fetch { volumes: volumes.iter().map(wanted).collect(), discards_content: false });
     let reached = PartCall::open(backups, view, node, name.as_str()).await?.step(order, report).await?;

@@ -16,12 +16,10 @@
 use std::collections::BTreeMap;
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::{borrows, holder};
+use jaco_scheduler::intent::{borrows, holder, makes_volume};
 use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
-
-use crate::copies;
 
 /// Whose data a volume has, as seen from one deployment.
 #[derive(Debug)]
@@ -54,8 +52,7 @@ impl<'a> Claimant<'a> {
         if let Some(maker) = maker {
             return if is_foreign(maker) { Ownership::Anothers { maker: maker.clone() } } else { Ownership::Ours };
         }
-        let claims_it =
-            |name: &&DeploymentName| self.view.active_spec(name).is_some_and(|spec| copies::is_own_in(spec, volume));
+        let claims_it = |name: &&DeploymentName| makes_volume(self.view, name, volume);
         let recorded_makers = records.iter().map(|copy| &copy.deployment);
         let writers = records.iter().flat_map(|copy| &copy.writers).map(|writer| &writer.deployment);
         match recorded_makers.chain(writers.filter(claims_it)).find(|other| is_foreign(other)) {

@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_proto::v1::{self, restore_plan};
-use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes, holder, take_restored};
+use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes, holder, makes_volume, take_restored};
 use jaco_scheduler::{namesake_on, node_name};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{BackupResult, BackupSubject, DeploymentName, NodeId, Requester, SavedVolume, UserError, VolumeCopy};
@@ -199,6 +199,7 @@ impl Restore<'_> {
                 saved_name: step.saved.volume.clone(),
                 engine_name: step.copy.volume.clone(),
                 bytes: step.saved.bytes,
+                deployment: made_for(view, &step.copy).map(ToString::to_string).unwrap_or_default(),
             });
         }
         let mut fetches = Vec::new();
@@ -284,6 +285,14 @@ impl Restore<'_> {
 fn corrected_copies(view: &View, labels: &Labels) -> Vec<VolumeCopy> {
     let all = view.list::<VolumeCopy>().map(|copy| labels.correction(view, copy).unwrap_or_else(|| copy.clone()));
     all.filter(|copy| copies::has_data(view, copy)).collect()
+}
+
+/// The deployment whose label a restored volume gets; `None` if neither its holder nor its maker has it as a named volume of its own.
+fn made_for<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
+    if copy.owner.is_some() {
+        return None;
+    }
+    [holder(view, copy), &copy.deployment].into_iter().find(|name| makes_volume(view, name, &copy.volume))
 }
 
 fn restored(view: &View, step: &Step) -> String {

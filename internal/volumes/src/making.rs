@@ -21,8 +21,8 @@ pub(crate) struct Target<'v> {
     pub(crate) spec: Option<Cow<'v, DeploymentSpec>>,
 }
 
-/// `named` and `deployment` are those that the operator has named. It refuses a restore that would take the place of data that
-/// the operator has not named.
+/// `named` and `deployment` are those that the operator or the plan of a restore has named. It refuses a restore that would
+/// take the place of data that the operator has not named.
 pub(crate) fn target<'v>(
     view: &'v View,
     named: &str,
@@ -59,8 +59,8 @@ fn is_up(view: &View, node: NodeId) -> bool {
     view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state != NodeState::Down)
 }
 
-/// Placeholders can give two specs one name, and the spec decides a new volume's label. The named deployment goes first. A restore
-/// from the repository names none, so the record of the copy that it replaces decides: that of this node, or else a lost one.
+/// Placeholders can give two specs one name, and the spec decides a new volume's label. The named deployment goes first. An older
+/// node names none when it leads a restore. Then the record of the replaced copy decides: that of this node, or else a lost one.
 fn meant_spec<'v>(
     view: &'v View,
     volume: &str,

@@ -11,7 +11,7 @@ use futures_util::{StreamExt, stream};
 use jaco_proto::v1::PartAnswer;
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
-use jaco_types::UserError;
+use jaco_types::{DeploymentName, UserError};
 use jaco_volumes::{OpenVolume, Output, Room, Staged, Staging};
 use tokio::sync::Barrier;
 use tokio_util::sync::CancellationToken;
@@ -123,7 +123,8 @@ async fn fetch(
     let mut needed = 0;
     let mut free = u64::MAX;
     for wanted in &order.volumes {
-        let (name, mut volume) = volumes.open_for_restore(&wanted.engine_name, None).await?;
+        let deployment = DeploymentName::new(&wanted.deployment).ok();
+        let (name, mut volume) = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref()).await?;
         let is_direct = volume.begin_fill().await?;
         let room = volume.measure().await?;
         let kept_aside = if order.discards_content { 0 } else { room.used_bytes };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::{find_node, holder};
+use jaco_scheduler::intent::{find_node, holder, is_own_in};
 use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, Hostname, Node, NodeId, SavedVolume, UserError, VolumeCopy};
@@ -148,7 +148,7 @@ impl<'a> Facts<'a> {
     /// Says why the restore of a deployment leaves out a copy that another holds, if the deployment has that volume too.
     fn leave_out(&self, plan: &mut Plan, claimant: &Claimant<'_>, copy: &VolumeCopy) -> Result<(), RestoreError> {
         let view = self.view;
-        let still_has_it = claimant.spec.is_none_or(|spec| copies::is_own_in(spec, &copy.volume));
+        let still_has_it = claimant.spec.is_none_or(|spec| is_own_in(spec, &copy.volume));
         if !is_named_in(copy, claimant.name) || !still_has_it {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 //! Invariant: it shares nothing with the first that it could write to or take requests from: no volume, path, network, name, route or port.
 
 use jaco_controlplane::ApplyCommand;
-use jaco_scheduler::intent::new_homes;
+use jaco_scheduler::intent::{is_own_in, new_homes};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
     DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, NodeId, Placeholder,
@@ -113,7 +113,7 @@ fn foreign_data(
 ) -> Result<Option<String>, RestoreError> {
     let view = facts.view;
     let SavedVolume { volume, host, .. } = saved;
-    if !copies::is_own_in(first, volume) {
+    if !is_own_in(first, volume) {
         return Ok(None);
     }
     // The copy may have left that host since.

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use jaco_proto::v1::{self, ListVolumesResponse, RestoreBackupRequest, backup_task_request};
 use jaco_scheduler::intent::is_of_host;
-use jaco_testkit::{deployed, deployment_name, service_name};
+use jaco_testkit::{deployed, deployment_name, hostname, service_name};
 use jaco_types::{
-    Deployment, DeploymentSpec, ErrorCode, NodeState, Placement, Preview, Requester, VolumeCopy, VolumeSpec, Writer,
+    Deployment, DeploymentSpec, ErrorCode, NodeId, NodeState, Placement, Preview, Requester, Stored, Tombstone,
+    VolumeCopy, VolumeSpec, Writer,
 };
 
 use super::restores::{apply, backed_up};
@@ -349,4 +350,45 @@ async fn a_plan_says_that_it_takes_a_backup_of_another_deployment() {
     let note = "The backup of shop/db is under app, and has no label. If app had a volume of that name on b then, \
                 this is its data.";
     assert_eq!(restore(&rig, of("shop/db"), labelled("shop")).await.0.notes, [note]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_deployments_that_have_each_lost_a_volume_of_one_name_get_their_own() {
+    let mut rig = Rig::new().await;
+    rig.shop = None;
+    let mut blog = DeploymentSpec { name: deployment_name("blog"), ..shop() };
+    blog.volumes.insert("db".parse().unwrap(), VolumeSpec { literal_name: Some(DB.into()), ..Default::default() });
+    let writers = [Writer { deployment: deployment_name("blog"), service: service_name("db"), number: 0 }].into();
+    let of_blog = VolumeCopy { node: node("a"), deployment: deployment_name("blog"), writers, ..record(&rig) };
+    rig.cluster.write(|transaction| deployed(blog).put_into(transaction)).unwrap();
+    rig.cluster.write(|transaction| _ = transaction.put(of_blog)).unwrap();
+    let cases = [("a", "blog", 7_u8), ("b", "shop", 8)];
+    for (host, _, content) in cases {
+        rig.disk(host).lock().volumes.insert(DB.into(), vec![content]);
+    }
+    rig.back_up().await.unwrap();
+
+    // New servers have taken the names of both nodes.
+    for (host, ..) in cases {
+        let copy = rig.view().copy_on(DB, node(host)).unwrap().clone();
+        let old = NodeId(copy.node.0 + 10);
+        let lose = |transaction: &mut jaco_state::Transaction| {
+            transaction.delete::<VolumeCopy>(copy.key());
+            transaction.put(VolumeCopy { node: old, ..copy.clone() });
+            transaction.put(Tombstone {
+                node: old,
+                hostname: hostname(host),
+                public_keys: Vec::new(),
+                removed_at_ms: 1,
+            });
+        };
+        rig.cluster.write(lose).unwrap();
+        rig.disk(host).lock().volumes.clear();
+    }
+    rig.restore(|request| request.node = "b".into()).await.1.unwrap();
+    rig.restore(|_| {}).await.1.unwrap();
+    for (host, maker, content) in cases {
+        assert_eq!(rig.content(host, DB), [content]);
+        assert_eq!(rig.disk(host).lock().labels[DB], maker);
+    }
 }

@@ -24,3 +24,13 @@ pub fn borrows(view: &View, spec: Option<&DeploymentSpec>, volume: &str, maker: 
         None => view.active_spec(maker).is_none(),
     }
 }
+
+/// Whether a spec has a volume that it makes itself.
+pub fn is_own_in(spec: &DeploymentSpec, volume: &str) -> bool {
+    spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume))
+}
+
+/// The same for the active spec of a deployment.
+pub fn makes_volume(view: &View, name: &DeploymentName, volume: &str) -> bool {
+    view.active_spec(name).is_some_and(|spec| is_own_in(spec, volume))
+}
