@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use jaco_scheduler::intent::{borrows, holder, is_awaited_by, is_of_host, is_own_in, needs_copy};
+use jaco_scheduler::intent::{
+    borrows, dependent, holder, is_awaited_by, is_of_host, is_own_in, needs_copy, sole_claimant,
+};
 use jaco_state::View;
 use jaco_types::{
     BackupSettings, DeploymentName, DeploymentRevision, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume,
@@ -31,10 +33,15 @@ pub(crate) fn to_save<'v>(
         // The other hosts of a global service have whole data without it.
         let is_left_by_host = copy.awaits_restore && is_of_host(view, copy);
         if !is_lost(view, copy.node) || (is_needed(view, copy) && !is_left_by_host) {
-            found.entry(holder(view, copy)).or_default().push(copy);
+            found.entry(listed_under(view, copy)).or_default().push(copy);
         }
     }
     found
+}
+
+/// The deployment whose backups must have a copy. A lost one counts for the deployment that waits, so that its backups are not whole.
+pub(crate) fn listed_under<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
+    if is_lost(view, copy.node) { dependent(view, copy) } else { holder(view, copy) }
 }
 
 /// Whether a node is down, or has left the cluster.
@@ -60,7 +67,7 @@ pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
 
 /// Whether a replica waits while it is missing.
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
+    let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
     spec.services.iter().any(|(name, service)| match &copy.owner {
         Some(_) if copy.awaits_restore => is_awaited_by(view, spec, name, copy),
         Some(owner) => {
@@ -164,6 +171,21 @@ pub(crate) fn find_in<'c>(
 ) -> Option<Found<'c>> {
     let (snapshot, saved) = find_saved(view, copy, backup.volumes.iter(), |(_, volume)| volume)?;
     Some(Found { deployment, revision: backup.revision, snapshot, saved })
+}
+
+/// The record of a copy with its sole claimant as the maker, if the newest backup has it so. It counts only where no label is known.
+pub(crate) fn corrected_by_backup(view: &View, catalog: &Catalog, copy: &VolumeCopy) -> Option<VolumeCopy> {
+    let claimant = sole_claimant(view, copy)?;
+    let all = catalog.backups.iter().flat_map(|backup| &backup.deployments);
+    let newest = all
+        .filter(|(name, _)| *name == claimant || **name == copy.deployment)
+        .filter_map(|(name, backup)| find_in(view, copy, name, backup))
+        .find(|found| found.saved.volume == copy.volume)?;
+    let has_other_maker = catalog.maker(newest.snapshot, &copy.volume).is_some_and(|maker| maker != claimant);
+    if newest.deployment != claimant || has_other_maker {
+        return None;
+    }
+    Some(VolumeCopy { deployment: claimant.clone(), ..copy.clone() })
 }
 
 /// Finds the newest backup of a copy up to a time.

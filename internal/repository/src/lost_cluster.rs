@@ -71,6 +71,8 @@ impl LostCluster {
         let mut volumes = Vec::new();
         let awaited = copies_to_await(view, &self.repository.volumes);
         for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy) || awaited.contains(copy)) {
+            let corrected = copies::corrected_by_backup(view, &self.catalog, copy);
+            let copy = corrected.as_ref().unwrap_or(copy);
             let found = copies::find_newest(view, &self.catalog, copy, at_ms);
             volumes.push((copy.name(), copies::host_of(view, copy.node), found.map(|found| found.saved)));
         }

@@ -12,6 +12,8 @@
 //! 3. A restore goes by that tag, or else by the label that the node reports.
 //! 4. Without either, the volume is a deployment's only if no other claims it. Otherwise its [`Ownership`] is unknown,
 //!    and it is not restored.
+//! 5. A recorded maker that has given up the name is no rival of the only other writer, if the newest backup has the
+//!    volume under that writer: see [`crate::copies::corrected_by_backup`].
 
 use std::collections::BTreeMap;
 

@@ -19,6 +19,7 @@ use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{BackupResult, BackupSubject, DeploymentName, NodeId, Requester, SavedVolume, UserError, VolumeCopy};
 use jaco_volumes::Output;
 
+use crate::catalog::Catalog;
 use crate::error::RestoreError;
 use crate::lockstep::PartCall;
 use crate::ownership::Labels;
@@ -92,7 +93,7 @@ impl Restore<'_> {
         }
         let catalog = backups.catalog(&view, &backups.access(&view)?).await?;
         let labels = Labels::of(&self.listed.volumes);
-        let with_data = corrected_copies(&view, &labels);
+        let with_data = corrected_copies(&view, &labels, &catalog);
         let facts = plan::Facts {
             view: &view,
             catalog: &catalog,
@@ -281,9 +282,14 @@ impl Restore<'_> {
     }
 }
 
-/// The copies with data, each with the maker that its label names. A dry run must not write, so the records stay until the next backup.
-fn corrected_copies(view: &View, labels: &Labels) -> Vec<VolumeCopy> {
-    let all = view.list::<VolumeCopy>().map(|copy| labels.correction(view, copy).unwrap_or_else(|| copy.clone()));
+/// The copies with data, each with the maker that its label names, or else its newest backup. A dry run must not write, so the records
+/// stay until the next backup.
+fn corrected_copies(view: &View, labels: &Labels, catalog: &Catalog) -> Vec<VolumeCopy> {
+    let correction = |copy: &VolumeCopy| match labels.maker(&copy.volume, &node_name(view, copy.node)) {
+        Some(_) => labels.correction(view, copy),
+        None => copies::corrected_by_backup(view, catalog, copy),
+    };
+    let all = view.list::<VolumeCopy>().map(|copy| correction(copy).unwrap_or_else(|| copy.clone()));
     all.filter(|copy| copies::has_data(view, copy)).collect()
 }
 

@@ -15,8 +15,9 @@ pub(crate) fn result_of(view: &View, subject: &BackupSubject) -> BackupResult {
 /// The newest backup of each copy that a service uses. Only those are shown, and the others may be many.
 pub(crate) fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVolume]) -> Vec<SavedVolume> {
     let is_known = |copy: &&VolumeCopy| now.iter().chain(before).any(|saved| saved.volume == copy.volume);
+    let is_shown = |copy: &&VolumeCopy| copies::is_used(view, copy) || copies::is_needed(view, copy);
     let mut newest: Vec<SavedVolume> = Vec::new();
-    for copy in copies::with_data(view).filter(is_known).filter(|copy| copies::is_used(view, copy)) {
+    for copy in copies::with_data(view).filter(is_known).filter(is_shown) {
         let found =
             [now, before].into_iter().find_map(|saved| copies::find_saved(view, copy, saved.iter(), |saved| saved));
         newest.extend(found.filter(|found| !newest.contains(found)).cloned());

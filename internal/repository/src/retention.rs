@@ -66,6 +66,8 @@ fn kept_parts<'c>(
     }
     // A volume that was left out, or lost with its node, is in no newer backup. Its last one stays as long as its record.
     for copy in copies::with_data(view) {
+        let corrected = copies::corrected_by_backup(view, catalog, copy);
+        let copy = corrected.as_ref().unwrap_or(copy);
         kept.extend(copies::find_newest(view, catalog, copy, None).map(|found| found.snapshot));
     }
     kept

@@ -3,7 +3,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_proto::v1::{self, backup_status};
-use jaco_scheduler::intent::holder;
 use jaco_state::View;
 use jaco_types::{BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, SavedVolume, VolumeCopy};
 
@@ -62,7 +61,7 @@ pub fn volumes(view: &View, deployment: Option<&str>) -> Vec<backup_status::Volu
     let is_listed = |copy: &&VolumeCopy| {
         let is_of_interest =
             if copies::is_lost(view, copy.node) { copies::is_needed(view, copy) } else { copies::is_used(view, copy) };
-        is_of_interest && deployment.is_none_or(|wanted| wanted == holder(view, copy).as_str())
+        is_of_interest && deployment.is_none_or(|wanted| wanted == copies::listed_under(view, copy).as_str())
     };
     let mut volumes = Vec::from_iter(copies::with_data(view).filter(is_listed).map(|copy| volume(view, copy)));
     volumes.sort_by(|a, b| (&a.name, &a.host).cmp(&(&b.name, &b.host)));
@@ -70,7 +69,7 @@ pub fn volumes(view: &View, deployment: Option<&str>) -> Vec<backup_status::Volu
 }
 
 fn volume(view: &View, copy: &VolumeCopy) -> backup_status::Volume {
-    let deployment = holder(view, copy);
+    let deployment = copies::listed_under(view, copy);
     let result = view.get::<BackupResult>(&BackupSubject::Volumes(deployment.clone()).key());
     let saved = result.and_then(|result| copies::find_saved(view, copy, result.volumes.iter(), |saved| saved));
     backup_status::Volume {

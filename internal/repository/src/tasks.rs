@@ -9,7 +9,6 @@ use std::time::Duration;
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::part_order::Order;
 use jaco_proto::v1::{self, backup_task_request};
-use jaco_scheduler::intent::holder;
 use jaco_state::{Leadership, Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
     Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, Node, Stored,
@@ -323,7 +322,7 @@ fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSub
         let names = Vec::from_iter(outcomes.keys().filter_map(BackupSubject::deployment).map(DeploymentName::as_str));
         transaction.audit("backup_taken", [("deployments", names.join(","))]);
     }
-    let with_data = BTreeSet::from_iter(copies::with_data(view).map(|copy| holder(view, copy)));
+    let with_data = BTreeSet::from_iter(copies::with_data(view).map(|copy| copies::listed_under(view, copy)));
     let is_spent = |result: &&BackupResult| {
         !outcomes.contains_key(&result.subject)
             && result.subject.deployment().is_some_and(|name| !with_data.contains(name))

@@ -63,7 +63,7 @@ pub use volume_users::{data_nodes, needs_copy};
 pub use volumes::VolumeMove;
 
 pub use crate::data::awaited::{copies_to_await, has_heir, heir_on, is_awaited_by, is_of_host};
-pub use crate::data::holder::{borrows, holder, is_own_in, makes_volume};
+pub use crate::data::holder::{borrows, dependent, holder, is_left_to, is_own_in, makes_volume, sole_claimant};
 
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, UserError};

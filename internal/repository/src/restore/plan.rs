@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::{find_node, holder, is_own_in};
+use jaco_scheduler::intent::{find_node, holder, is_own_in, sole_claimant};
 use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, Hostname, Node, NodeId, SavedVolume, UserError, VolumeCopy};
@@ -22,7 +22,7 @@ pub(super) struct Facts<'a> {
     pub(super) listed: &'a v1::ListVolumesResponse,
     /// Those of `listed`.
     pub(super) labels: &'a Labels,
-    /// The copies with data, as these labels correct their records.
+    /// The copies with data, as these labels and the backups correct their records.
     pub(super) with_data: &'a [VolumeCopy],
     pub(super) request: &'a v1::RestoreBackupRequest,
 }
@@ -145,6 +145,18 @@ impl<'a> Facts<'a> {
         Ok(Some(refusal.into()))
     }
 
+    /// A missing volume would be made for the only deployment that claims it, which must not get the data of the recorded maker.
+    fn refusal_for_sole_claimant(
+        &self,
+        copy: &VolumeCopy,
+        found: &Found<'_>,
+    ) -> Result<Option<UserError>, RestoreError> {
+        let Some(name) = sole_claimant(self.view, copy).filter(|_| self.is_missing(copy)) else { return Ok(None) };
+        let claimant = Claimant::new(self.view, name);
+        let ownership = claimant.ownership(&copy.volume, self.catalog.maker(found.snapshot, &copy.volume), &[copy]);
+        self.refusal(&claimant, ownership, copy, &found.saved.host)
+    }
+
     /// Says why the restore of a deployment leaves out a copy that another holds, if the deployment has that volume too.
     fn leave_out(&self, plan: &mut Plan, claimant: &Claimant<'_>, copy: &VolumeCopy) -> Result<(), RestoreError> {
         let view = self.view;
@@ -197,6 +209,13 @@ impl<'a> Facts<'a> {
         copies::is_lost(self.view, copy.node) || !(is_silent || self.has_content(&copy.volume, copy.node))
     }
 
+    /// Without a label, lists and messages show a copy under the name that its record has.
+    fn has_name(&self, copy: &VolumeCopy, name: &str) -> bool {
+        let has_label = self.labels.maker(&copy.volume, &node_name(self.view, copy.node)).is_some();
+        let is_recorded_so = self.view.copy_on(&copy.volume, copy.node).is_some_and(|record| record.name() == name);
+        copy.name() == name || (is_recorded_so && !has_label)
+    }
+
     fn wanted(&self, plan: &mut Plan) -> Result<Vec<&'a VolumeCopy>, UserError> {
         let view = self.view;
         let v1::RestoreBackupRequest { name, node, .. } = self.request;
@@ -207,11 +226,13 @@ impl<'a> Facts<'a> {
             self.check_node_is_lost()?;
             // What no service uses is only named, and only if it has gone with its node. Runs may have left hundreds without a name.
             let is_of_note = |copy: &VolumeCopy| copies::is_lost(view, copy.node) && copy.owner.is_none();
-            let is_wanted =
-                |copy: &&VolumeCopy| self.is_missing(copy) && (copies::is_used(view, copy) || is_of_note(copy));
+            let is_wanted = |copy: &&VolumeCopy| {
+                self.is_missing(copy)
+                    && (copies::is_used(view, copy) || copies::is_needed(view, copy) || is_of_note(copy))
+            };
             Vec::from_iter(all.filter(is_wanted))
         } else if name.contains('/') {
-            Vec::from_iter(all.filter(|copy| copy.name() == *name))
+            Vec::from_iter(all.filter(|copy| self.has_name(copy, name)))
         } else {
             let deployment = settings::known_deployment(view, settings::settings(view)?, name)?;
             self.of_deployment(plan, &deployment, all)?
@@ -349,6 +370,10 @@ impl<'a> Facts<'a> {
     }
 
     fn add_step(&self, plan: &mut Plan, copy: &VolumeCopy, found: &Found<'_>) -> Result<(), UserError> {
+        if let Some(refusal) = self.refusal_for_sole_claimant(copy, found)? {
+            plan.unmet.push(refusal);
+            return Ok(());
+        }
         let claimant = Claimant::new(self.view, holder(self.view, copy));
         let of_saved = self.ownership_of_saved(&claimant, found.snapshot, found.saved, &[copy]);
         if let Some(refusal) = self.refusal(&claimant, of_saved, copy, &found.saved.host)? {

@@ -3,7 +3,7 @@
 //! Invariant: it shares nothing with the first that it could write to or take requests from: no volume, path, network, name, route or port.
 
 use jaco_controlplane::ApplyCommand;
-use jaco_scheduler::intent::{is_own_in, new_homes};
+use jaco_scheduler::intent::{is_left_to, is_own_in, new_homes};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
     DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, NodeId, Placeholder,
@@ -118,7 +118,8 @@ fn foreign_data(
     }
     // The copy may have left that host since.
     let may_be_it = |copy: &&VolumeCopy| is_named_in(copy, &first.name) || copies::host_of(view, copy.node) == *host;
-    let records = Vec::from_iter(view.copies_of(volume).filter(may_be_it));
+    let records =
+        Vec::from_iter(view.copies_of(volume).filter(may_be_it).filter(|copy| !is_left_to(view, copy, &first.name)));
     let claimant = Claimant { view, name: &first.name, spec: Some(first) };
     match facts.ownership_of_saved(&claimant, snapshot, saved, &records) {
         Ownership::Ours => Ok(None),

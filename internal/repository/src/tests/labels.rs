@@ -392,3 +392,35 @@ async fn two_deployments_that_have_each_lost_a_volume_of_one_name_get_their_own(
         assert_eq!(rig.disk(host).lock().labels[DB], maker);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_volume_whose_record_names_a_deleted_maker_is_restored_for_the_writer_that_has_saved_it() {
+    let of_b = RestoreBackupRequest { node: "b".into(), ..of("") };
+    for request in [of(""), of_b, of("shop"), of("shop/db"), of("gone/db")] {
+        let rig = backed_up().await;
+        record_maker(&rig, "gone");
+        rig.set_state("b", NodeState::Down);
+        assert_eq!(restore(&rig, beside("shop"), without_b()).await.0.volumes.len(), 2);
+        rig.back_up().await.unwrap_err();
+        assert_eq!(rig.listed().await, [false, true], "the newest backup lacks the volume");
+
+        restore(&rig, request, without_b()).await.1.unwrap();
+        assert_eq!(rig.content("c", DB), rig.saved(DB));
+        assert_eq!(rig.disk("c").lock().labels[DB], "shop");
+        assert_eq!(rig.view().copy_on(DB, node("c")).unwrap().name(), "shop/db");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_volume_whose_newest_backup_is_under_its_deleted_maker_fails_a_restore() {
+    for (label, text) in [(None, "shop and gone both claim"), (Some("gone"), "belongs to deployment gone")] {
+        let rig = backed_up().await;
+        record_maker(&rig, "gone");
+        rig.disk("b").lock().labels.extend(label.map(|label| (DB.to_owned(), label.to_owned())));
+        rig.back_up().await.unwrap();
+        rig.set_state("b", NodeState::Down);
+        let error = restore(&rig, of(""), without_b()).await.1.unwrap_err();
+        assert!(error.code == ErrorCode::Conflict && error.message.contains(text), "{error}");
+        assert_eq!(rig.disk("c").with_content(), [FILES]);
+    }
+}

@@ -107,3 +107,15 @@ async fn a_volume_that_backups_leave_out_or_lack_is_not_waited_for() {
     assert_eq!(Vec::from_iter(to_await(&rig.view()).into_iter().map(VolumeCopy::name)), ["shop/db-b:/log"]);
     assert!(copies_to_await(&rig.view(), &[DB.to_owned()].into()).is_empty(), "no backup has it");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_whose_record_names_a_deleted_maker_is_waited_for_by_its_writer() {
+    let rig = with_global_db(&["b"]).await;
+    let files = rig.view().copy_on(FILES, node("c")).unwrap().clone();
+    let files = VolumeCopy { deployment: deployment_name("gone"), ..files };
+    rig.cluster.write(|transaction| _ = transaction.put(files)).unwrap();
+    lose_cluster(&rig, HOSTS);
+    assert_eq!(awaited(&rig), 3);
+    rig.restore(|_| {}).await.1.unwrap();
+    assert_eq!((awaited(&rig), rig.content("c", FILES)), (0, rig.saved(FILES)));
+}

@@ -12,7 +12,7 @@ use jaco_types::{
 };
 
 use super::data_mounts::{data_mounts, is_global, renamed_on};
-use super::holder::holder;
+use super::holder::{dependent, holder};
 use super::homes::homes;
 use super::missing::Missing;
 
@@ -23,7 +23,7 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
         copy.is_written && !copy.is_older && saved.contains(&copy.volume) && !settings.left_out.contains(&copy.name())
     };
     let is_wanted = |copy: &&VolumeCopy| {
-        let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
+        let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
         // A share outlives the cluster.
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
             return false;

@@ -16,6 +16,30 @@ pub fn holder<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     lasting().find(may_mount_it).or_else(|| lasting().next()).or_else(|| named().find(may_mount_it)).unwrap_or(maker)
 }
 
+/// The deployment whose replicas wait if a copy is missing.
+pub fn dependent<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
+    sole_claimant(view, copy).unwrap_or_else(|| holder(view, copy))
+}
+
+/// The only deployment that claims a named volume, if the record names another maker. It is no preview.
+///
+/// The volume may have been removed and made anew for that deployment, or its node may refuse it the old one. The record is the same.
+pub fn sole_claimant<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
+    if copy.owner.is_some() || copy.is_external {
+        return None;
+    }
+    let mut writers = copy.writers.iter().map(|writer| &writer.deployment);
+    let claimant = writers.find(|name| **name != copy.deployment && makes_volume(view, name, &copy.volume))?;
+    (view.preview(claimant).is_none() && is_left_to(view, copy, claimant)).then_some(claimant)
+}
+
+/// Whether the recorded maker of a copy has given up its name, and no deployment but this one exists among its writers.
+pub fn is_left_to(view: &View, copy: &VolumeCopy, name: &DeploymentName) -> bool {
+    let mut writers = copy.writers.iter().map(|writer| &writer.deployment);
+    let has_rival = writers.any(|other| other != name && view.active_spec(other).is_some());
+    !has_rival && !makes_volume(view, &copy.deployment, &copy.volume)
+}
+
 /// Whether the deployment with this spec may use a volume that `maker` has made. A deleted deployment has no spec.
 pub fn borrows(view: &View, spec: Option<&DeploymentSpec>, volume: &str, maker: &DeploymentName) -> bool {
     match spec {
