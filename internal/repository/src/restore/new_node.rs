@@ -174,9 +174,9 @@ fn advice_on_older(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
     let oldest = hosts.last()?;
     let name = lost.name();
     Some(format!(
-        "an older copy is in the way on {}. The one on {newest} may be newer than the backup, and \
-         `jaco volume use {name} --node {newest}` takes it. To restore all the same, let a node join, or delete \
-         a copy with `jaco volume remove {name} --node {oldest}`",
+        "an older copy is in the way on {}. To restore, let a node join, or delete a copy with \
+         `jaco volume remove {name} --node {oldest}`. Only if the volume has left {newest} after the backup is that \
+         copy newer; `jaco volume use {name} --node {newest}` then takes it",
         hosts.join(", ")
     ))
 }

@@ -396,8 +396,8 @@ impl<'a> Facts<'a> {
                     let host = copies::host_of(self.view, *newest);
                     let name = copy.name();
                     plan.notes.push(format!(
-                        "{host} has an older copy of {name}, which may be newer than this backup. \
-                         `jaco volume use {name} --node {host}` takes that in place of a restore."
+                        "{host} has an older copy of {name}. Only if the volume has left {host} after this backup is \
+                         that copy newer; `jaco volume use {name} --node {host}` then takes it in place of a restore."
                     ));
                 }
                 plan.notes.extend(self.doubt(copy, found));

@@ -172,15 +172,15 @@ async fn a_restore_of_lost_data_names_the_newest_copy_that_a_living_node_has() {
     leave_on("c", 1);
     let (plan, _) = rig.restore(dry_run).await;
     assert_eq!(plan.volumes[0].host, "a");
-    let note = "c has an older copy of shop/db, which may be newer than this backup. \
-                `jaco volume use shop/db --node c` takes that in place of a restore.";
+    let note = "c has an older copy of shop/db. Only if the volume has left c after this backup is that copy newer; \
+                `jaco volume use shop/db --node c` then takes it in place of a restore.";
     assert!(plan.notes.iter().any(|found| found == note), "{:?}", plan.notes);
 
     leave_on("a", 2);
     let error = rig.restore(dry_run).await.1.unwrap_err();
-    let advice = "an older copy is in the way on a, c. The one on a may be newer than the backup, and \
-                  `jaco volume use shop/db --node a` takes it. To restore all the same, let a node join, or delete \
-                  a copy with `jaco volume remove shop/db --node c`";
+    let advice = "an older copy is in the way on a, c. To restore, let a node join, or delete a copy with \
+                  `jaco volume remove shop/db --node c`. Only if the volume has left a after the backup is that \
+                  copy newer; `jaco volume use shop/db --node a` then takes it";
     assert!(error.code == ErrorCode::DataMissing && error.message.contains(advice), "{error}");
 
     // Nobody must be led to delete a copy whose node could not take the data anyway.
