@@ -191,7 +191,7 @@ impl RestorePlan {
         let mut texts = Vec::new();
         let is_in_place = self.second.is_empty();
         if is_in_place && let Some(oldest) = self.volumes.iter().map(|volume| volume.saved_at_ms).min() {
-            texts.push(format!("What was written to them since is lost: up to {}.", since(oldest, now_ms)));
+            texts.push(format!("What was written since is lost: up to {}.", since(oldest, now_ms)));
         }
         if self.volumes.iter().any(|volume| volume.replaces_content) {
             let content = if self.discards_content {

@@ -9,7 +9,7 @@ use jaco_types::{ErrorCode, NodeMark, PERMANENT_DETAIL, ReplicaId, UserError};
 pub(crate) enum VolumeError {
     #[error("the node has no volume {volume} of this cluster; see `jaco volume list`")]
     NotFound { volume: String },
-    #[error("another command works on {volume}; wait until it ends")]
+    #[error("a backup or another command works on {volume}; wait until it ends")]
     Busy { volume: String },
     #[error("no service mounts {volume}")]
     NotInSpec { volume: String },
