@@ -24,7 +24,6 @@ a_second_environment() {
     says shop/db jaco volume list
     jaco delete shop --wait
     jaco secret remove db_password
-    jaco secret remove staging_db_password
     for host in host1 host2 host3; do jaco node label "$host" use-; done
 }
 
