@@ -1,0 +1,268 @@
+//! Answers the daemon's calls of an engine from containers and networks in memory. Pure.
+//!
+//! It knows only the calls that the workload of this part needs. It has every image. A container starts and stops at once, is healthy
+//! from its start, prints one line, and has the addresses that the daemon has asked for.
+
+mod container;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::{Map, Value, json};
+
+use container::{Container, Run};
+
+/// Network namespaces that a host has for its containers, in `/run/netns` and named by their numbers from 0 on. The daemon writes rules
+/// into the namespace of each container and reads them back, so two running containers should not share one.
+pub(super) const NAMESPACES: usize = 32;
+
+/// A request to the engine.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Call {
+    method: String,
+    /// Without the version of the API, and without the first slash.
+    path: String,
+    query: BTreeMap<String, String>,
+    body: Value,
+}
+
+impl Call {
+    /// Reads the first line of a request, and its body.
+    pub(super) fn new(line: &str, body: &[u8]) -> Call {
+        let mut words = line.split_whitespace();
+        let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let versioned = path.strip_prefix("/v1.").and_then(|rest| rest.split_once('/'));
+        Call {
+            method: method.to_owned(),
+            path: versioned.map_or(path.trim_start_matches('/'), |(_, path)| path).to_owned(),
+            query: form_urlencoded::parse(query.as_bytes()).into_owned().collect(),
+            body: serde_json::from_slice(body).unwrap_or_default(),
+        }
+    }
+
+    /// Its method and path, which are the same for all containers.
+    pub(super) fn kind(&self) -> String {
+        let parts: Vec<&str> = self.path.split('/').map(|part| if part.len() == 64 { "ID" } else { part }).collect();
+        format!("{} /{}", self.method, parts.join("/"))
+    }
+
+    fn parameter(&self, name: &str) -> &str {
+        self.query.get(name).map_or("", String::as_str)
+    }
+
+    /// Whether an object with these labels passes the filters. No object has a volume.
+    fn selects(&self, labels: &Value) -> bool {
+        let filters: BTreeMap<String, Vec<String>> =
+            serde_json::from_str(self.parameter("filters")).unwrap_or_default();
+        let has = |label: &String| match label.split_once('=') {
+            Some((name, value)) => labels[name] == value,
+            None => labels.get(label).is_some(),
+        };
+        !filters.contains_key("volume") && filters.get("label").into_iter().flatten().all(has)
+    }
+}
+
+/// The answer to a call.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Answer {
+    /// A document.
+    Found(Value),
+    /// A success without a document.
+    Done,
+    /// An error of the engine.
+    Refused { status: u16, message: String },
+    /// All events so far, and then each new one.
+    Events,
+    /// These bytes. If `followed` has the id of a container, the answer ends when that container has ended.
+    Stream { bytes: Vec<u8>, followed: Option<String> },
+    /// The stand-in does not know the call.
+    Unknown,
+}
+
+fn missing(kind: &str, name: &str) -> Answer {
+    Answer::Refused { status: 404, message: format!("No such {kind}: {name}") }
+}
+
+fn taken(name: &str) -> Answer {
+    Answer::Refused { status: 409, message: format!("the name {name} is already in use") }
+}
+
+/// The state of one host's stand-in.
+#[derive(Debug, Default)]
+pub(super) struct Engine {
+    /// The host's number, which makes ids unique in the cluster.
+    host: usize,
+    /// The number of ids so far.
+    ids: usize,
+    containers: Vec<Container>,
+    /// The requests that have made them, each with its `Id`.
+    networks: Vec<Value>,
+    /// Lines of JSON.
+    events: Vec<String>,
+}
+
+impl Engine {
+    /// The empty engine of the host with this number.
+    pub(super) fn new(host: usize) -> Engine {
+        Engine { host, ..Engine::default() }
+    }
+
+    /// The number of containers that run.
+    pub(super) fn running(&self) -> usize {
+        self.containers.iter().filter(|container| container.is_running()).count()
+    }
+
+    /// Whether the container with this id runs.
+    pub(super) fn runs(&self, id: &str) -> bool {
+        self.containers.iter().any(|container| container.id == id && container.is_running())
+    }
+
+    /// All events so far, as lines of JSON.
+    pub(super) fn events(&self) -> &[String] {
+        &self.events
+    }
+
+    /// Carries out a call.
+    pub(super) fn answer(&mut self, call: &Call, now: SystemTime) -> Answer {
+        let parts: Vec<&str> = call.path.split('/').collect();
+        match (call.method.as_str(), parts.as_slice()) {
+            ("GET", ["_ping"]) => Answer::Found(json!("OK")),
+            ("GET", ["version"]) => Answer::Found(json!({ "Version": "27.5.1", "ApiVersion": "1.47" })),
+            ("GET", ["info"]) => Answer::Found(json!({ "DockerRootDir": "/var/lib/docker" })),
+            ("GET", ["volumes"]) => Answer::Found(json!({ "Volumes": [] })),
+            ("GET", ["images", .., "json"]) => Answer::Found(json!({ "Id": image_id(), "Config": {} })),
+            // The daemon asks the past only for signals, and the stand-in sends none.
+            ("GET", ["events"]) if call.query.contains_key("until") => {
+                Answer::Stream { bytes: Vec::new(), followed: None }
+            }
+            ("GET", ["events"]) => Answer::Events,
+            ("GET", ["networks"]) => {
+                Answer::Found(self.networks.iter().filter(|found| call.selects(&found["Labels"])).cloned().collect())
+            }
+            ("POST", ["networks", "create"]) => self.create_network(call),
+            ("GET", ["networks", name]) => match self.network(name) {
+                Some(position) => Answer::Found(self.networks[position].clone()),
+                None => missing("network", name),
+            },
+            ("DELETE", ["networks", name]) => self.remove_network(name),
+            ("GET", ["containers", "json"]) => {
+                let selected = self.containers.iter().filter(|found| call.selects(&found.request["Labels"]));
+                Answer::Found(selected.map(Container::summary).collect())
+            }
+            ("POST", ["containers", "create"]) => self.create_container(call, now),
+            (_, ["containers", name]) => self.answer_for(name, "", call, now),
+            (_, ["containers", name, action]) => self.answer_for(name, action, call, now),
+            _ => Answer::Unknown,
+        }
+    }
+
+    fn answer_for(&mut self, name: &str, action: &str, call: &Call, now: SystemTime) -> Answer {
+        let Some(position) = self.container(name) else { return missing("container", name) };
+        let container = &self.containers[position];
+        match (call.method.as_str(), action) {
+            ("GET", "json") => return Answer::Found(container.description()),
+            ("GET", "stats") => return Answer::Found(container.counters(now)),
+            ("GET", "logs") => {
+                let bytes = container.log(call.parameter("since").parse().unwrap_or(0));
+                let followed = (call.parameter("follow") == "true").then(|| container.id.clone());
+                return Answer::Stream { bytes, followed };
+            }
+            ("POST", "start") => self.start(position, now),
+            ("POST", "stop") => self.stop(position, now),
+            ("POST", "rename") => {
+                let name = call.parameter("name");
+                if self.container(name).is_some() {
+                    return taken(name);
+                }
+                self.containers[position].name = name.to_owned();
+                self.announce(position, "rename", now);
+            }
+            ("DELETE", "") => {
+                self.stop(position, now);
+                self.announce(position, "destroy", now);
+                self.containers.remove(position);
+            }
+            _ => return Answer::Unknown,
+        }
+        Answer::Done
+    }
+
+    fn container(&self, name: &str) -> Option<usize> {
+        self.containers.iter().position(|found| found.id == name || found.name == name)
+    }
+
+    fn network(&self, name: &str) -> Option<usize> {
+        self.networks.iter().position(|found| found["Id"] == name || found["Name"] == name)
+    }
+
+    /// The first twelve digits, which commands show, are unique as well.
+    fn new_id(&mut self) -> String {
+        self.ids += 1;
+        format!("{:04x}{:08x}{}", self.host, self.ids, "e".repeat(52))
+    }
+
+    fn create_network(&mut self, call: &Call) -> Answer {
+        let name = call.body["Name"].as_str().unwrap_or_default();
+        if self.network(name).is_some() {
+            return taken(name);
+        }
+        let id = self.new_id();
+        let mut network: Map<String, Value> = call.body.as_object().cloned().unwrap_or_default();
+        network.insert("Id".to_owned(), json!(id));
+        self.networks.push(Value::Object(network));
+        Answer::Found(json!({ "Id": id, "Warning": "" }))
+    }
+
+    fn remove_network(&mut self, name: &str) -> Answer {
+        let Some(position) = self.network(name) else { return missing("network", name) };
+        self.networks.remove(position);
+        Answer::Done
+    }
+
+    fn create_container(&mut self, call: &Call, now: SystemTime) -> Answer {
+        let name = call.parameter("name");
+        if self.container(name).is_some() {
+            return taken(name);
+        }
+        let id = self.new_id();
+        let answer = json!({ "Id": id, "Warnings": [] });
+        let request = call.body.clone();
+        self.containers.push(Container { id, name: name.to_owned(), request, created_at: now, run: None });
+        self.announce(self.containers.len() - 1, "create", now);
+        Answer::Found(answer)
+    }
+
+    fn start(&mut self, position: usize, now: SystemTime) {
+        if self.containers[position].is_running() {
+            return;
+        }
+        let users = |number: &usize| self.containers.iter().filter(|found| found.namespace() == Some(*number)).count();
+        let namespace = (0..NAMESPACES).min_by_key(users).unwrap_or_default();
+        self.containers[position].run = Some(Run { started_at: now, ended_at: None, namespace });
+        self.announce(position, "start", now);
+        if self.containers[position].has_health_check() {
+            self.announce(position, "health_status: healthy", now);
+        }
+    }
+
+    fn stop(&mut self, position: usize, now: SystemTime) {
+        let Some(run) = self.containers[position].run.as_mut().filter(|run| run.ended_at.is_none()) else { return };
+        run.ended_at = Some(now);
+        self.announce(position, "die", now);
+        self.announce(position, "stop", now);
+    }
+
+    fn announce(&mut self, position: usize, action: &str, now: SystemTime) {
+        let nanoseconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
+        let actor = json!({ "ID": self.containers[position].id });
+        let event = json!({ "Type": "container", "Action": action, "Actor": actor, "timeNano": nanoseconds });
+        self.events.push(format!("{event}\n"));
+    }
+}
+
+fn image_id() -> String {
+    format!("sha256:{}", "a".repeat(64))
+}

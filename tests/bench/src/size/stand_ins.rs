@@ -1,0 +1,216 @@
+//! Serves the stand-ins for the engines over HTTP, each on a unix socket, from threads of this process.
+//!
+//! The daemon opens a connection for each call. So every answer closes its connection, which also ends a stream.
+
+use std::collections::BTreeSet;
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
+
+use anyhow::Context;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::engine::{Answer, Call, Engine};
+use crate::say;
+
+const STREAM: &[u8] = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
+const DONE: &[u8] = b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n";
+
+/// The stand-ins of all hosts. They end when this value is dropped.
+pub(super) struct StandIns {
+    /// Owns all their tasks.
+    _runtime: Runtime,
+    engines: Vec<watch::Sender<Engine>>,
+}
+
+/// One stand-in.
+#[derive(Clone)]
+struct Server {
+    /// Its receivers are woken by each event.
+    engine: watch::Sender<Engine>,
+    /// The kinds of unknown calls that any stand-in has printed.
+    unknown: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl StandIns {
+    /// Serves an empty engine on each of these sockets, none of which may exist.
+    pub(super) fn start(sockets: &[PathBuf]) -> anyhow::Result<StandIns> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        let unknown: Arc<Mutex<BTreeSet<String>>> = Arc::default();
+        let mut engines = Vec::new();
+        for (position, socket) in sockets.iter().enumerate() {
+            let _entered = runtime.enter();
+            let listener = UnixListener::bind(socket).with_context(|| socket.display().to_string())?;
+            // The daemon does not run as root.
+            std::fs::set_permissions(socket, Permissions::from_mode(0o666))?;
+            let engine = watch::Sender::new(Engine::new(position + 1));
+            engines.push(engine.clone());
+            runtime.spawn(Server { engine, unknown: Arc::clone(&unknown) }.serve(listener));
+        }
+        Ok(StandIns { _runtime: runtime, engines })
+    }
+
+    /// The number of running containers of each.
+    pub(super) fn running(&self) -> Vec<usize> {
+        self.engines.iter().map(|engine| engine.borrow().running()).collect()
+    }
+}
+
+impl Server {
+    async fn serve(self, listener: UnixListener) {
+        let mut connections = JoinSet::new();
+        let error = loop {
+            match listener.accept().await {
+                Ok((stream, _)) => {
+                    connections.spawn(self.clone().exchange(stream));
+                }
+                Err(error) => break error,
+            }
+            // An exchange fails only when the daemon has abandoned its call.
+            while connections.try_join_next().is_some() {}
+        };
+        say(&format!("  a stand-in has ended: {error}; `ulimit -n` must allow about 50 files for each node"));
+    }
+
+    async fn exchange(self, mut stream: UnixStream) -> io::Result<()> {
+        let call = read_call(&mut stream).await?;
+        match self.answer(&call) {
+            Answer::Found(found) => send_document(&mut stream, 200, &found).await,
+            Answer::Done => stream.write_all(DONE).await,
+            Answer::Refused { status, message } => {
+                send_document(&mut stream, status, &json!({ "message": message })).await
+            }
+            Answer::Events => self.send_events(&mut stream).await,
+            Answer::Stream { bytes, followed } => {
+                stream.write_all(STREAM).await?;
+                stream.write_all(&bytes).await?;
+                let Some(id) = followed else { return Ok(()) };
+                let mut changes = self.engine.subscribe();
+                changes.wait_for(|engine| !engine.runs(&id)).await.map_err(io::Error::other)?;
+                Ok(())
+            }
+            Answer::Unknown => {
+                let message = self.note_unknown(&call);
+                send_document(&mut stream, 404, &json!({ "message": message })).await
+            }
+        }
+    }
+
+    fn answer(&self, call: &Call) -> Answer {
+        let mut answer = Answer::Unknown;
+        self.engine.send_if_modified(|engine| {
+            let events = engine.events().len();
+            answer = engine.answer(call, SystemTime::now());
+            engine.events().len() > events
+        });
+        answer
+    }
+
+    /// Prints the first call of a kind, and returns the message for the daemon.
+    fn note_unknown(&self, call: &Call) -> String {
+        let message = format!("the stand-in does not know {}", call.kind());
+        if self.unknown.lock().unwrap_or_else(PoisonError::into_inner).insert(call.kind()) {
+            say(&format!("  UNKNOWN CALL: {message}"));
+        }
+        message
+    }
+
+    /// Begins with the first event, whatever time the daemon has asked for. An old event only makes it inspect a container again.
+    async fn send_events(&self, stream: &mut UnixStream) -> io::Result<()> {
+        stream.write_all(STREAM).await?;
+        let mut changes = self.engine.subscribe();
+        let mut sent = 0;
+        loop {
+            let lines: Vec<String> = changes.borrow_and_update().events().iter().skip(sent).cloned().collect();
+            sent += lines.len();
+            stream.write_all(lines.concat().as_bytes()).await?;
+            changes.changed().await.map_err(io::Error::other)?;
+        }
+    }
+}
+
+async fn read_call(stream: &mut UnixStream) -> io::Result<Call> {
+    let mut reader = BufReader::new(stream);
+    let mut first = String::new();
+    if reader.read_line(&mut first).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    let mut length: usize = 0;
+    loop {
+        let mut line = String::new();
+        reader.read_line(&mut line).await?;
+        let Some((name, value)) = line.split_once(':') else { break };
+        if name.eq_ignore_ascii_case("content-length") {
+            length = value.trim().parse::<usize>().map_err(io::Error::other)?;
+        }
+    }
+    let mut body = vec![0_u8; length];
+    reader.read_exact(&mut body).await?;
+    Ok(Call::new(&first, &body))
+}
+
+async fn send_document(stream: &mut UnixStream, status: u16, document: &Value) -> io::Result<()> {
+    let body = format!("{document}\n");
+    let fields = format!("Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    let answer = format!("HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}");
+    stream.write_all(answer.as_bytes()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::time::Duration;
+
+    use futures_util::StreamExt;
+    use jaco_runtime::engine::{NewContainer, NewNetwork};
+    use jaco_runtime::{DockerEngine, LogOptions};
+
+    use super::*;
+
+    async fn use_engine(engine: &dyn jaco_runtime::Engine) {
+        assert_eq!(engine.version().await.unwrap().api.to_string(), "1.47");
+        assert!(engine.past("of", "us").await.unwrap().signals.is_empty());
+        assert!(engine.image("registry.test/web:1").await.unwrap().is_some());
+        let labels = BTreeMap::from([("of".to_owned(), "us".to_owned())]);
+        let (subnet, gateway) = ("10.244.0.0/26".parse().unwrap(), "10.244.0.1".parse().unwrap());
+        let name = "net".to_owned();
+        let network = NewNetwork { name, labels: labels.clone(), options: BTreeMap::new(), subnet, gateway };
+        engine.create_network(network).await.unwrap();
+        assert_eq!(engine.network("net").await.unwrap().unwrap().subnet, Some(subnet));
+        assert_eq!(engine.networks("of", "us").await.unwrap().len(), 1);
+
+        let id = engine.create_container("web", None, NewContainer { labels, ..Default::default() }).await.unwrap();
+        let mut events = engine.events("of", "us", 0);
+        assert_eq!(events.next().await.unwrap().unwrap().action, "create");
+        engine.start(&id).await.unwrap();
+        assert_eq!(events.next().await.unwrap().unwrap().action, "start");
+        assert_eq!(engine.list("of", "us").await.unwrap(), [id.as_str()]);
+        assert_eq!(engine.inspect(&id).await.unwrap().unwrap().network_namespace, "/run/netns/0");
+        assert!(engine.counters(&id).await.unwrap().is_some());
+        let mut log = engine.logs(&id, LogOptions { follow: true, since: None, tail: None });
+        assert!(log.next().await.unwrap().unwrap().bytes.ends_with(b"Z listening\n"));
+        engine.stop(&id, Duration::from_secs(10)).await.unwrap();
+        assert!(log.next().await.is_none());
+        engine.remove(&id, &BTreeSet::new()).await.unwrap();
+        assert!(engine.inspect(&id).await.unwrap().is_none());
+    }
+
+    #[test]
+    fn the_daemons_driver_understands_a_stand_in() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine.sock");
+        let _stand_ins = StandIns::start(std::slice::from_ref(&socket)).unwrap();
+        let engine = DockerEngine::new(socket.display().to_string());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let used = async { tokio::time::timeout(Duration::from_secs(30), Box::pin(use_engine(&engine))).await };
+        runtime.block_on(used).unwrap();
+    }
+}
