@@ -1,6 +1,6 @@
 //! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
 //!
-//! Usage: `jaco-bench [PART | PART:MEASUREMENT]...`. The parts are `a` to `y`, and without arguments all of them run. [`MEASUREMENTS`]
+//! Usage: `jaco-bench [PART | PART:MEASUREMENT]...`. The parts are `a` to `z`, and without arguments all of them run. [`MEASUREMENTS`]
 //! has the parts whose measurements can run alone, such as `l:resolver`. `BENCH_ROUNDS` sets the number of paired rounds. `BENCH_QUICK=1`
 //! takes fewer and shorter rounds. That shows whether a part runs, but gives no useful figures. The programs under test come from
 //! `JACO_BIN_DIR`. The table goes to standard output, and the same as JSON to the file that `BENCH_JSON` names.
@@ -43,6 +43,7 @@ mod rollouts;
 mod rounds;
 mod sandboxes;
 mod settings;
+mod size;
 mod stats;
 mod swarm;
 mod watchers;
@@ -86,6 +87,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('w', "alerts", alerts::run),
     ('x', "the dashboard", dashboard::run),
     ('y', "sandboxes", sandboxes::run),
+    ('z', "the size of a cluster", size::run),
 ];
 
 /// The parts whose measurements can run alone, with the names of those.

@@ -1,0 +1,211 @@
+//! (z) Measures how the leader's work and the times of commands grow with the size of a cluster.
+//!
+//! Each size is a lab of real daemons, whose engines are stand-ins that run nothing. `BENCH_NODES=5,50` sets the sizes.
+
+mod engine;
+mod figures;
+mod site;
+mod stand_ins;
+mod workload;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use jaco_lab::{Host, LockError, need};
+
+use crate::clock::timed;
+use crate::idle::wait;
+use crate::process::{memory, processor_seconds};
+use crate::report::Report;
+use crate::stats::median;
+use crate::{Settings, say};
+use figures::{Measured, Quantity};
+use site::{Site, insist};
+use workload::{REPLICAS_PER_NODE, SMALL};
+
+/// The daemon samples its containers once in this time.
+const WINDOW: Duration = Duration::from_secs(10);
+/// The work for a change goes on for a moment after the command has ended.
+const AFTER_CHANGE: Duration = Duration::from_millis(500);
+
+/// The processor time of the daemons during some work, in seconds.
+struct Used {
+    /// How long the work took.
+    length: f64,
+    leader: f64,
+    followers: Vec<f64>,
+}
+
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    let default = if settings.quick { "3,6" } else { "5,50" };
+    let sizes = read_sizes(&std::env::var("BENCH_NODES").unwrap_or_else(|_| default.to_owned()))?;
+    if let Err(error) = need(&[]) {
+        report.skip("(z) the size of a cluster", format!("{error:#}"));
+        return Ok(());
+    }
+    let mut all = Vec::new();
+    for nodes in sizes {
+        let (title, mut measured) = (format!("(z) a cluster of {nodes} nodes"), Measured::new(nodes));
+        say(&format!("  {nodes} nodes"));
+        let outcome = Site::boot(nodes).and_then(|site| {
+            measure(settings, &site, &mut measured).inspect_err(|error| {
+                say(&format!("  FAILED: {error:#}"));
+                site.explain();
+            })
+        });
+        match outcome {
+            Ok(()) => {}
+            Err(error) if error.is::<LockError>() => report.skip(title, "another lab is up on this machine"),
+            Err(error) => report.fail(title, format!("{error:#}")),
+        }
+        all.push(measured);
+    }
+    figures::rows(&all).into_iter().for_each(|row| report.add(row));
+    Ok(())
+}
+
+/// The numbers of nodes in a text, the smallest first.
+fn read_sizes(text: &str) -> anyhow::Result<Vec<usize>> {
+    let read = |word: &str| word.trim().parse::<usize>().ok().filter(|nodes| (2..=64).contains(nodes));
+    let sizes: Option<Vec<usize>> = text.split(',').map(read).collect();
+    let mut sizes = sizes.context("BENCH_NODES must be numbers from 2 to 64, such as 5,50")?;
+    sizes.sort_unstable();
+    Ok(sizes)
+}
+
+fn measure(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
+    site.start_daemons().context("starting the daemons")?;
+    say("  the daemons run");
+    let forming = site.form().context("forming the cluster")?;
+    say(&format!("  formed in {forming:.1} s"));
+    measured.add(Quantity::Forming, forming);
+    start_replicas(settings, site, measured).context("starting the replicas")?;
+    stay_idle(settings, site, measured).context("while idle")?;
+    let follower = site.follower()?;
+    change(settings, site, follower, measured).context("changing a replica")?;
+    ask(settings, follower, measured).context("asking for the status")
+}
+
+fn start_replicas(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
+    // Earlier work must end first: the daemon keeps a thread for ten seconds after its last work.
+    let settling = settings.seconds(12.0, 2.0);
+    // Any node may be the leader afterwards.
+    let memories = || of_daemons(site, |pid| Ok(memory(pid)?.anonymous));
+    let (projects, replicas) = (workload::large(measured.nodes)?, measured.nodes * REPLICAS_PER_NODE);
+    wait(settling);
+    let before = memories()?;
+    let (first_leader, follower) = (site.leader()?, site.follower()?);
+    let begun = Instant::now();
+    for project in &projects {
+        insist(follower, &["apply", &project.jaco()])?;
+    }
+    site.wait_for_replicas(follower, replicas)?;
+    let starting = begun.elapsed().as_secs_f64();
+    say(&format!("  {replicas} replicas run after {starting:.1} s"));
+    measured.add(Quantity::Starting, starting);
+    wait(settling);
+    let (after, leader) = (memories()?, site.leader()?);
+    if leader.number() != first_leader.number() {
+        say(&format!("  {} has become the leader during the starts", leader.name()));
+    }
+    measured.add(Quantity::MemoryOfDaemons, after.iter().sum());
+    let (before, after) = (before[leader.number() - 1], after[leader.number() - 1]);
+    measured.add(Quantity::MemoryBefore, before);
+    measured.add(Quantity::MemoryAfter, after);
+    measured.add(Quantity::MemoryPerReplica, (after - before) * 1024.0 / replicas as f64);
+    Ok(())
+}
+
+fn stay_idle(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow::Result<()> {
+    for _ in 0..settings.rounds(3, 1) {
+        let idle = || {
+            wait(WINDOW);
+            Ok(())
+        };
+        let Some(used) = during(site, idle)? else { continue };
+        let percent = |seconds: f64| seconds / used.length * 100.0;
+        let (leader, follower) = (percent(used.leader), percent(median(&used.followers)));
+        say(&format!("  idle: the leader {leader:.2} % of a core, a follower {follower:.2} %"));
+        measured.add(Quantity::IdleLeader, leader);
+        measured.add(Quantity::IdleLeaderPerNode, leader / measured.nodes as f64);
+        measured.add(Quantity::IdleFollower, follower);
+        measured.add(Quantity::IdleDaemons, leader + percent(used.followers.iter().sum()));
+    }
+    Ok(())
+}
+
+/// The replica and the command are on a follower, so the leader's time is only that of leading.
+fn change(settings: &Settings, site: &Site, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {
+    let idle_share = measured.mean(Quantity::IdleLeader).context("no leader has lasted for an idle window")? / 100.0;
+    let apply = |value: usize| -> anyhow::Result<f64> {
+        let project = workload::small(follower.name(), value)?;
+        let span = timed(follower, &format!("jaco apply {} --wait --timeout 1m", project.jaco()))?;
+        wait(AFTER_CHANGE);
+        Ok(span.seconds() * 1e3)
+    };
+    apply(0)?;
+    for round in 1..=settings.pairs(9, 2) {
+        let mut took = 0.0;
+        let work = || {
+            took = apply(round)?;
+            Ok(())
+        };
+        let Some(used) = during(site, work)? else { continue };
+        let leader = (used.leader - idle_share * used.length) * 1e3;
+        say(&format!("  change {round}: {took:.0} ms, and {leader:.1} ms of the leader's processor"));
+        measured.add(Quantity::Apply, took);
+        measured.add(Quantity::LeaderPerChange, leader);
+    }
+    ensure!(measured.mean(Quantity::Apply).is_some(), "no leader has lasted for a change");
+    Ok(())
+}
+
+fn ask(settings: &Settings, follower: &Host, measured: &mut Measured) -> anyhow::Result<()> {
+    let of_small = format!("jaco status {SMALL}");
+    let commands = [
+        (Quantity::StatusOfAll, "jaco status"),
+        (Quantity::StatusOfSmall, of_small.as_str()),
+        (Quantity::Client, "jaco --version"),
+    ];
+    for _ in 0..settings.pairs(9, 2) {
+        for (quantity, command) in commands {
+            measured.add(quantity, timed(follower, command)?.seconds() * 1e3);
+        }
+    }
+    Ok(())
+}
+
+/// Does some work, and returns what the daemons have used meanwhile; `None` if another node leads afterwards.
+fn during(site: &Site, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<Option<Used>> {
+    let leader = site.leader()?;
+    let before = of_daemons(site, processor_seconds)?;
+    let begun = Instant::now();
+    work()?;
+    let after = of_daemons(site, processor_seconds)?;
+    let length = begun.elapsed().as_secs_f64();
+    if site.leader()?.number() != leader.number() {
+        say(&format!("  a round is left out: {} has lost the lead in it", leader.name()));
+        return Ok(None);
+    }
+    let mut followers: Vec<f64> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
+    let leader = followers.remove(leader.number() - 1);
+    Ok(Some(Used { length, leader, followers }))
+}
+
+/// Reads a number of each daemon's process, in the order of the hosts.
+fn of_daemons(site: &Site, read: impl Fn(u32) -> anyhow::Result<f64>) -> anyhow::Result<Vec<f64>> {
+    site.hosts().iter().map(|host| read(host.jacod().pid()?)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_sorted_and_must_fit_a_lab() {
+        assert_eq!(read_sizes("50, 5").unwrap(), [5, 50]);
+        for text in ["", "1", "5,65", "5,many"] {
+            assert!(read_sizes(text).is_err(), "{text}");
+        }
+    }
+}

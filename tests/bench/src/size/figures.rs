@@ -1,0 +1,173 @@
+//! Collects the values of each size, and compares the larger sizes with the smallest. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::report::{Bar, Measure, Row};
+
+const SHARED: &str = "real daemons with stand-ins for their engines, all on the processors and the disk of one \
+                      machine, so a time includes the work of all nodes; 20 replicas for each node, in services of 5 \
+                      with a route and a health check; commands go to a follower; node_down_after is 2 minutes";
+const IDLE: &str = "with the replicas; the mean of windows of 10 s, as some work is done only every 30 s; a follower \
+                    is the median of all; the leader has replicas of its own, like every node";
+const CHANGE: &str = "one replica on a follower is replaced start-first, by a container that is healthy at once; \
+                      from the apply until half a second after its end, less the idle leader's mean for that time";
+const MEMORY: &str = "anonymous memory, the same time after the joins and after the starts; it includes the cost of \
+                      the leader's own containers, which counts for more in a small cluster";
+
+/// What is measured, in the order of the table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Quantity {
+    Forming,
+    Starting,
+    IdleLeader,
+    IdleLeaderPerNode,
+    IdleFollower,
+    IdleDaemons,
+    LeaderPerChange,
+    MemoryBefore,
+    MemoryAfter,
+    MemoryPerReplica,
+    MemoryOfDaemons,
+    Apply,
+    StatusOfAll,
+    StatusOfSmall,
+    Client,
+}
+
+/// How much a quantity may grow with the cluster.
+#[derive(Debug, Clone, Copy)]
+enum Growth {
+    /// It has no bar.
+    Any,
+    /// It is divided by the size already.
+    Flat,
+    /// By the same factor as the nodes.
+    Linear,
+}
+
+/// How a quantity stands in the table.
+struct Heading {
+    name: &'static str,
+    unit: &'static str,
+    growth: Growth,
+    note: &'static str,
+}
+
+impl Quantity {
+    /// The median of these would leave out the work that falls into only one window of three.
+    fn is_of_idle_windows(self) -> bool {
+        [Quantity::IdleLeader, Quantity::IdleLeaderPerNode, Quantity::IdleFollower, Quantity::IdleDaemons]
+            .contains(&self)
+    }
+
+    fn heading(self) -> Heading {
+        const CORE: &str = "% of a core";
+        let of = |name, unit, growth, note| Heading { name, unit, growth, note };
+        match self {
+            Quantity::Forming => of("from `cluster init` until all are ready", "s", Growth::Any, SHARED),
+            Quantity::Starting => of("from the first apply until all replicas run", "s", Growth::Any, SHARED),
+            Quantity::IdleLeader => of("processor of the idle leader", CORE, Growth::Any, IDLE),
+            Quantity::IdleLeaderPerNode => of("processor of the idle leader for each node", CORE, Growth::Flat, IDLE),
+            Quantity::IdleFollower => of("processor of an idle follower", CORE, Growth::Any, IDLE),
+            Quantity::IdleDaemons => of("processor of all idle daemons", CORE, Growth::Any, IDLE),
+            Quantity::LeaderPerChange => of("processor of the leader for each change", "ms", Growth::Linear, CHANGE),
+            Quantity::MemoryBefore => of("memory of the leader without replicas", "MiB", Growth::Any, MEMORY),
+            Quantity::MemoryAfter => of("memory of the leader with replicas", "MiB", Growth::Any, MEMORY),
+            Quantity::MemoryPerReplica => of("memory of the leader for each replica", "KiB", Growth::Flat, MEMORY),
+            Quantity::MemoryOfDaemons => of("memory of all daemons with replicas", "MiB", Growth::Any, MEMORY),
+            Quantity::Apply => of("`apply --wait` that changes one replica", "ms", Growth::Linear, SHARED),
+            Quantity::StatusOfAll => of("`status` of everything", "ms", Growth::Linear, SHARED),
+            Quantity::StatusOfSmall => of("`status` of a deployment of one replica", "ms", Growth::Any, SHARED),
+            Quantity::Client => of("`jaco --version`, the floor of a command", "ms", Growth::Any, SHARED),
+        }
+    }
+}
+
+/// The values of one size. After a failure it has those that were measured before.
+#[derive(Debug)]
+pub(super) struct Measured {
+    pub(super) nodes: usize,
+    values: BTreeMap<Quantity, Vec<f64>>,
+}
+
+impl Measured {
+    pub(super) fn new(nodes: usize) -> Measured {
+        Measured { nodes, values: BTreeMap::new() }
+    }
+
+    /// Adds the value of a round, in the unit of the table.
+    pub(super) fn add(&mut self, quantity: Quantity, value: f64) {
+        self.values.entry(quantity).or_default().push(value);
+    }
+
+    /// `None` without a value.
+    pub(super) fn mean(&self, quantity: Quantity) -> Option<f64> {
+        self.values.get(&quantity).map(|values| values.iter().sum::<f64>() / values.len() as f64)
+    }
+
+    fn measure(&self, quantity: Quantity) -> Option<Measure> {
+        let mut measure = Measure::over(self.values.get(&quantity)?.iter().copied().map(Some).collect());
+        if quantity.is_of_idle_windows() {
+            measure.value = self.mean(quantity)?;
+        }
+        Some(measure)
+    }
+}
+
+/// The figures of these sizes, of which the first is the smallest. That has rows of its own only where no larger size has a value.
+pub(super) fn rows(sizes: &[Measured]) -> Vec<Row> {
+    let Some((small, larger)) = sizes.split_first() else { return Vec::new() };
+    let quantities: BTreeSet<Quantity> = sizes.iter().flat_map(|size| size.values.keys().copied()).collect();
+    let mut rows = Vec::new();
+    for quantity in quantities {
+        let compared: Vec<Row> = larger.iter().filter_map(|large| compare(quantity, large, small)).collect();
+        if compared.is_empty() {
+            rows.extend(row(quantity, small));
+        }
+        rows.extend(compared);
+    }
+    rows
+}
+
+fn row(quantity: Quantity, size: &Measured) -> Option<Row> {
+    let Heading { name, unit, note, .. } = quantity.heading();
+    Some(Row::new('z', &format!("{} nodes: {name}", size.nodes), unit, size.measure(quantity)?).note(note))
+}
+
+fn compare(quantity: Quantity, large: &Measured, small: &Measured) -> Option<Row> {
+    let row = row(quantity, large)?;
+    let Some(other) = small.measure(quantity) else { return Some(row) };
+    let ratio = (other.value > 0.0).then_some(row.figure.ours.value / other.value);
+    let most = match quantity.heading().growth {
+        Growth::Any => None,
+        Growth::Flat => Some(1.0),
+        Growth::Linear => Some((large.nodes as f64 / small.nodes as f64 * 100.0).round() / 100.0),
+    };
+    let mut row = row.beside(&format!("{} nodes", small.nodes), other).bar(most.map(Bar::RatioAtMost));
+    // The sizes run one after the other, so their rounds are no pairs.
+    row.figure.ratio = ratio;
+    Some(row)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_larger_size_is_compared_with_the_smallest_as_far_as_it_was_measured() {
+        let (mut small, mut large) = (Measured::new(5), Measured::new(50));
+        small.add(Quantity::IdleLeaderPerNode, 4.0);
+        small.add(Quantity::Apply, 100.0);
+        small.add(Quantity::StatusOfAll, 10.0);
+        for value in [1.0, 1.0, 4.0] {
+            large.add(Quantity::IdleLeaderPerNode, value);
+            large.add(Quantity::Apply, value * 300.0);
+        }
+        let rows = rows(&[small, large]);
+        let found: Vec<_> = rows.iter().map(|row| (row.figure.ratio, row.figure.bar)).collect();
+        let expected =
+            [(Some(0.5), Some(Bar::RatioAtMost(1.0))), (Some(3.0), Some(Bar::RatioAtMost(10.0))), (None, None)];
+        assert_eq!(found, expected);
+        assert_eq!(rows[2].figure.name, "5 nodes: `status` of everything");
+    }
+}

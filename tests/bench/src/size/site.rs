@@ -1,0 +1,196 @@
+//! Forms a cluster of real daemons with stand-ins for their engines, waits for its states, and explains its failures.
+//!
+//! The hosts of its lab have no engine. A stand-in has the default socket in the host's own `/run`, so a daemon can reach no other.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use jaco_lab::{Host, JacodOptions, Lab, LabOptions};
+use serde_json::Value;
+
+use super::engine::NAMESPACES;
+use super::stand_ins::StandIns;
+use crate::clock::{LONG, LOOK, until};
+use crate::replicas::{RUNNING, leader};
+use crate::{engine_api, say};
+
+/// Daemons that start or join at a time.
+const AT_ONCE: usize = 4;
+/// How long a command is repeated while it fails. The cluster may be electing a leader.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Time between two commands that wait for a state. Each takes processor time from the daemons.
+const PAUSE: Duration = Duration::from_millis(250);
+/// Deadline of a command that explains a failure.
+const EXPLAINING: Duration = Duration::from_secs(20);
+/// Most replicas and hosts that the explanation of a failure shows.
+const SHOWN: usize = 3;
+
+/// The hosts of one size, with their stand-ins. Everything ends when this value is dropped.
+pub(super) struct Site {
+    lab: Lab,
+    stand_ins: StandIns,
+}
+
+impl Site {
+    /// Boots the hosts, and serves their stand-ins.
+    pub(super) fn boot(nodes: usize) -> anyhow::Result<Site> {
+        let lab = Lab::start(LabOptions { hosts: nodes, docker: false, ..LabOptions::default() })?;
+        let sockets = lab.hosts().iter().map(engine_api::socket).collect::<anyhow::Result<Vec<_>>>()?;
+        Ok(Site { stand_ins: StandIns::start(&sockets)?, lab })
+    }
+
+    /// All hosts.
+    pub(super) fn hosts(&self) -> &[Host] {
+        self.lab.hosts()
+    }
+
+    /// Starts the daemons, and makes the namespaces of the containers. Only the network helper enters those.
+    pub(super) fn start_daemons(&self) -> anyhow::Result<()> {
+        // A daemon that waits for a shared processor must not lose its replicas.
+        let options = JacodOptions::default().set("node_down_after", "2m");
+        let script = format!("seq -f 'netns add %g' 0 {} | ip -batch -", NAMESPACES - 1);
+        in_turns(self.hosts(), |host| {
+            host.start_jacod(&options)?;
+            host.run(&["sh", "-ec", &script])?.ok().context("the namespaces of its containers")?;
+            Ok(())
+        })
+    }
+
+    /// Makes a cluster of all hosts. Returns the seconds until all were ready, and the voters were chosen.
+    pub(super) fn form(&self) -> anyhow::Result<f64> {
+        let (first, others) = self.hosts().split_first().context("no host")?;
+        let begun = Instant::now();
+        first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
+        in_turns(others, |host| join(first, host).inspect_err(|_| say(&logs(host))))?;
+        // The largest odd number, up to seven.
+        let voters = (others.len() | 1).min(7);
+        until("all nodes are ready", LONG, PAUSE, || {
+            let status = first.jaco_json(&["cluster", "status"])?;
+            let count = |key: &str, value: &str| list(&status, "nodes").filter(|node| node[key] == value).count();
+            let (ready, voting) = (count("status", "ready"), count("suffrage", "voter"));
+            ensure!(ready == self.hosts().len() && voting == voters, "{ready} are ready, {voting} of {voters} vote");
+            Ok(())
+        })?;
+        Ok(begun.elapsed().as_secs_f64())
+    }
+
+    /// The host of the leader.
+    pub(super) fn leader(&self) -> anyhow::Result<&Host> {
+        until("the cluster has a leader", PATIENCE, PAUSE, || leader(&self.lab))
+    }
+
+    /// The last host that does not lead.
+    pub(super) fn follower(&self) -> anyhow::Result<&Host> {
+        let leader = self.leader()?.number();
+        self.hosts().iter().rfind(|host| host.number() != leader).context("no follower")
+    }
+
+    /// Waits until `observer` reports this many replicas as running. Spares do not count.
+    pub(super) fn wait_for_replicas(&self, observer: &Host, wanted: usize) -> anyhow::Result<()> {
+        // The stand-ins are asked first, which costs the daemons nothing.
+        until(&format!("{wanted} containers run"), LONG, LOOK, || {
+            let running = self.stand_ins.running();
+            ensure!(running.iter().sum::<usize>() >= wanted, "the hosts run {running:?}");
+            Ok(())
+        })?;
+        let status = until(&format!("`jaco status` has {wanted} running replicas"), LONG, PAUSE, || {
+            let status = observer.jaco_json(&["status"])?;
+            let is_spare = |replica: &Value| replica["id"].as_str().is_some_and(|id| id.ends_with(".spare"));
+            let counts = |replica: &&Value| replica["state"] == RUNNING && !is_spare(replica);
+            let running = list(&status, "replicas").filter(counts).count();
+            ensure!(running >= wanted, "it has {running}");
+            Ok(status)
+        })?;
+        say(&format!("  containers by host: {:?}", self.stand_ins.running()));
+        say_problems(&status);
+        Ok(())
+    }
+
+    /// Prints the nodes, the replicas that do not run, and the logs of the leader and of the hosts that have a fault.
+    pub(super) fn explain(&self) {
+        let first = self.lab.host(1);
+        let ask = |command: &[&str]| -> Value {
+            let answer = first.jaco_within(EXPLAINING, command).and_then(|output| output.ok());
+            let text = answer.inspect_err(|error| say(&format!("jaco {}: {error:#}", command.join(" "))));
+            serde_json::from_str(&text.unwrap_or_default()).unwrap_or_default()
+        };
+        let (cluster, status) = (ask(&["-o", "json", "cluster", "status"]), ask(&["-o", "json", "status"]));
+        let ended = self.hosts().iter().filter(|host| !host.jacod().is_running());
+        let mut suspects: Vec<&str> = ended.map(Host::name).collect();
+        say(&format!("leader: {}; hosts without a daemon: {suspects:?}", cluster["leader"]));
+        say(&format!("containers by host: {:?}", self.stand_ins.running()));
+        for node in list(&cluster, "nodes") {
+            say(&format!("{} {} {} {}", node["hostname"], node["status"], node["suffrage"], node["status_details"]));
+            if node["status"] != "ready" || node["status_details"].is_object() {
+                suspects.extend(node["hostname"].as_str());
+            }
+        }
+        list(&status, "deployments").for_each(|deployment| say(&format!("deployment: {deployment}")));
+        for replica in list(&status, "replicas").filter(|replica| replica["state"] != RUNNING).take(SHOWN) {
+            say(&format!("replica: {replica}"));
+            suspects.extend(replica["host"].as_str());
+        }
+        say_problems(&status);
+        suspects.truncate(SHOWN);
+        suspects.push(cluster["leader"].as_str().unwrap_or(first.name()));
+        // The small deployment runs on the last host, unless that leads.
+        suspects.extend(self.hosts().last().map(Host::name));
+        self.hosts().iter().filter(|host| suspects.contains(&host.name())).for_each(|host| say(&logs(host)));
+    }
+}
+
+/// Runs `jaco` until it succeeds, and prints each failure.
+pub(super) fn insist(host: &Host, arguments: &[&str]) -> anyhow::Result<Value> {
+    until("a command succeeds", PATIENCE, PAUSE * 4, || {
+        host.jaco_json(arguments).inspect_err(|error| say(&format!("  failed: {error:#}")))
+    })
+}
+
+fn join(first: &Host, host: &Host) -> anyhow::Result<()> {
+    let issued = insist(first, &["node", "issue-join-token"])?;
+    let token = issued["token"].as_str().context("no token was issued")?;
+    let peer = format!("{}:7000", first.address());
+    until("it joins", PATIENCE, PAUSE * 4, || {
+        let joined = host.jaco_json(&["node", "join", "--no-systemd-enable", "--peer", &peer, "--token", token]);
+        let Err(error) = joined else { return Ok(()) };
+        say(&format!("  failed: {error:#}"));
+        // The command may have given up on a join that has taken effect.
+        let is_node = host.jaco_json(&["cluster", "status"])?["initialized"] == true;
+        if is_node { Ok(()) } else { Err(error) }
+    })
+}
+
+/// Does `work` for each host, for [`AT_ONCE`] at a time. After a failure no further host gets its turn.
+fn in_turns(hosts: &[Host], work: impl Fn(&Host) -> anyhow::Result<()> + Sync) -> anyhow::Result<()> {
+    let next = AtomicUsize::new(0);
+    let take_turns = || -> anyhow::Result<()> {
+        while let Some(host) = hosts.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Err(error) = work(host) {
+                next.store(hosts.len(), Ordering::Relaxed);
+                return Err(error.context(host.name().to_owned()));
+            }
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(take_turns)).collect();
+        workers
+            .into_iter()
+            .try_for_each(|worker| worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}
+
+fn list<'a>(document: &'a Value, key: &str) -> std::slice::Iter<'a, Value> {
+    document[key].as_array().map(Vec::as_slice).unwrap_or_default().iter()
+}
+
+fn say_problems(status: &Value) {
+    let count = list(status, "problems").len();
+    list(status, "problems").take(SHOWN).for_each(|problem| say(&format!("  one of {count} problems: {problem}")));
+}
+
+fn logs(host: &Host) -> String {
+    let helper = std::fs::read_to_string(host.log_folder().join("network-helper.log")).unwrap_or_default();
+    format!("{}\nits network helper's last line: {}", host.jacod().log_tail(20), helper.lines().last().unwrap_or(""))
+}
