@@ -17,7 +17,7 @@ use crate::process::{Process, memory, processor_seconds};
 use crate::report::{Bar, Measure, Report, Row};
 use crate::rounds::{Candidate, Series, alternate, needed};
 use crate::stats::Load;
-use crate::{Settings, image, peers};
+use crate::{Settings, image, peers, say};
 
 /// The measurements that can run alone.
 pub(crate) const MEASUREMENTS: &[&str] = &["requests", "handshakes", "idle"];
@@ -26,7 +26,8 @@ const HANDSHAKES: u32 = 1000;
 const IDLE: u32 = 10_000;
 const HANDSHAKES_NOTE: &str =
     "connections with one request each, per second of the server's processor time: the client is the slower side";
-const IDLE_NOTE: &str = "growth of the anonymous memory of a server that was started anew for each round";
+const IDLE_NOTE: &str = "growth of the anonymous memory of a server that was started anew for each round; haproxy \
+                         and caddy have one round, which is paired with JACO's first";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Proxy {
@@ -145,11 +146,18 @@ fn handshakes(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
 fn idle(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
     let nginx_bar = Bar::RatioAtMost(1.0);
     let rounds = settings.pairs(needed(&[nginx_bar]), 1);
-    let growths = alternate(report, "(m) idle connections", rounds, &candidates(), |proxy| {
+    let mut turn = |proxy: &Proxy| -> anyhow::Result<f64> {
         // A server reuses the memory that it has had before.
         proxies.renew(*proxy)?;
-        proxies.ready(*proxy)?.growth(IDLE, "idle", |pid| Ok(memory(pid)?.anonymous))
-    });
+        let growth = proxies.ready(*proxy)?.growth(IDLE, "idle", |pid| Ok(memory(pid)?.anonymous))?;
+        say(&format!("    {proxy:?}: {growth:.1} MiB"));
+        Ok(growth)
+    };
+    let [jaco, nginx, haproxy, caddy] = candidates();
+    let [jaco, nginx] = alternate(report, "(m) idle connections", rounds, &[jaco, nginx], &mut turn);
+    // The handshakes of a turn take half a minute, so the peers without a bar have only one.
+    let [haproxy, caddy] = alternate(report, "(m) idle connections, other peers", 1, &[haproxy, caddy], &mut turn);
+    let growths = [jaco, nginx, haproxy, caddy];
     let bars = [Some(nginx_bar), None, None];
     for (row, bar) in rows("10,000 idle TLS connections", "MiB", &growths, Series::plain).into_iter().zip(bars) {
         report.add(row.bar(bar).note(IDLE_NOTE));
