@@ -26,6 +26,7 @@ const HANDSHAKES: u32 = 1000;
 const IDLE: u32 = 10_000;
 const HANDSHAKES_NOTE: &str =
     "connections with one request each, per second of the server's processor time: the client is the slower side";
+const TAIL_NOTE: &str = "a turn begins with 64 handshakes, and the requests that wait behind them count";
 const IDLE_NOTE: &str = "growth of the anonymous memory of a server that was started anew for each round; haproxy \
                          and caddy have one round, which is paired with JACO's first";
 
@@ -126,7 +127,7 @@ fn requests(settings: &Settings, report: &mut Report, proxies: &mut Proxies) {
         report.add(row.floor(direct.name, rate(&direct)).bar(bar));
     }
     for row in rows("HTTPS keep-alive, p99", "ms", &loads, tail) {
-        report.add(row.floor(direct.name, tail(&direct)));
+        report.add(row.floor(direct.name, tail(&direct)).note(TAIL_NOTE));
     }
 }
 

@@ -83,7 +83,10 @@ pub(crate) fn answers(name: &str, address: SocketAddr) -> anyhow::Result<()> {
 }
 
 pub(crate) fn wrk(url: &str, length: Duration) -> anyhow::Result<Load> {
+    // wrk cannot name its curves, and its handshakes are inside the measured time. With OpenSSL's defaults it uses X25519 with every
+    // server. A system may prefer P-384, which our ingress accepts and the peers do not.
     let output = Command::new("wrk")
+        .env("OPENSSL_CONF", "/dev/null")
         .args(["-t2", "-c", CONNECTIONS, "--latency"])
         .arg(format!("-d{}s", length.as_secs().max(1)))
         .args(["-H", &format!("Host: {DOMAIN}")])
