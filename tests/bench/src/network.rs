@@ -75,6 +75,8 @@ fn web_alone() -> anyhow::Result<Project> {
 }
 
 /// The measured deployment. Each version has an alias and a published port of its own.
+///
+/// A new alias needs a new container. Its trial is no part of a figure, so it is short.
 fn project(version: u16) -> anyhow::Result<Project> {
     let (base, port) = (format!("image: '{WEB_IMAGE}', stop_grace_period: 0s"), port_of_version(version));
     let compose = format!(
@@ -82,7 +84,8 @@ fn project(version: u16) -> anyhow::Result<Project> {
   web: {{{base}}}
   listener: {{{base}, ports: ['9001:5201', '9011:80']}}
   kernel: {{{base}, ports: ['9002:5201', '9012:80']}}
-  changing: {{{base}, ports: ['{port}:8080'], networks: {{default: {{aliases: [version{version}]}}}}}}"
+  changing: {{{base}, deploy: {{update_config: {{monitor: 1s}}}}, ports: ['{port}:8080'], \
+             networks: {{default: {{aliases: [version{version}]}}}}}}"
     );
     Project::new(JACO, &compose)
 }
