@@ -63,7 +63,7 @@ impl Settings {
 pub(crate) fn check_argument(argument: &str, parts: &[char], measurements: &[(char, &[&str])]) -> anyhow::Result<()> {
     let letter = argument.split(':').next().unwrap_or_default();
     let part = parts.iter().find(|part| part.to_string() == letter);
-    let part = part.with_context(|| format!("there is no part {letter}: the parts are a to y"))?;
+    let part = part.with_context(|| format!("there is no part {letter}: the parts are a to z"))?;
     let Some((_, name)) = argument.split_once(':') else { return Ok(()) };
     let known = measurements.iter().find(|(of, _)| of == part).map(|(_, names)| *names);
     let known = known.with_context(|| format!("there is no {argument}: part {part} runs only as a whole"))?;
@@ -92,7 +92,7 @@ mod tests {
         let measurements: &[(char, &[&str])] = &[('p', &["start", "one"])];
         let check = |argument| check_argument(argument, &['c', 'p'], measurements).map_err(|error| error.to_string());
         assert_eq!(["c", "p", "p:one"].map(check), [Ok(()), Ok(()), Ok(())]);
-        assert_eq!(check("z:one").unwrap_err(), "there is no part z: the parts are a to y");
+        assert_eq!(check("z:one").unwrap_err(), "there is no part z: the parts are a to z");
         assert_eq!(check("c:one").unwrap_err(), "there is no c:one: part c runs only as a whole");
         assert_eq!(check("p:").unwrap_err(), "there is no p:: part p has start, one");
     }

@@ -108,7 +108,7 @@ impl Bar {
 /// A value of ours, beside that of one floor or peer.
 #[derive(Debug, Clone)]
 pub(crate) struct Figure {
-    /// Part of the benchmark, `a` to `y`.
+    /// Part of the benchmark, `a` to `z`.
     pub(crate) part: char,
     /// The name of the measurement.
     pub(crate) name: String,
