@@ -160,7 +160,15 @@ impl Logs {
         let asked = followed.orders.borrow().asked;
         let mut progress = followed.progress.subscribe();
         let is_read = |progress: &Progress| progress.read_for.as_ref().is_some_and(|order| order.asked >= asked);
-        if timeout(LAST_LINES_LIMIT, progress.wait_for(is_read)).await.is_err() {
+        let mut orders = followed.orders.subscribe();
+        let reading_ends = async {
+            tokio::select! {
+                _ = progress.wait_for(is_read) => {}
+                // The reader of a container that is gone ends without a report.
+                _ = orders.wait_for(|order| order.is_gone) => {}
+            }
+        };
+        if timeout(LAST_LINES_LIMIT, reading_ends).await.is_err() {
             tracing::warn!(container, "the container is removed while its log is still being read");
         }
     }

@@ -24,6 +24,16 @@ async fn a_search_has_what_was_printed_just_before_it_and_by_containers_that_are
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_wait_for_the_last_lines_ends_when_the_container_is_gone() {
+    let rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    settle().await;
+    let begun = tokio::time::Instant::now();
+    tokio::join!(rig.logs("a").read_to_end(&container), async { rig.remove(&container) });
+    assert_eq!(begun.elapsed(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_daemon_that_is_killed_loses_and_doubles_nothing() {
     let (mut rig, mut printed) = (Rig::new(&["a"]), 0);
     let container = rig.run("a", "web-0", 1);
