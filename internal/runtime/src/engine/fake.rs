@@ -77,6 +77,8 @@ pub struct State {
     pub start_takes: Duration,
     /// Time for which a container goes on running after its stop signal.
     pub stop_takes: Duration,
+    /// How long the description of an ended container is on its way.
+    pub ended_inspection_takes: Duration,
     /// Whether the engine is away.
     pub down: bool,
     /// Calls that changed something, as text.

@@ -72,7 +72,7 @@ pub(super) struct Reconciler {
     update_sender: Option<mpsc::Sender<EngineUpdate>>,
     engine: EngineState,
     containers: BTreeMap<String, Container>,
-    /// Sequence of the inspection that each container's state comes from.
+    /// Sequence of the inspection that each container's state comes from, or that has found it gone.
     inspected: BTreeMap<String, u64>,
     /// Containers that are being inspected, and whether they must be inspected again after that.
     inspecting: BTreeMap<String, bool>,

@@ -243,12 +243,21 @@ impl EngineContainers for FakeEngine {
     }
 
     fn inspect<'a>(&'a self, container: &'a str) -> Call<'a, Option<Container>> {
-        ready(self.answer(|state, _| match state.find(container).ok().cloned() {
+        let answer = self.answer(|state, _| match state.find(container).ok().cloned() {
             Some(found) if state.unreadable.contains(&found.name) => {
                 Err(EngineError::Invalid { operation: "inspect".to_owned(), reason: "nonsense".to_owned() })
             }
             found => Ok(found),
-        }))
+        });
+        let takes = self.state().ended_inspection_takes;
+        let has_ended = matches!(&answer, Ok(Some(found)) if found.state == ProcessState::Exited);
+        async move {
+            if has_ended && !takes.is_zero() {
+                tokio::time::sleep(takes).await;
+            }
+            answer
+        }
+        .boxed()
     }
 
     fn has_process<'a>(&'a self, container: &'a str) -> Call<'a, bool> {

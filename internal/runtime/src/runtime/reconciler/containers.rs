@@ -208,7 +208,8 @@ impl Reconciler {
         }
         let Some(mut container) = inspection.found else {
             self.probes.remove(&inspection.id);
-            self.inspected.remove(&inspection.id);
+            // An earlier inspection may still be under way, and would bring the container back. A later listing drops this entry.
+            self.inspected.insert(inspection.id.clone(), inspection.sequence);
             if let Some(removed) = self.containers.remove(&inspection.id)
                 && let Some(memory) = replica_of(&removed).and_then(|id| self.memory.get_mut(&id))
             {

@@ -40,3 +40,30 @@ async fn a_container_serves_the_revisions_that_keep_it_and_is_removed_after_its_
     logs.ends.add_permits(1);
     assert_eq!(followed().await, []);
 }
+
+/// Counts the readings to the end, each of which takes a moment.
+#[derive(Default)]
+struct CountedEnds(std::sync::Mutex<u32>);
+
+impl crate::StoredLogs for CountedEnds {
+    fn follow(&self, _: Vec<LoggedContainer>) {}
+
+    fn read_to_end<'a>(&'a self, _: &'a str) -> BoxFuture<'a, ()> {
+        *self.0.lock().unwrap() += 1;
+        Box::pin(tokio::time::sleep(Duration::from_millis(10)))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_inspection_that_arrives_after_the_removal_does_not_bring_the_container_back() {
+    let logs = Arc::new(CountedEnds::default());
+    let fixture = Fixture::with(|options| options.logs = logs.clone());
+    fixture.want("image", 1);
+    fixture.running().await;
+    fixture.engine.state().ended_inspection_takes = Duration::from_secs(1);
+    fixture.engine.state().images.push("other".to_owned());
+    fixture.want("other", 2);
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!(fixture.engine.state().containers.len(), 1);
+    assert_eq!(*logs.0.lock().unwrap(), 1, "the old container is retired once");
+}
