@@ -66,6 +66,11 @@ fn kept_parts<'c>(
     }
     // A volume that was left out, or lost with its node, is in no newer backup. Its last one stays as long as its record.
     for copy in copies::with_data(view) {
+        // A restore refuses a backup whose maker is in doubt. That may still be the only one, and plain restic can read it.
+        for name in copy.writers.iter().map(|writer| &writer.deployment).chain([&copy.deployment]) {
+            let last = catalog.of(name).find_map(|saved| copies::find_in(view, copy, name, saved));
+            kept.extend(last.map(|found| found.snapshot));
+        }
         let corrected = copies::corrected_by_backup(view, catalog, copy);
         let copy = corrected.as_ref().unwrap_or(copy);
         kept.extend(copies::find_newest(view, catalog, copy, None).map(|found| found.snapshot));
@@ -124,6 +129,51 @@ mod tests {
         let kept = Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027));
         assert_eq!(kept, [0, 1, 2, 24, 4 * 24, 31 * 24, 61 * 24]);
         assert_eq!(Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027 + 9000 * HOUR)), kept, "a year later");
+    }
+
+    #[test]
+    fn the_last_backup_of_a_volume_stays_also_if_it_is_unknown_whose_data_it_has() {
+        use jaco_state::Store;
+        use jaco_testkit::{backup_settings, cluster_store, deployed, deployment_name, deployment_spec, service};
+        use jaco_types::{NodeId, SavedVolume, VolumeCopy, Writer};
+
+        use crate::catalog::{Backup, SavedDeployment};
+
+        let cluster = cluster_store(&["a"]);
+        let mut copy = VolumeCopy::new("db-0".into(), NodeId(1), deployment_name("shop"), "db".into());
+        copy.is_written = true;
+        for name in ["app", "shop"] {
+            let spec = deployment_spec(name, [("db", service("db:1", 1))]);
+            cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
+            copy.writers.insert(Writer {
+                deployment: deployment_name(name),
+                service: "db".parse().unwrap(),
+                number: 0,
+            });
+        }
+        cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
+        let of_app = |volume: &str, saved_at_ms: u64| {
+            let writers = [("db".parse().unwrap(), 0)].into();
+            let host = "earlier".to_owned();
+            let saved =
+                SavedVolume { volume: volume.into(), source: volume.into(), host, writers, bytes: 1, saved_at_ms };
+            let saved = SavedDeployment { is_whole: true, revision: 1, volumes: vec![(volume.to_owned(), saved)] };
+            Backup {
+                snapshot: format!("store with {volume}"),
+                run: volume.into(),
+                taken_at_ms: saved_at_ms,
+                is_whole: true,
+                deployments: [(deployment_name("app"), saved)].into(),
+            }
+        };
+        let mut catalog = Catalog::default();
+        catalog.backups.push(of_app("files", NEW_YEAR_2027 - HOUR));
+        catalog.backups.push(of_app("db-0", NEW_YEAR_2027 - 22 * HOUR));
+        catalog.backups.push(of_app("cache", NEW_YEAR_2027 - 23 * HOUR));
+        let mut settings = backup_settings("/backups");
+        settings.cluster.keep_within_ms = Some(0);
+        let spent = spent_snapshots(&cluster.store.view(), &catalog, &settings, NEW_YEAR_2027);
+        assert_eq!(spent, ["store with cache", "cache"]);
     }
 
     proptest! {
