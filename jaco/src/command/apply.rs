@@ -156,7 +156,9 @@ fn preview_files(files: &Selection, label: &str, invocation: &Invocation<'_>) ->
         let text = "these files name no deployment; `jaco validate` says why, and -p names the original";
         return Err(UserError::new(ErrorCode::ValidationFailed, text).into());
     }
-    Err(Failure::Errors(errors))
+    // Programs know files without a name by this code, whatever their mistake is.
+    let with_code = |error: UserError| UserError { code: ErrorCode::ValidationFailed, ..error };
+    Err(Failure::Errors(errors.into_iter().map(with_code).collect()))
 }
 
 async fn look_up(

@@ -224,6 +224,7 @@ fn a_preview_of_broken_files_is_told_what_is_broken() {
         let shop = Shop::with(files);
         let end = shop.jaco(&["apply", "--preview", "pr-1"], &[]);
         assert!(end.code == 3 && end.stderr.contains(expected), "{end:?}");
+        assert!(end.stderr.starts_with("Error: validation_failed: "), "{end:?}");
         assert!(shop.fake.script.applied.lock().unwrap().is_none());
     }
 }
