@@ -142,7 +142,7 @@ impl<'a> Addresses<'a> {
         {
             return Some(known);
         }
-        self.lowest_free(avoid)
+        self.first_free(avoid)
     }
 
     /// In a full pool a recorded range stays despite its conflict. The firewall must still learn whether its network is internal.
@@ -192,12 +192,23 @@ impl<'a> Addresses<'a> {
     }
 
     /// The lowest free subnet in a block of this node, or else in a block that it can take.
-    fn lowest_free(&self, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
+    fn first_free(&self, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
         let used: BTreeSet<Ipv4Net> = self.subnets().map(|subnet| subnet.cidr).collect();
         let own = self.view.on_node::<AddressBlock>(self.node).map(|block| block.cidr);
-        let mut candidates =
-            own.chain([self.cluster.ipam_pool]).filter_map(|range| range.subnets(Subnet::PREFIX).ok()).flatten();
+        let ranges = own.chain(self.preferred_blocks()).chain([self.cluster.ipam_pool]);
+        let mut candidates = ranges.filter_map(|range| range.subnets(Subnet::PREFIX).ok()).flatten();
         candidates.find(|cidr| !used.contains(cidr) && !overlaps_any(*cidr, avoid) && self.may_use(*cidr))
+    }
+
+    /// The blocks that this node gets when the pool is dealt out to the nodes like cards. An apply makes all nodes take a block at
+    /// the same moment. If each tried the lowest, only one would succeed in each round.
+    fn preferred_blocks(&self) -> Vec<Ipv4Net> {
+        if !self.cluster.has_mesh() {
+            return Vec::new();
+        }
+        let nodes_before = self.view.list::<Node>().filter(|node| node.id < self.node).count();
+        let blocks = self.cluster.ipam_pool.subnets(AddressBlock::PREFIX).into_iter().flatten();
+        blocks.skip(nodes_before).step_by(self.view.count::<Node>().max(1)).collect()
     }
 
     /// Whether a range of the pool is in a block that this node has or can take, and no host routes it elsewhere.

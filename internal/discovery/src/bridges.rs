@@ -30,7 +30,7 @@ use crate::mesh::config::MTU;
 use crate::shared::Shared;
 pub(crate) use assign::Assignments;
 
-/// Attempts to record a subnet. All nodes may want the same free block at once.
+/// Attempts to record a subnet. In a pool that is nearly full, all nodes may want the same block at once.
 const ATTEMPTS: u32 = 32;
 /// Ranges that the engine may refuse for one network before the attempt fails.
 const REFUSALS: usize = 8;
@@ -42,6 +42,8 @@ pub(crate) struct Bridges {
     pub(crate) assignments: Assignments,
     /// One change at a time for each network, by its engine name.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// One new subnet at a time: those of different networks would compete for the same range.
+    recording: tokio::sync::Mutex<()>,
     /// The networks that were prepared for a one-off container, which no record names, and when.
     one_offs: Mutex<BTreeMap<String, tokio::time::Instant>>,
     /// Beside a stand-in for the engine, every bridge of the machine would count as left behind.
@@ -75,6 +77,7 @@ impl Bridges {
             assignments: Assignments::new(Arc::clone(&shared)),
             shared,
             locks: Mutex::default(),
+            recording: tokio::sync::Mutex::default(),
             one_offs: Mutex::default(),
             has_hosts_engine: true,
         }
@@ -210,6 +213,7 @@ impl Bridges {
                 self.engine().all_networks().await?.into_iter().filter(|network| network.name != scope.engine_name());
             let avoid: Vec<Ipv4Net> =
                 others.filter_map(|network| network.subnet).chain(refused.iter().copied()).collect();
+            let _one_at_a_time = self.recording.lock().await;
             let retry = Retry { attempts: ATTEMPTS, ..Retry::default() };
             update(store, retry, |view| self.addresses(view, cluster).take(scope, spec, &avoid)).await.map_err(
                 |error| match error {

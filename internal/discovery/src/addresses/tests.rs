@@ -24,6 +24,20 @@ fn the_default_pool_carries_16_nodes_with_64_networks_of_61_containers() {
 }
 
 #[test]
+fn nodes_that_take_a_block_at_the_same_moment_do_not_collide() {
+    let cluster = TestCluster::new(20, "10.244.0.0/16");
+    // The fifth network needs a second block.
+    for network in 1..=5 {
+        let scope = scope(&format!("shop/n{network}"));
+        let plan = |node| cluster.plan(node, |addresses| addresses.take(&scope, &NetworkSpec::default(), &[]));
+        for transaction in Vec::from_iter((1..=20).map(plan)) {
+            cluster.0.commit(transaction.unwrap().unwrap()).unwrap();
+        }
+    }
+    assert_eq!(cluster.view().count::<AddressBlock>(), 40);
+}
+
+#[test]
 fn a_route_of_one_host_is_avoided_by_all_and_named_when_nothing_is_left() {
     let cluster = TestCluster::new(2, "10.244.0.0/23");
     assert_eq!(range(&cluster, 1, "a"), "10.244.0.0/26");
@@ -41,7 +55,7 @@ fn a_subnet_of_an_older_version_is_replaced_only_if_its_block_is_shared() {
     assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.0.0/26", "10.244.0.64/26"]);
     assert_eq!((cluster.view().count::<Claim>(), cluster.view().count::<AddressBlock>()), (2, 0));
     cluster.put(upgraded);
-    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.1.0/26", "10.244.0.64/26"]);
+    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.2.0/26", "10.244.0.64/26"]);
     assert_eq!(cluster.view().count::<AddressBlock>(), 2);
 }
 
@@ -59,7 +73,7 @@ fn a_subnet_from_before_the_mesh_gives_its_claim_back_when_it_is_replaced() {
     assert_eq!(claimed(), ["10.244.0.128/26", "10.244.0.64/26"]);
 
     cluster.put(upgraded);
-    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.1.0/26", "10.244.0.64/26"]);
+    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.2.0/26", "10.244.0.64/26"]);
     assert_eq!(claimed(), ["10.244.0.64/26"]);
 }
 
