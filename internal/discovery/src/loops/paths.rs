@@ -1,7 +1,7 @@
 //! Measures the MTU of the way to each node, and reports nodes that the leader hears but the mesh does not reach.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::error::LoopError;
 use crate::host::Host;
-use crate::mesh::config::Peer;
+use crate::mesh::config::{Peer, PublicKey};
 use crate::probe::{self, Path};
 use crate::shared::Shared;
 
@@ -20,16 +20,63 @@ use crate::shared::Shared;
 const PATIENCE: Duration = Duration::from_secs(6);
 /// Maximum number of nodes that the report names.
 const NAMED: usize = 5;
+/// How long a measurement holds.
+const MEASURED_FOR: Duration = Duration::from_secs(25);
+/// Ways whose measurements end within this time are measured in one pass.
+const TOGETHER: Duration = Duration::from_secs(5);
+
+/// The facts about a peer on which the way to it depends. Its ranges change far more often, on all nodes at once.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Way {
+    key: PublicKey,
+    endpoint: SocketAddr,
+    address: Ipv4Addr,
+}
+
+impl Way {
+    fn to(peer: &Peer) -> Self {
+        Way { key: peer.key, endpoint: peer.endpoint, address: peer.address }
+    }
+}
+
+/// The ways that have answered lately.
+#[derive(Default)]
+struct Measured(BTreeMap<Way, (Path, Instant)>);
+
+impl Measured {
+    /// Forgets what is old, or leads to none of these peers. Returns the peers that must be measured.
+    fn due(&mut self, peers: &[Peer]) -> Vec<Peer> {
+        let mut known = std::mem::take(&mut self.0);
+        known.retain(|_, (_, at)| at.elapsed() < MEASURED_FOR);
+        self.0.extend(peers.iter().filter_map(|peer| known.remove_entry(&Way::to(peer))));
+        peers.iter().filter(|peer| !self.0.contains_key(&Way::to(peer))).cloned().collect()
+    }
+
+    fn add(&mut self, peers: &[Peer], answers: &BTreeMap<Ipv4Addr, Path>) {
+        for peer in peers {
+            self.0.extend(answers.get(&peer.address).map(|path| (Way::to(peer), (*path, Instant::now()))));
+        }
+    }
+
+    fn paths(&self) -> BTreeMap<Ipv4Addr, Path> {
+        self.0.iter().map(|(way, (path, _))| (way.address, *path)).collect()
+    }
+
+    fn next_expiry(&self) -> Option<Instant> {
+        self.0.values().map(|(_, at)| *at + MEASURED_FOR).min()
+    }
+}
 
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
+    measured: Measured,
     silent_since: BTreeMap<NodeId, Instant>,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        Pass { shared, host, silent_since: BTreeMap::new() }
+        Pass { shared, host, measured: Measured::default(), silent_since: BTreeMap::new() }
     }
 
     /// Takes note of the ways that were measured. Fails while a node is silent, so that it is measured again soon.
@@ -65,11 +112,15 @@ impl LoopBody for Pass {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
         let peers = self.host.peers.borrow().clone();
-        let measured = peers.clone();
-        let measuring = tokio::task::spawn_blocking(move || probe::measure(&measured));
+        let due = self.measured.due(&peers);
+        let measuring = tokio::task::spawn_blocking(move || probe::measure(&due));
         let Some(paths) = context.shutdown.run_until_cancelled(measuring).await else { return Ok(()) };
         let paths = paths.unwrap_or_else(|error| Err(error.into())).map_err(LoopError::Probe)?;
-        self.conclude(&peers, &paths)
+        self.measured.add(&peers, &paths);
+        if let Some(expiry) = self.measured.next_expiry() {
+            context.run_again_at(expiry + TOGETHER);
+        }
+        self.conclude(&peers, &self.measured.paths())
     }
 }
 
@@ -168,5 +219,23 @@ mod tests {
         }
         let names = [2, 3, 4, 5, 6].map(|number| format!("n{number} (UDP 192.0.2.{number}:51820)"));
         assert_eq!(node.reported(NetworkProblem::MeshPeers), Some(report_about(&names.join(", "))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_way_is_measured_again_when_it_has_changed_or_aged_and_not_for_a_new_range() {
+        let is_due = async |later: Peer, wait: Duration| {
+            let mut measured = Measured::default();
+            measured.add(&[peer(2), peer(3)], &answer_of(2));
+            tokio::time::advance(wait).await;
+            let due = measured.due(&[later, peer(3)]);
+            assert_eq!(due.last(), Some(&peer(3)), "it has not answered");
+            assert_eq!(measured.paths().len() + due.len(), 2);
+            due.len() == 2
+        };
+        let ranges = ["10.244.7.0/24".parse().unwrap()].into();
+        assert!(!is_due(Peer { ranges, mtu: 1280, ..peer(2) }, MEASURED_FOR / 2).await);
+        assert!(is_due(peer(2), MEASURED_FOR).await);
+        assert!(is_due(Peer { key: [9; 32], ..peer(2) }, Duration::ZERO).await);
+        assert!(is_due(Peer { endpoint: peer(9).endpoint, ..peer(2) }, Duration::ZERO).await);
     }
 }
