@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ipnet::Ipv4Net;
 use jaco_runtime::{Engine, NetworkProblem};
+use jaco_task::SharedPass;
 use jaco_types::ClusterMeta;
 use tokio::sync::watch;
 
@@ -31,6 +32,8 @@ use crate::shared::{Shared, replace};
 pub(crate) struct Host {
     shared: Arc<Shared>,
     drivers: Mutex<Drivers>,
+    /// Each start and each stop of a container needs a pass, which renders the names of the whole cluster.
+    passes: SharedPass,
     /// Set when the table, or the links and routes, may have been changed. The next pass then reads them from the kernel.
     pub(crate) check_table: AtomicBool,
     pub(crate) check_routes: AtomicBool,
@@ -64,6 +67,7 @@ impl Host {
         Host {
             shared,
             drivers: Mutex::new(Drivers { firewall: None, mesh, applied: None, resolver: None, is_closed: false }),
+            passes: SharedPass::default(),
             check_table: AtomicBool::new(true),
             check_routes: AtomicBool::new(true),
             names: watch::Sender::default(),
@@ -80,7 +84,7 @@ impl Host {
     /// Brings the host up to date with the store and the local facts as they are now. Fails when containers would not be isolated.
     pub(crate) async fn sync(self: &Arc<Self>) -> Result<(), IsolationError> {
         let host = Arc::clone(self);
-        tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await?
+        self.passes.run(async { tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await? }).await
     }
 
     fn pass(&self, drivers: &mut Drivers) -> Result<(), IsolationError> {
