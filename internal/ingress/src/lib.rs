@@ -55,5 +55,5 @@ pub use routes::{
     Backend, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, TableSecrets, Unseal, UpstreamProtocol,
     render,
 };
-pub use server::{Ingress, RouteReport, StartError, WithdrawalResult};
+pub use server::{Ingress, StartError, WithdrawalResult};
 pub use stats::{DURATION_BUCKETS_MICROS, Finished, RouteStats, Stats};

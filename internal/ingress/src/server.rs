@@ -1,4 +1,6 @@
-//! Starts and stops the ingress, and updates its routing table when the store changes.
+//! Starts and stops the ingress, and takes containers out of routing.
+
+mod route_loop;
 
 use std::future::Future;
 use std::io;
@@ -11,8 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use jaco_identity::SealSecretKey;
-use jaco_state::{Store, View, WatchFrom, Watcher};
-use jaco_types::{NodeId, Part, UnavailablePorts};
+use jaco_types::UnavailablePorts;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -24,21 +25,11 @@ use crate::listen::{self, Scheme};
 use crate::options::Options;
 use crate::ports;
 use crate::routes::cache;
-use crate::routes::render::render;
-use crate::routes::secrets::{TableSecrets, Unseal};
+use crate::routes::secrets::Unseal;
 use crate::routes::table::Table;
 use crate::shared::Shared;
 use crate::stats::Stats;
 use crate::worker::Worker;
-
-/// Quiet time after a change before the table is rendered: changes come in groups.
-const DEBOUNCE: Duration = Duration::from_millis(15);
-
-/// The same for the first change after a calm time, which a request may be waiting for.
-const FIRST_DEBOUNCE: Duration = Duration::from_millis(2);
-
-/// Longest time a change may wait for quiet, so that a steady stream of changes cannot put off the table.
-const DEBOUNCE_MAX: Duration = Duration::from_millis(150);
 
 /// Longest wait for the table that no longer names a stopping container of another node.
 const TABLE_WAIT: Duration = Duration::from_secs(3);
@@ -67,19 +58,6 @@ pub enum WithdrawalResult {
     Idle,
     /// The time limit passed while this many requests, tunnels, connections and flows were left.
     InFlight(usize),
-}
-
-/// The result of one pass of [`Ingress::route_loop`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RouteReport {
-    /// Log index of the view.
-    pub index: u64,
-    /// Routes in the table in force.
-    pub routes: usize,
-    /// Published ports in the table in force.
-    pub ports: usize,
-    /// Why the cache file could not be written, if that failed.
-    pub cache_error: Option<String>,
 }
 
 /// A running ingress. Dropping it ends its threads at once; [`Ingress::stop`] lets requests in flight finish.
@@ -277,57 +255,6 @@ impl Ingress {
         while self.shared.state().registry.names(container) && changed.changed().await.is_ok() {}
     }
 
-    /// Updates the table whenever the store changes, until `stop` is cancelled or the store stops. A change is in force within 200 ms.
-    ///
-    /// A store without a cluster record has not been filled yet, so the cached table stays until there is one. After a restart, start
-    /// this loop only when the store has caught up with its earlier state: an older view would bring old routes back.
-    pub async fn route_loop(
-        &self,
-        store: Arc<dyn Store>,
-        own: NodeId,
-        stop: CancellationToken,
-        report: impl Fn(RouteReport) + Send,
-    ) {
-        let mut watcher = store.watch(WatchFrom::Now);
-        loop {
-            let view = store.view();
-            if view.cluster().is_some() {
-                report(self.take_view(&view, own).await);
-            }
-            drop(view);
-            let settled = tokio::select! {
-                () = stop.cancelled() => return,
-                settled = settle(&mut watcher) => settled,
-            };
-            if settled.is_none() {
-                return;
-            }
-        }
-    }
-
-    async fn take_view(&self, view: &View, own: NodeId) -> RouteReport {
-        let secrets = self.unseal.as_deref().map(|unseal| TableSecrets::open(view, unseal)).unwrap_or_default();
-        let table = Table { secrets, ..render(view, own) };
-        let is_changed = self.apply(&table);
-        self.applied_index.send_replace(view.index());
-        let mut report = RouteReport {
-            index: view.index(),
-            routes: table.routes.len(),
-            ports: table.ports.len(),
-            cache_error: None,
-        };
-        if is_changed && let Some(path) = self.cache_file.clone() {
-            let key = self.cache_key.clone();
-            let stored = tokio::task::spawn_blocking(move || cache::store(&path, key.as_ref(), &table)).await;
-            report.cache_error = match stored {
-                Ok(Ok(())) => None,
-                Ok(Err(error)) => Some(error.to_string()),
-                Err(error) => Some(error.to_string()),
-            };
-        }
-        report
-    }
-
     /// Waits until the change of the routing with this log index is in force. The caller sets the deadline.
     pub async fn until_applied(&self, index: u64) {
         // The sender lives as long as `self`, so this cannot fail.
@@ -381,26 +308,6 @@ impl Drop for Ingress {
     fn drop(&mut self) {
         self.shared.stop.drain();
         self.shared.stop.killed.cancel();
-    }
-}
-
-/// Waits for a change that concerns routing, and then for a pause in the changes. `None`: the store has stopped.
-async fn settle(watcher: &mut Watcher) -> Option<()> {
-    let rendered_at = Instant::now();
-    while !watcher.next().await?.wakes(Part::Ingress) {}
-    let debounce = if rendered_at.elapsed() > DEBOUNCE_MAX { FIRST_DEBOUNCE } else { DEBOUNCE };
-    let latest = Instant::now() + DEBOUNCE_MAX;
-    loop {
-        let quiet = (Instant::now() + debounce).min(latest);
-        match tokio::time::timeout_at(quiet, watcher.next()).await {
-            Ok(event) => {
-                event?;
-            }
-            Err(_elapsed) => return Some(()),
-        }
-        if Instant::now() >= latest {
-            return Some(());
-        }
     }
 }
 

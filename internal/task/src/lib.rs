@@ -19,6 +19,7 @@
 
 mod backoff;
 mod keyed_lock;
+mod pace;
 mod repeat;
 mod run;
 mod shared_pass;
@@ -31,6 +32,7 @@ mod wake;
 
 pub use backoff::Backoff;
 pub use keyed_lock::KeyedLock;
+pub use pace::Pace;
 pub use repeat::{FailureLog, FailureReport};
 pub use run::{LoopBody, LoopSpec, OnExit, TaskContext};
 pub use shared_pass::SharedPass;

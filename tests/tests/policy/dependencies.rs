@@ -91,7 +91,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("jaco-discovery", &["jaco-runtime", "jaco-state", "jaco-task", "jaco-types"]),
-    ("jaco-ingress", &["jaco-identity", "jaco-state", "jaco-types"]),
+    ("jaco-ingress", &["jaco-identity", "jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-certificates", &["jaco-controlplane", "jaco-identity", "jaco-state", "jaco-task", "jaco-types"]),
     (
         "jaco-api",

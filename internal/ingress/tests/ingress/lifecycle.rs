@@ -247,11 +247,10 @@ fn put_route(store: &Arc<dyn Store>, domain: &str) {
 async fn follow(ingress: &Ingress, store: &Arc<dyn Store>, test: impl Future<Output = ()>) {
     let stop = CancellationToken::new();
     let stopper = stop.clone();
-    let ((), ()) =
-        tokio::join!(ingress.route_loop(Arc::clone(store), jaco_types::NodeId(1), stop, |_report| {}), async move {
-            test.await;
-            stopper.cancel();
-        });
+    let ((), ()) = tokio::join!(ingress.route_loop(Arc::clone(store), jaco_types::NodeId(1), stop), async move {
+        test.await;
+        stopper.cancel();
+    });
 }
 
 async fn follow_until(ingress: &Ingress, store: &Arc<dyn Store>, holds: impl Fn() -> bool) {

@@ -88,13 +88,7 @@ fn spawn_routes(Parts { base, entrance, .. }: &Parts) {
             };
             let node = replicated_store.node_id();
             let store: Arc<dyn Store> = Arc::new(replicated_store);
-            ingress
-                .route_loop(store, node, context.shutdown, |report| {
-                    if let Some(error) = report.cache_error {
-                        tracing::warn!(%error, "the last known routes could not be kept for the next start");
-                    }
-                })
-                .await;
+            ingress.route_loop(store, node, context.shutdown).await;
             Ok::<(), String>(())
         }
     });

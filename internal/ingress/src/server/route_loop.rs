@@ -1,0 +1,74 @@
+//! Updates the routing table when the store changes, and keeps a copy of it on disk.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_state::{Store, View, WatchFrom};
+use jaco_task::Pace;
+use jaco_types::{NodeId, Part, ReplicaDesired};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::Ingress;
+use crate::routes::cache;
+use crate::routes::render::render;
+use crate::routes::secrets::TableSecrets;
+use crate::routes::table::Table;
+
+/// Longest pause between two copies on disk while changes keep coming. Only the next start reads them.
+const CACHE_PAUSE: Duration = Duration::from_secs(1);
+
+impl Ingress {
+    /// Updates the table whenever the store changes, until `stop` is cancelled or the store stops. A change is in force within 200 ms.
+    /// The last table is on disk when this returns.
+    ///
+    /// A store without a cluster record has not been filled yet, so the cached table stays until there is one. After a restart, start
+    /// this loop only when the store has caught up with its earlier state: an older view would bring old routes back.
+    pub async fn route_loop(&self, store: Arc<dyn Store>, own: NodeId, stop: CancellationToken) {
+        let (tables, to_cache) = watch::channel(Arc::default());
+        // A slow disk must not hold up the next table.
+        tokio::join!(stop.run_until_cancelled(self.follow(&*store, own, tables)), self.keep_cache(to_cache, &stop));
+    }
+
+    async fn follow(&self, store: &dyn Store, own: NodeId, tables: watch::Sender<Arc<Table>>) {
+        let mut watcher = store.watch(WatchFrom::Now);
+        let mut pace = Pace::new(Pace::OF_TRAFFIC);
+        // The first event is a snapshot.
+        while let Some(event) = watcher.next().await {
+            if !event.wakes(Part::Ingress) {
+                continue;
+            }
+            pace.turn(store.view().count::<ReplicaDesired>()).await;
+            while watcher.try_next().is_some() {}
+            if let Some(table) = self.take_view(&store.view(), own) {
+                tables.send_replace(Arc::new(table));
+            }
+        }
+    }
+
+    /// Puts the table of a view in force, and returns it if it is new.
+    fn take_view(&self, view: &View, own: NodeId) -> Option<Table> {
+        view.cluster()?;
+        let secrets = self.unseal.as_deref().map(|unseal| TableSecrets::open(view, unseal)).unwrap_or_default();
+        let table = Table { secrets, ..render(view, own) };
+        let is_new = self.apply(&table);
+        self.applied_index.send_replace(view.index());
+        is_new.then_some(table)
+    }
+
+    async fn keep_cache(&self, mut tables: watch::Receiver<Arc<Table>>, stop: &CancellationToken) {
+        let Some(path) = &self.cache_file else { return };
+        let mut pace = Pace::new(CACHE_PAUSE);
+        while tables.changed().await.is_ok() {
+            let replicas = tables.borrow().backends.iter().map(|backend| backend.endpoints.len()).sum();
+            stop.run_until_cancelled(pace.turn(replicas)).await;
+            let table = Arc::clone(&tables.borrow_and_update());
+            let (path, key) = (path.clone(), self.cache_key.clone());
+            let stored = tokio::task::spawn_blocking(move || cache::store(&path, key.as_ref(), &table)).await;
+            if let Err(error) = stored.unwrap_or_else(|panic| Err(io::Error::from(panic).into())) {
+                tracing::warn!(%error, "the last known routes could not be kept for the next start");
+            }
+        }
+    }
+}
