@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use jaco_proto::{to_status, v1};
-use jaco_state::{Event, WatchFrom, Watcher};
-use jaco_types::{Entity, Kind};
+use jaco_state::{Change, Event, WatchFrom, Watcher};
+use jaco_task::Pace;
+use jaco_types::{Entity, Kind, ReplicaDesired, ReplicaObserved};
 use prost::Message;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 use crate::Api;
@@ -19,7 +20,8 @@ use crate::limits::shares::Share;
 use crate::read::non_empty;
 
 /// All changes within this time after the first one lead to a single message. Thirty replicas that start together cause a burst of
-/// changes, and people cannot see updates that are faster than this.
+/// changes, and people cannot see updates that are faster than this. Meanwhile the nodes also update their routes and names, which a
+/// script uses as soon as `--wait` has ended. In a large cluster their pace is added.
 const GATHER: Duration = Duration::from_millis(50);
 
 /// How often a watch checks whether this node has lost its majority, or has one again. No record changes with that.
@@ -50,6 +52,7 @@ impl Api {
             caller: caller.clone(),
             watcher,
             sent,
+            rendered_at: Instant::now(),
             problems_checked_at: Instant::now(),
             _share: share,
         };
@@ -68,6 +71,7 @@ struct StatusWatch {
     caller: Identity,
     watcher: Watcher,
     sent: Digest,
+    rendered_at: Instant,
     problems_checked_at: Instant,
     /// When time alone may change the outcome of a deployment.
     review_at_ms: Option<u64>,
@@ -80,6 +84,7 @@ impl StatusWatch {
     async fn next(&mut self) -> Result<Option<v1::StatusResponse>, Status> {
         while self.change().await.is_some() {
             let mut status = self.api.read_status(&self.request, &self.caller).await?;
+            self.rendered_at = Instant::now();
             self.review_at_ms = review_at_ms(&status);
             let digest = Digest::of(&mut status);
             if std::mem::replace(&mut self.sent, digest) != digest {
@@ -92,6 +97,7 @@ impl StatusWatch {
     /// Waits for a change that the status may show, and for those that come with it. `None`: the store has stopped.
     async fn change(&mut self) -> Option<()> {
         let mut is_changed = false;
+        let mut must_gather = false;
         while !is_changed {
             let until_review =
                 self.review_at_ms.map(|at_ms| Duration::from_millis(at_ms.saturating_sub(self.api.now_ms())));
@@ -100,13 +106,25 @@ impl StatusWatch {
             }
             let pause = until_review.unwrap_or(MAJORITY_CHECK).min(MAJORITY_CHECK);
             is_changed = match timeout(pause, self.watcher.next()).await {
-                Ok(event) => is_shown(&event?, &self.request.deployment),
+                Ok(event) => {
+                    let event = event?;
+                    let is_shown = is_shown(&event, &self.request.deployment);
+                    must_gather = is_shown && may_change_traffic(&event);
+                    is_shown
+                }
                 Err(_) if stale_ms(&*self.api.parts().consensus).is_some() != self.sent.is_stale => true,
                 Err(_) => self.have_problems_changed().await,
             };
         }
-        sleep(GATHER).await;
-        while self.watcher.try_next().is_some() {}
+        while !must_gather && let Ok(event) = timeout_at(self.rendered_at + GATHER, self.watcher.next()).await {
+            let event = event?;
+            must_gather = is_shown(&event, &self.request.deployment) && may_change_traffic(&event);
+        }
+        if must_gather {
+            let replicas = self.api.parts().store.view().count::<ReplicaDesired>();
+            sleep(GATHER + Pace::new(Pace::OF_TRAFFIC).interval(replicas)).await;
+            while self.watcher.try_next().is_some() {}
+        }
         Some(())
     }
 
@@ -150,6 +168,20 @@ fn is_shown(event: &Event, deployment: &str) -> bool {
     })
 }
 
+/// Whether requests may go elsewhere after the event. They do not after the report that an old container is gone, which ends most changes.
+fn may_change_traffic(event: &Event) -> bool {
+    let keeps_traffic = |change: &Change| match (change.before::<ReplicaObserved>(), change.after::<ReplicaObserved>())
+    {
+        (Some(before), Some(after)) => ReplicaObserved { details: after.details.clone(), ..before.clone() } == *after,
+        (Some(gone), None) => gone.endpoints.is_empty() && gone.outgoing.is_none(),
+        (None, _) => false,
+    };
+    match event {
+        Event::Snapshot(_) => true,
+        Event::Batch(batch) => !batch.changes.iter().all(keeps_traffic),
+    }
+}
+
 /// Identifies the content of a status. A watch keeps this instead of a copy, which may have megabytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Digest {
@@ -179,5 +211,44 @@ impl Digest {
         let mut hasher = DefaultHasher::new();
         problems.iter().for_each(|problem| hasher.write(problem.what.as_bytes()));
         hasher.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_state::{Store, Transaction};
+    use jaco_testkit::{
+        cluster_store, deployed, deployment_spec, ready_node, replica_desired, replica_observed, service,
+    };
+    use jaco_types::{Endpoint, NetworkName, OLD_CONTAINER_DETAIL, ReplicaState};
+
+    use super::*;
+
+    #[test]
+    fn only_the_end_of_a_container_without_requests_leaves_the_traffic_as_it_is() {
+        let shop = deployed(deployment_spec("shop", [("web", service("web:1", 1))]));
+        let desired = replica_desired(&shop.revision, "web", 0, &ready_node(1, "a").node);
+        let changes_traffic = |before: &ReplicaObserved, after: Option<&ReplicaObserved>| {
+            let store = cluster_store(&["a"]);
+            store.commit(Transaction::new("test").put(before.clone()).clone()).unwrap();
+            let mut watcher = store.watch(WatchFrom::Now);
+            watcher.try_next();
+            let mut report = Transaction::new("test");
+            match after {
+                Some(after) => report.put(after.clone()),
+                None => report.delete::<ReplicaObserved>(desired.id.as_str()),
+            };
+            store.commit(report).unwrap();
+            may_change_traffic(&watcher.try_next().unwrap())
+        };
+        let endpoints =
+            vec![Endpoint { network: NetworkName::new("default").unwrap(), address: [10, 244, 0, 2].into() }];
+        let running = ReplicaObserved { endpoints, ..replica_observed(&desired, ReplicaState::Running) };
+        let details = [(OLD_CONTAINER_DETAIL.to_owned(), "c1".to_owned())].into();
+        let stopped = replica_observed(&desired, ReplicaState::Stopped);
+        assert!(!changes_traffic(&ReplicaObserved { details, ..running.clone() }, Some(&running)));
+        assert!(!changes_traffic(&stopped, None));
+        assert!(changes_traffic(&stopped, Some(&running)));
+        assert!(changes_traffic(&running, None));
     }
 }

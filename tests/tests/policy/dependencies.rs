@@ -105,6 +105,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-consensus",
             "jaco-controlplane",
             "jaco-state",
+            "jaco-task",
             "jaco-manifest",
             "jaco-identity",
             "jaco-history",
