@@ -17,6 +17,7 @@
 
 mod completion;
 mod facts;
+mod homecoming;
 mod interruption;
 mod memory;
 mod observe;
@@ -42,6 +43,7 @@ use crate::engine::{Container, ProcessState};
 
 pub use completion::{EndCause, FinalState, RestartPolicy};
 pub use facts::Facts;
+pub(crate) use homecoming::Homecoming;
 pub use memory::{Ending, ImageState, Memory, Problem, Run};
 pub use observe::observe;
 pub use pauses::{backoff, restart_pause};

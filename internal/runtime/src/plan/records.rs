@@ -49,7 +49,8 @@ pub struct Records<'a> {
     pub node: NodeId,
     /// Replicas that are to run here.
     pub wanted: BTreeMap<ReplicaId, Wanted<'a>>,
-    /// Replicas that are to run here, but whose spec is missing in the store, and one-off containers: they stay as they are.
+    /// Replicas that stay as they are: those whose spec is missing in the store, one-off containers, and the global replicas that a
+    /// returning node expects.
     pub blocked: BTreeSet<ReplicaId>,
     /// The deployments of all these replicas.
     pub deployments: BTreeSet<DeploymentName>,

@@ -30,7 +30,7 @@ use crate::engine::{Container, EngineError};
 use crate::files::holding::Holding;
 use crate::network::NetworkStatus;
 use crate::now::Now;
-use crate::plan::{Facts, Memory, Records, Run, Signals, Step, World, plan, shutdown};
+use crate::plan::{Facts, Homecoming, Memory, Records, Run, Signals, Step, World, plan, shutdown};
 use crate::probe::Prober;
 use crate::pull::PullError;
 use crate::stored_logs;
@@ -90,6 +90,7 @@ pub(super) struct Reconciler {
     /// Engine ids of containers that are being stopped and removed.
     retiring: BTreeSet<String>,
     caught_up: bool,
+    homecoming: Homecoming,
     /// See [`Facts::engine_since_ms`].
     engine_since_ms: u64,
     /// The versions of the registry logins at the last pass.
@@ -131,6 +132,7 @@ impl Reconciler {
             busy: BTreeSet::new(),
             retiring: BTreeSet::new(),
             caught_up: false,
+            homecoming: Homecoming::default(),
             engine_since_ms: booted_ms,
             login_versions: Vec::new(),
             data_waited: false,
@@ -218,6 +220,7 @@ impl Reconciler {
         let Some(cluster) = view.cluster() else { return safety_tick };
         let mut records = Records::read(&view, self.shared.node);
         records.blocked.extend(self.shared.interventions.borrow().one_offs.iter().cloned());
+        let homecoming_check = self.keep_expected(&mut records, now);
         self.follow_logins(&view);
         self.follow_acceptance(&view);
         let mounted = self.containers.values().flat_map(|container| container.files.directories.iter().cloned());
@@ -241,7 +244,18 @@ impl Reconciler {
         let listing = self.engine.up().map(|_| &self.listing);
         let activities = [&self.catching_up, &self.reporting, &self.node_reporting, &self.guard.retry];
         let deadlines = activities.into_iter().chain(listing).filter_map(|activity| activity.wake_at(now));
-        deadlines.chain(planned).fold(safety_tick, u64::min)
+        deadlines.chain(planned).chain(homecoming_check).fold(safety_tick, u64::min)
+    }
+
+    /// Leaves the containers as they are whose replicas a returning node expects. Returns when to look at them again.
+    fn keep_expected(&mut self, records: &mut Records<'_>, now: Now) -> Option<u64> {
+        self.homecoming = self.homecoming.follow(records, now);
+        let expected = self.homecoming.expected(records, &self.containers, now);
+        if expected.is_empty() || *self.shared.shutdown.borrow() != Shutdown::None {
+            return None;
+        }
+        records.blocked.extend(expected);
+        self.homecoming.next_check(now)
     }
 
     fn follow_engine(&mut self, cluster: &ClusterMeta) {

@@ -12,6 +12,7 @@ mod freezes;
 mod helpers;
 mod histories;
 mod holds;
+mod homecoming;
 mod host_access;
 mod left_by_runs;
 mod mishaps;

@@ -1,0 +1,91 @@
+//! Keeps the containers of global services running while their node comes back. Pure.
+//!
+//! The leader removes the global replicas of a node that is down, and makes the same ones again when it is ready. A node that was only
+//! cut off learns of the removal first, and would replace containers that have served all the time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_types::{Node, NodeOperation, NodeState, NodeStatus, Placement, ReplicaId, label};
+
+use super::{Records, is_serving};
+use crate::engine::Container;
+use crate::labels::{epoch_of, replica_of};
+use crate::now::Now;
+
+/// Time for the leader to give a ready node its replicas.
+const PLACED_WITHIN_MS: u64 = 2_000;
+/// A cordon or an apply does not wake a node that has no replica of the deployment.
+const CHECK_MS: u64 = 500;
+
+/// How far this node has come with its return.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) enum Homecoming {
+    #[default]
+    Over,
+    /// The node is not ready, and so gets no replicas.
+    Away,
+    /// It waits for its replicas until this monotonic time.
+    Ready { until_ms: u64 },
+}
+
+impl Homecoming {
+    /// The stage by the node's present state.
+    pub(crate) fn follow(self, records: &Records<'_>, now: Now) -> Self {
+        let status = records.view.get::<NodeStatus>(&records.node.to_string());
+        if status.is_some_and(|status| status.is_silent() || status.state == NodeState::Joining) {
+            return Homecoming::Away;
+        }
+        match self {
+            Homecoming::Away => Homecoming::Ready { until_ms: now.mono_ms + PLACED_WITHIN_MS },
+            Homecoming::Ready { until_ms } if now.mono_ms < until_ms => self,
+            Homecoming::Ready { .. } | Homecoming::Over => Homecoming::Over,
+        }
+    }
+
+    /// The monotonic time of the next look at the expected replicas.
+    pub(crate) fn next_check(self, now: Now) -> Option<u64> {
+        match self {
+            Homecoming::Ready { until_ms } => Some(until_ms),
+            Homecoming::Away => Some(now.mono_ms + CHECK_MS),
+            Homecoming::Over => None,
+        }
+    }
+
+    /// The replicas that are not wanted now, but are expected to be wanted again with the container that they have.
+    pub(crate) fn expected(
+        self,
+        records: &Records<'_>,
+        containers: &BTreeMap<String, Container>,
+        now: Now,
+    ) -> BTreeSet<ReplicaId> {
+        if matches!(self, Homecoming::Over) {
+            return BTreeSet::new();
+        }
+        let mut expected = BTreeSet::from_iter(containers.values().filter_map(replica_of));
+        for container in containers.values() {
+            if let Some(id) = replica_of(container).filter(|id| !is_expected(records, id, container, now)) {
+                expected.remove(&id);
+            }
+        }
+        expected
+    }
+}
+
+fn is_expected(records: &Records<'_>, id: &ReplicaId, container: &Container, now: Now) -> bool {
+    let (view, key) = (records.view, records.node.to_string());
+    let (Some(node), Some(observed)) = (view.get::<Node>(&key), records.committed.get(id)) else { return false };
+    let service = view.active_spec(&observed.deployment).and_then(|spec| spec.services.get(&observed.service));
+    let Some(service) = service.filter(|service| service.placement == Placement::Global) else { return false };
+
+    let own_id = ReplicaId::global(&observed.deployment, &observed.service, &node.hostname);
+    let is_same = own_id.is_ok_and(|own| own == *id) && container.label(label::SPEC_HASH) == service.hash().as_str();
+    let gets_replica = service.stopped.is_none() && !node.cordoned && view.get::<NodeOperation>(&key).is_none();
+    // An operator may have given up the data of this node meanwhile, and a lease must end on time.
+    let has_data = service.is_stateful() || container.unnamed_data().next().is_some();
+    let may_linger = !has_data && epoch_of(container).is_none();
+    // The new replica gets requests by the observation from before the absence, until the next report.
+    let is_same_run =
+        observed.container_id.as_ref() == Some(&container.id) && observed.started_at_ms == container.started_at_ms;
+    let is_as_reported = is_same_run && is_serving(container, now);
+    !records.is_desired(id) && is_same && is_as_reported && gets_replica && may_linger
+}
