@@ -22,6 +22,7 @@ mod handover;
 mod lease_holdback;
 mod machine_load;
 mod node;
+mod pauses;
 mod publish;
 mod refusal;
 mod table;

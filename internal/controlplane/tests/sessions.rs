@@ -35,6 +35,20 @@ async fn an_idle_cluster_writes_nothing_and_every_node_holds_a_lease() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_heartbeats_of_all_nodes_are_confirmed_together_whenever_their_sessions_began() {
+    let mut lab = Lab::start(3).await;
+    for id in [4, 5] {
+        tokio::time::sleep(SECOND / 3).await;
+        lab.join(id).await;
+    }
+    tokio::time::sleep(10 * SECOND).await;
+    let leases = lab.table(lab.leader().unwrap()).facts().leases.unwrap();
+    let times = Vec::from_iter(leases.leased_at.into_values());
+    assert_eq!(times, [times[0]; 5]);
+    lab.end().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dead_node_is_unreachable_then_down_and_comes_back_as_joining() {
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::dial::{DialError, SessionDialer, SessionStream};
-use super::{HEARTBEAT, SessionTable, request};
+use super::{SessionTable, pauses, request};
 
 /// Maximum number of heartbeats that wait for the network. Further ones would arrive too late to be of use.
 const QUEUE: usize = 4;
@@ -310,7 +310,7 @@ impl SessionClient {
                     if let Some(end) = self.send(&mut open, *lease) {
                         return end;
                     }
-                    next = (next + HEARTBEAT).max(Instant::now());
+                    next = Instant::now() + pauses::until_heartbeat(self.clock.now_ms());
                 }
             }
         }
