@@ -84,7 +84,7 @@ impl LeaderLoops {
         // Retry soon: after a short election, liveness checks must resume at once.
         let spec =
             |name, tick| LoopSpec::new(name, tick).backoff(Backoff::new(Duration::from_millis(100), MEMBERS_TICK));
-        supervisor.spawn_loop(spec("liveness", LIVENESS_TICK), Wake::new(), self.liveness());
+        supervisor.spawn_loop(spec("liveness", LIVENESS_TICK), self.table.returns(), self.liveness());
         supervisor.spawn_loop(
             spec("scaling", SCALING_TICK),
             Wake::new(),

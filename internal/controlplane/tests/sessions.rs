@@ -65,6 +65,21 @@ async fn a_dead_node_is_unreachable_then_down_and_comes_back_as_joining() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_knows_within_a_second_of_its_return_that_the_leader_has_heard_it() {
+    let mut lab = Lab::start(3).await;
+    for tenths in [150, 153, 156, 159, 162] {
+        lab.cut_store(3);
+        tokio::time::sleep(SECOND / 10 * tenths).await;
+        assert_eq!(lab.state(3), Some(NodeState::Down));
+        lab.heal();
+        tokio::time::sleep(SECOND).await;
+        assert_eq!(lab.state(3), Some(NodeState::Joining), "{tenths}");
+        assert_eq!(lab.status(3).applied_index, lab.status(1).applied_index, "{tenths}");
+    }
+    lab.end().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_election_is_no_mass_failure_and_ends_no_lease() {
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;

@@ -186,6 +186,8 @@ fn config(timing: &Timing) -> Config {
         quorum_loss_probe_interval: Some(2 * milliseconds(timing.election_max)),
         // The committed index on disk may lag behind, so a leader that restarts must be elected again.
         enable_leader_restore: Some(false),
+        // By default the pause grows to a second, for which a node that is back would go without the entries that it has missed.
+        backoff: "250ms 250ms 250ms".to_owned(),
         // The check of this node's disk allows them.
         enable_elect: false,
         // A leader must send a follower that was put back its entries again, or that follower never catches up. From feature level 7

@@ -26,9 +26,6 @@ use super::{SessionTable, pauses, request};
 const QUEUE: usize = 4;
 /// How often this node looks for a leader while it knows none.
 const NO_LEADER: Duration = Duration::from_millis(100);
-/// Longest wait before the next session if the last one did not fail. It doubles with each failure, up to
-/// [`RECONNECT`]. The real wait is a random part of it.
-const FIRST_WAIT: Duration = Duration::from_millis(250);
 
 /// The right to run exclusive replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -219,8 +216,7 @@ impl SessionClient {
                     tracing::debug!(reason, failures, "the session with the leader ended");
                 }
             }
-            let longest = FIRST_WAIT.saturating_mul(1 << failures.min(8)).min(RECONNECT);
-            let wait = longest.mul_f64((self.jitter)().clamp(0.0, 1.0));
+            let wait = pauses::until_session(failures, begun.elapsed(), (self.jitter)());
             let _stopping = tokio::time::timeout(wait, context.shutdown.cancelled()).await;
         }
         Ok(())

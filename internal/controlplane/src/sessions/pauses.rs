@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use super::{HEARTBEAT, millis};
 
+/// Longest wait before the next session if the last one did not fail. It doubles with each failure, up to [`LONGEST_WAIT`].
+const FIRST_WAIT: Duration = Duration::from_millis(250);
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
 /// A timer may end this long before the full second that it was set for, since the wall clock is another clock.
 const EARLY: Duration = Duration::from_millis(10);
 
@@ -14,6 +17,13 @@ pub(super) fn until_heartbeat(now_ms: u64) -> Duration {
     if until_second > EARLY { until_second } else { HEARTBEAT }
 }
 
+/// The wait after this many failures in a row, of which the last one `took` its time. `jitter` is a random number from 0 to 1.
+pub(super) fn until_session(failures: u32, took: Duration, jitter: f64) -> Duration {
+    let wait = FIRST_WAIT.saturating_mul(1 << failures.min(8)).min(LONGEST_WAIT).mul_f64(jitter.clamp(0.0, 1.0));
+    // A node without a cable has waited already, for a connection that did not come. Sessions that worked end on all nodes at once.
+    if failures > 1 { wait.saturating_sub(took) } else { wait }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -22,5 +32,12 @@ mod tests {
     fn a_heartbeat_is_due_at_the_next_full_second_and_not_twice_for_it() {
         let pauses = [5_000, 5_001, 5_700, 5_999].map(|now_ms| until_heartbeat(now_ms).as_millis());
         assert_eq!(pauses, [1_000, 999, 300, 1_000]);
+    }
+
+    #[test]
+    fn the_wait_for_a_connection_counts_as_the_wait_before_the_next_attempt() {
+        let wait = |failures, took_ms| until_session(failures, Duration::from_millis(took_ms), 0.5).as_millis();
+        assert_eq!([wait(0, 60_000), wait(1, 60_000)], [125, 250]);
+        assert_eq!([wait(2, 0), wait(u32::MAX, 100), wait(2, 1_000)], [500, 400, 0]);
     }
 }

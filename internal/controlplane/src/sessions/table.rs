@@ -11,7 +11,8 @@ use jaco_proto::v1::session_request::Message as Request;
 use jaco_proto::v1::session_response::Message as Response;
 use jaco_scheduler::{Capacity, Facts, LeaseTerms, Leases, Sessions};
 use jaco_state::{Clock, Leadership, Store};
-use jaco_types::{ErrorCode, Node, NodeId};
+use jaco_task::Wake;
+use jaco_types::{ErrorCode, Node, NodeId, NodeStatus};
 use tokio::sync::{Notify, mpsc};
 
 use super::dial::SessionStream;
@@ -63,6 +64,7 @@ pub(super) struct Inner {
     pub(super) state: Mutex<State>,
     /// Notified when a heartbeat waits for its confirmation.
     pub(super) arrived: Notify,
+    returns: Wake,
 }
 
 #[derive(Default)]
@@ -132,12 +134,19 @@ impl SessionTable {
         let SessionTableOptions { store, predecessor, own, clock, terms } = options;
         let state = Mutex::default();
         let arrived = Notify::new();
-        SessionTable { inner: Arc::new(Inner { store, predecessor, own, clock, terms, state, arrived }) }
+        SessionTable {
+            inner: Arc::new(Inner { store, predecessor, own, clock, terms, state, arrived, returns: Wake::new() }),
+        }
     }
 
     /// This node.
     pub fn own(&self) -> NodeId {
         self.inner.own
+    }
+
+    /// Wakes a loop when a node is heard that the store has as silent.
+    pub(crate) fn returns(&self) -> Wake {
+        self.inner.returns.clone()
     }
 
     /// The table's clock.
@@ -282,6 +291,9 @@ impl SessionTable {
         state.waiting.push(Waiting { node, sequence, receives_answers, offset_ms, answers });
         drop(state);
         self.inner.arrived.notify_one();
+        if self.inner.store.view().get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_silent) {
+            self.inner.returns.notify();
+        }
         Ok(())
     }
 
