@@ -26,6 +26,7 @@ pub(crate) const SANDBOXES: &str = "sandboxes";
 pub(crate) const SANDBOX_GATEWAY: &str = "sandbox-gateway";
 pub(crate) const SESSION: &str = "session";
 pub(crate) const STORE: &str = "store";
+pub(crate) const UNUSED_CONNECTIONS: &str = "unused-connections";
 
 /// The order in which tasks stop.
 pub(crate) const STOP_ORDER: &[&[&str]] = &[
@@ -41,5 +42,5 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     &crate::images::IMAGE_TASKS,
     &crate::stored_logs::LOG_TASKS,
     // All others need the connections between nodes, and the store.
-    &[SESSION, NODE_PORT, STORE],
+    &[UNUSED_CONNECTIONS, SESSION, NODE_PORT, STORE],
 ];

@@ -2,6 +2,7 @@
 //!
 //! Each node has one connection for consensus and short calls, one for its logs, and one for blobs. Each command in a
 //! container or on a volume has its own. A connection whose node is silent for 3 s is closed, in use or not, and the next call dials.
+//! So is one that has not been used for a while.
 
 mod questions;
 
@@ -20,6 +21,7 @@ use jaco_proto::{MAX_MESSAGE_BYTES, v1};
 use jaco_types::{ErrorCode, NodeId, UserError};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint as ChannelEndpoint};
 use tonic::{Response, Status, Streaming};
@@ -33,6 +35,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Together the time after which a dead connection is closed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An unused connection is kept for this long. Its pings go on, and every node calls every other at some time.
+const KEPT_UNUSED: Duration = Duration::from_secs(15);
 
 /// Maximum number of logs that may be read from one node at once. The node accepts a few more calls on one connection.
 const LOGS: usize = 1000;
@@ -94,7 +99,7 @@ struct Inner {
     connector: Connector,
     /// Gives the keys that a node may have, as SHA-256 in lower-case hex; `None` for an unknown node.
     keys: OnceLock<Box<NodeKeys>>,
-    shared: Mutex<HashMap<(NodeId, Purpose), Shared>>,
+    shared: Mutex<HashMap<(NodeId, Purpose), Kept>>,
     /// Addresses that are tried before those that the callers know.
     moved: Mutex<HashMap<NodeId, String>>,
 }
@@ -110,13 +115,26 @@ enum Purpose {
     Blobs,
 }
 
+/// A connection that waits for further calls.
+struct Kept {
+    /// Each open stream holds a clone.
+    connection: Arc<Shared>,
+    used_at: Instant,
+}
+
 /// A connection that many calls share.
-#[derive(Clone)]
 struct Shared {
     address: String,
     channel: Channel,
     /// Permits for the logs that may still be opened.
     logs: Arc<Semaphore>,
+}
+
+impl Shared {
+    fn client(&self) -> InternalClient<Channel> {
+        let client = InternalClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        client.max_encoding_message_size(MAX_MESSAGE_BYTES)
+    }
 }
 
 impl NodeClient {
@@ -153,6 +171,12 @@ impl NodeClient {
         self.inner.moved().insert(node, address);
     }
 
+    /// Closes the connections that have not been used for a while. A call that is under way goes on.
+    pub fn close_unused(&self) {
+        let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        connections.retain(|_, kept| Arc::strong_count(&kept.connection) > 1 || kept.used_at.elapsed() < KEPT_UNUSED);
+    }
+
     /// Sends one raft message and returns its answer. The node may still act on the message after `deadline` has passed.
     pub async fn call(
         &self,
@@ -161,7 +185,7 @@ impl NodeClient {
         message: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, NodeCallError> {
-        let mut client = self.client(node, address)?;
+        let mut client = self.shared(node, address, Purpose::Control)?.client();
         Ok(within(address, deadline, client.peer(v1::PeerMessage { message })).await?.message)
     }
 
@@ -173,17 +197,18 @@ impl NodeClient {
         address: String,
         messages: Pin<Box<dyn Stream<Item = Bytes> + Send>>,
     ) -> Pin<Box<dyn Future<Output = Result<MessageStream, NodeCallError>> + Send>> {
-        let client = self.client(node, &address);
+        let connection = self.shared(node, &address, Purpose::Control);
         let messages = Framed(messages);
         Box::pin(async move {
-            let answers = match client?.peer_stream(messages).await {
+            let connection = connection?;
+            let answers = match connection.client().peer_stream(messages).await {
                 Ok(answers) => answers.into_inner(),
                 Err(status) => return Err(failure(&address, &status)),
             };
-            let answers: MessageStream =
-                Box::pin(answers.map(move |answer| {
-                    answer.map(|message| message.message).map_err(|status| failure(&address, &status))
-                }));
+            let answers: MessageStream = Box::pin(answers.map(move |answer| {
+                let _used_until_the_end = &connection;
+                answer.map(|message| message.message).map_err(|status| failure(&address, &status))
+            }));
             Ok(answers)
         })
     }
@@ -194,14 +219,13 @@ impl NodeClient {
         node: NodeId,
         address: String,
         messages: Pin<Box<dyn Stream<Item = v1::SessionRequest> + Send>>,
-    ) -> Pin<Box<dyn Future<Output = Result<Streaming<v1::SessionResponse>, NodeCallError>> + Send>> {
-        let client = self.client(node, &address);
+    ) -> Pin<Box<dyn Future<Output = Result<Answers<v1::SessionResponse>, NodeCallError>> + Send>> {
+        let connection = self.shared(node, &address, Purpose::Control);
         let messages = Messages(messages);
         Box::pin(async move {
-            match client?.session(messages).await {
-                Ok(answers) => Ok(answers.into_inner()),
-                Err(status) => Err(failure(&address, &status)),
-            }
+            let connection = connection?;
+            let answers = connection.client().session(messages).await.map_err(|status| failure(&address, &status))?;
+            Ok(holding(connection, answers.into_inner()))
         })
     }
 
@@ -212,39 +236,30 @@ impl NodeClient {
         address: &str,
         request: v1::NodeLogsRequest,
     ) -> Result<Answers<v1::LogsResponse>, NodeCallError> {
-        let Shared { channel, logs, .. } = self.shared(node, address, Purpose::Logs)?;
-        let permit = logs.try_acquire_owned().map_err(|_| {
+        let connection = self.shared(node, address, Purpose::Logs)?;
+        let permit = Arc::clone(&connection.logs).try_acquire_owned().map_err(|_| {
             let text = format!("this node already reads {LOGS} logs of that host; end some of them first");
             NodeCallError::Answered(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", LOGS))
         })?;
-        let mut client = InternalClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let lines = client.logs(request).await.map_err(|status| failure(address, &status))?;
-        Ok(Box::pin(lines.into_inner().map(move |line| {
-            let _held_until_the_end = &permit;
-            line
-        })))
-    }
-
-    fn client(&self, node: NodeId, address: &str) -> Result<InternalClient<Channel>, NodeCallError> {
-        let channel = self.shared(node, address, Purpose::Control)?.channel;
-        let client = InternalClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        Ok(client.max_encoding_message_size(MAX_MESSAGE_BYTES))
+        let lines = connection.client().logs(request).await.map_err(|status| failure(address, &status))?;
+        Ok(holding((connection, permit), lines.into_inner()))
     }
 
     /// The connection to a node that all calls of this purpose share. It is made by the first call, and anew when the
     /// node's address changed.
-    fn shared(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Shared, NodeCallError> {
+    fn shared(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Arc<Shared>, NodeCallError> {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = connections.get(&(node, purpose)).filter(|known| known.address == address) {
-            return Ok(known.clone());
+        if let Some(kept) = connections.get_mut(&(node, purpose)).filter(|kept| kept.connection.address == address) {
+            kept.used_at = Instant::now();
+            return Ok(Arc::clone(&kept.connection));
         }
         let flow = match purpose {
             Purpose::Control | Purpose::Blobs => Flow::CONTROL,
             Purpose::Logs => Flow::LOGS,
         };
         let channel = self.channel(node, address, flow, CancellationToken::new())?;
-        let shared = Shared { address: address.to_owned(), channel, logs: Arc::new(Semaphore::new(LOGS)) };
-        connections.insert((node, purpose), shared.clone());
+        let shared = Arc::new(Shared { address: address.to_owned(), channel, logs: Arc::new(Semaphore::new(LOGS)) });
+        connections.insert((node, purpose), Kept { connection: Arc::clone(&shared), used_at: Instant::now() });
         Ok(shared)
     }
 
@@ -282,6 +297,14 @@ impl NodeClient {
             .initial_connection_window_size(flow.connection_window)
             .connect_with_connector_lazy(open))
     }
+}
+
+/// Keeps a value until the answers are dropped.
+fn holding<T: 'static>(held: impl Send + 'static, answers: Streaming<T>) -> Answers<T> {
+    Box::pin(answers.map(move |answer| {
+        let _held_until_the_end = &held;
+        answer
+    }))
 }
 
 /// Outgoing raft messages, as the API frames them. Not a mapped stream, because the compiler cannot prove that one to be `Send`.

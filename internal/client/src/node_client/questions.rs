@@ -40,7 +40,7 @@ impl NodeClient {
     ) -> Result<Bytes, NodeCallError> {
         let is_bulk = [v1::BlobPiece::PATH, v1::BlobList::PATH, v1::CopyLogsRequest::PATH].contains(&path);
         let purpose = if is_bulk { Purpose::Blobs } else { Purpose::Control };
-        let channel = self.shared(node, address, purpose)?.channel;
+        let channel = self.shared(node, address, purpose)?.channel.clone();
         let call = async {
             ready(channel).await?.unary(Request::new(question), PathAndQuery::from_static(path), Encoded).await
         };

@@ -1,4 +1,4 @@
-//! Tests that calls reach a node again after it has lost power, with real TLS and HTTP/2 on loopback.
+//! Tests that calls reach a node again after it has lost power or was not called, with real TLS and HTTP/2 on loopback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -101,17 +101,21 @@ async fn every_call_is_answered(client: &NodeClient, node: &Node, when: &str) {
     assert!(unanswered.is_empty(), "{when}: {unanswered:?}");
 }
 
-#[tokio::test]
-async fn the_first_calls_after_a_power_cut_reach_the_node() {
-    let node = TestNode::start("n1", "127.0.0.1").await;
-    let record = record(&node);
+fn client_of(node: &TestNode) -> NodeClient {
     let connector = Connector::new(ClientOptions {
         trust: Trust::Authorities(Arc::clone(&node.options.authorities)),
         credential: Some(Arc::clone(&node.options.credential)),
         clock: Arc::clone(&node.options.clock),
         handshake_timeout: DEADLINE,
     });
-    let client = NodeClient::new(connector.unwrap());
+    NodeClient::new(connector.unwrap())
+}
+
+#[tokio::test]
+async fn the_first_calls_after_a_power_cut_reach_the_node() {
+    let node = TestNode::start("n1", "127.0.0.1").await;
+    let record = record(&node);
+    let client = client_of(&node);
 
     let mut old_sockets = run_until_power_cut(&node, every_call_is_answered(&client, &record, "at first")).await;
     stay_off(&mut old_sockets).await;
@@ -121,4 +125,20 @@ async fn the_first_calls_after_a_power_cut_reach_the_node() {
         resets.spawn(reset_when_used(socket));
     }
     run_until_power_cut(&node, every_call_is_answered(&client, &record, "after the reboot")).await;
+}
+
+#[tokio::test]
+async fn only_connections_that_have_long_been_unused_are_given_up() {
+    let node = TestNode::start("n1", "127.0.0.1").await;
+    let (client, record) = (client_of(&node), record(&node));
+    let calls = async {
+        every_call_is_answered(&client, &record, "at first").await;
+        let _session = client.session(record.id, node.address(), Box::pin(futures_util::stream::pending()));
+        for unused_for in [Duration::ZERO, KEPT_UNUSED] {
+            client.inner.shared.lock().unwrap().values_mut().for_each(|kept| kept.used_at -= unused_for);
+            client.close_unused();
+            every_call_is_answered(&client, &record, "later").await;
+        }
+    };
+    assert_eq!(run_until_power_cut(&node, Box::pin(calls)).await.len(), 3 + 2, "the connection of the session stays");
 }

@@ -14,10 +14,12 @@ use crate::demand::{DEMAND_TICK, DemandMeter};
 use crate::listeners::refuse;
 use crate::self_check;
 use crate::sessions::{NodeFacts, SessionReceiver};
-use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE};
+use crate::stop_order::{API_TLS, DEMAND, METRICS, NODE_PORT, SESSION, STORE, UNUSED_CONNECTIONS};
 
 /// How often the watchdog learns whether consensus still answers.
 const STORE_PULSE: Duration = Duration::from_secs(10);
+/// How often unused connections to other nodes are looked for.
+const CONNECTIONS_TICK: Duration = Duration::from_secs(5);
 
 pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     spawn_store_watch(&parts.base);
@@ -30,6 +32,15 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
     spawn_node_port(parts, cluster, api);
     spawn_renewal(&parts.base, cluster);
     spawn_session(parts, cluster);
+    spawn_connection_cleanup(&parts.base, cluster);
+}
+
+fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
+    let dialer = cluster.dialer.clone();
+    base.supervisor.spawn_loop(LoopSpec::new(UNUSED_CONNECTIONS, CONNECTIONS_TICK), Wake::new(), move |_context| {
+        dialer.close_unused();
+        std::future::ready(Ok::<(), std::convert::Infallible>(()))
+    });
 }
 
 /// Watches the store. An I/O error of the log or of a snapshot ends the daemon, because it could not keep what it acknowledges.

@@ -17,8 +17,8 @@ use crate::{Settings, engine_api, say};
 
 const TITLE: &str = "(i) idle daemons";
 const WINDOW: Duration = Duration::from_secs(5);
-/// Earlier work must end first: joins, and threads that are kept for ten seconds after their last work.
-const SETTLING: Duration = Duration::from_secs(12);
+/// Earlier work must end first: joins, and the threads and connections that are kept for up to 20 s after their last use.
+const SETTLING: Duration = Duration::from_secs(22);
 const PEER: &str = "Swarm's dockerd";
 const NOTE: &str = "three hosts of the lab without replicas, in windows of 5 s; a follower is the mean of both; jacod \
                     alone, while Swarm's figure has the whole idle engine in it; the switches of a thread that ends \
