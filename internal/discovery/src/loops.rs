@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use jaco_runtime::NetworkProblem;
 use jaco_state::WatchFrom;
-use jaco_task::{Backoff, LoopBody, LoopSpec, Supervisor, Wake};
-use jaco_types::Part;
+use jaco_task::{Backoff, LoopBody, LoopSpec, Pace, Supervisor, TaskContext, Wake};
+use jaco_types::{Part, ReplicaDesired};
 use tokio::sync::watch;
 
 use crate::bridges::Bridges;
@@ -51,6 +51,24 @@ struct Parts {
     host: Arc<Host>,
 }
 
+struct MainPass {
+    parts: Parts,
+    pace: Pace,
+}
+
+impl LoopBody for MainPass {
+    type Error = LoopError;
+
+    async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
+        let replicas = self.parts.shared.options.store.view().count::<ReplicaDesired>();
+        // Another program may have removed the isolation.
+        if !self.parts.host.check_table.load(Ordering::Relaxed) {
+            self.pace.turn(replicas).await;
+        }
+        self.parts.conclude(self.parts.host.sync().await)
+    }
+}
+
 pub(crate) fn spawn(
     supervisor: &Supervisor,
     shared: &Arc<Shared>,
@@ -62,8 +80,8 @@ pub(crate) fn spawn(
     let slow = |name| LoopSpec::new(name, TICK).backoff(SLOW);
     let quick =
         |name| LoopSpec::new(name, TICK).backoff(QUICK).debounce(Duration::from_millis(5), Duration::from_millis(50));
-    let own = parts.clone();
-    parts.spawn(supervisor, quick("network"), move |_context| own.clone().sync(), Parts::wake_host);
+    let body = MainPass { parts: parts.clone(), pace: Pace::new(Pace::OF_TRAFFIC) };
+    parts.spawn(supervisor, quick("network"), body, Parts::wake_host);
     let body = bridges::Pass::new(Arc::clone(shared), Arc::clone(bridges), TICK);
     parts.spawn(supervisor, slow("network-bridges"), body, async |parts, wake| {
         tokio::join!(parts.on_store(&wake), on_change(parts.shared.local.subscribe(), &wake));
@@ -111,11 +129,6 @@ impl Parts {
     {
         let parts = self.clone();
         supervisor.spawn_woken_loop(spec, body, move |wake| waker(parts.clone(), wake));
-    }
-
-    async fn sync(self) -> Result<(), LoopError> {
-        let synced = self.host.sync().await;
-        self.conclude(synced)
     }
 
     /// A problem of the mesh counts as a failure too, so that the pass is repeated soon.
