@@ -1,8 +1,8 @@
 //! Measures the way to an address with ICMP echoes: whether it answers, how large a packet may be, and how fast the way is.
 //!
-//! The kernel of the other side answers, so no port must be open for this. Every function blocks for at most about a second.
+//! The kernel of the other side answers, so no port must be open for this. Every function blocks for at most about two seconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -88,28 +88,75 @@ pub(crate) fn ping(address: Ipv4Addr) -> io::Result<Option<Duration>> {
     Ok(find_paths([(address, SMALLEST_MTU)].into())?.get(&address).map(|path| path.round_trip))
 }
 
-/// `open` has the largest size to try for each address.
-fn find_paths(mut open: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr, Path>> {
+/// The search for the largest packet that reaches one address. Pure.
+struct Search {
+    largest: u16,
+    best: Option<Path>,
+    /// Attempts so far. They are counted anew from the first answer on, as the sizes between have not been tried until then.
+    attempts: usize,
+}
+
+impl Search {
+    fn new(largest: u16) -> Self {
+        Search { largest, best: None, attempts: 0 }
+    }
+
+    fn has_largest(&self) -> bool {
+        self.best.is_some_and(|path| path.mtu >= self.largest)
+    }
+
+    /// The sizes of the next attempt; none when the search is over. They rise, so that the userspace device sends each by itself.
+    fn next_sizes(&mut self) -> Vec<u16> {
+        if self.has_largest() || self.attempts >= ATTEMPTS {
+            return Vec::new();
+        }
+        self.attempts += 1;
+        let mut sizes = match self.best {
+            None if self.attempts == 1 => Vec::new(),
+            // A node that is silent because it is overloaded must not get ten echoes for each that it has missed.
+            None => vec![SMALLEST_MTU],
+            Some(best) => SMALLER_SIZES.into_iter().rev().filter(|size| *size > best.mtu).collect(),
+        };
+        sizes.retain(|size| *size < self.largest);
+        sizes.push(self.largest);
+        sizes
+    }
+
+    fn note(&mut self, answer: Path) {
+        if self.best.is_none() {
+            self.attempts = 1;
+        }
+        if self.best.is_none_or(|best| best.mtu < answer.mtu) {
+            self.best = Some(answer);
+        }
+    }
+}
+
+/// `largest` has the largest size to try for each address.
+fn find_paths(largest: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr, Path>> {
     let pinger = Pinger::open()?;
-    let mut paths: BTreeMap<Ipv4Addr, Path> = BTreeMap::new();
-    for attempt in 0..ATTEMPTS {
-        for (address, largest) in &open {
-            // Rising sizes: the userspace device then sends each datagram by itself.
-            let smaller = SMALLER_SIZES.iter().rev().filter(|size| attempt > 0 && *size < largest);
-            smaller.chain([largest]).for_each(|size| pinger.send(*address, *size));
+    let mut searches = BTreeMap::from_iter(largest.into_iter().map(|(address, size)| (address, Search::new(size))));
+    loop {
+        let mut awaited = BTreeSet::new();
+        for (address, search) in &mut searches {
+            for size in search.next_sizes() {
+                pinger.send(*address, size);
+                awaited.insert(*address);
+            }
+        }
+        if awaited.is_empty() {
+            return Ok(searches.into_iter().filter_map(|(address, search)| Some((address, search.best?))).collect());
         }
         let until = Instant::now() + PATIENCE;
-        while !open.is_empty() {
+        while !awaited.is_empty() {
             let Some((address, path)) = pinger.receive(until) else { break };
-            if open.contains_key(&address) && paths.get(&address).is_none_or(|known| known.mtu < path.mtu) {
-                paths.insert(address, path);
-            }
-            if open.get(&address) == Some(&path.mtu) {
-                open.remove(&address);
+            let Some(search) = searches.get_mut(&address).filter(|_| awaited.contains(&address)) else { continue };
+            search.note(path);
+            if search.has_largest() {
+                awaited.remove(&address);
             }
         }
     }
-    Ok(paths)
 }
 
 /// The MTU that the kernel's knowledge of the way to an endpoint leaves for the tunnel.
@@ -133,4 +180,37 @@ pub(crate) fn speed(address: Ipv4Addr, mtu: u16) -> io::Result<u64> {
         pinger.send(address, mtu);
     }
     Ok(bits * 1000 / SPEED_TEST.as_millis() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The MTU that is found, and the number of echoes, on a way that carries this size after it has lost some attempts.
+    fn search(carried: u16, lost: &[usize]) -> (Option<u16>, usize) {
+        let (mut search, mut echoes) = (Search::new(MTU), 0);
+        for attempt in 1..100 {
+            for mtu in search.next_sizes() {
+                echoes += 1;
+                if mtu <= carried && !lost.contains(&attempt) {
+                    search.note(Path { mtu, round_trip: Duration::ZERO });
+                }
+            }
+        }
+        (search.best.map(|path| path.mtu), echoes)
+    }
+
+    #[test]
+    fn a_wide_way_takes_one_echo_and_a_silent_one_few() {
+        assert_eq!(search(MTU, &[]), (Some(MTU), 1));
+        assert_eq!(search(MTU, &[1]), (Some(MTU), 3));
+        assert_eq!(search(0, &[]), (None, 7));
+    }
+
+    #[test]
+    fn lost_echoes_do_not_lower_the_mtu_of_a_narrow_way() {
+        for lost in [&[][..], &[3, 4], &[1, 2, 3], &[1, 2, 3, 5, 6]] {
+            assert_eq!(search(1300, lost).0, Some(1280), "{lost:?}");
+        }
+    }
 }
