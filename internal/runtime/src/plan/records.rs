@@ -1,6 +1,7 @@
 //! Reads from the store which replicas this node should have, and what it has reported. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use jaco_state::View;
 use jaco_types::{
@@ -16,7 +17,7 @@ pub struct Wanted<'a> {
     /// Log index of that record.
     pub raft_index: u64,
     /// Its deployment at its revision.
-    pub deployment: &'a DeploymentSpec,
+    pub deployment: &'a Arc<DeploymentSpec>,
     /// Its service there.
     pub service: &'a ServiceSpec,
     /// Whether it may bind only the paths that this node allows to every deployment.

@@ -26,7 +26,7 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         } else {
             None
         },
-        spec: Arc::new(wanted.deployment.clone()),
+        spec: Arc::clone(wanted.deployment),
         limited_binds: wanted.limited_binds,
         one_off: None,
         volumes: if step == Step::Create { volumes_to_take_over(world, wanted) } else { BTreeMap::new() },
