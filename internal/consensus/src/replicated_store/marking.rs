@@ -9,6 +9,7 @@ use jaco_types::{Actor, ClusterMeta, Kind, Mark, Node, NodeId, NodeMark, Tombsto
 use tokio::time::Instant;
 
 use super::witnesses::Testimony;
+use super::witnesses::rota::{Circle, Rota};
 use super::{Inner, ReplicatedStore};
 use crate::log::LogWrite;
 use crate::marks::{Floor, MarkFile, SelfCheck, StoredMark, rules};
@@ -44,6 +45,7 @@ pub(super) struct Marking<R: Runtime> {
     /// The address at which the node was known when the store was opened, if that is not this machine's.
     former_address: Option<String>,
     testimony: Testimony,
+    rota: Rota,
     /// When this process last made a mark, and the view then.
     marked: Option<(Instant, View)>,
 }
@@ -59,7 +61,9 @@ impl<R: Runtime> Marking<R> {
         let opened = Instant::now();
         let testimony = Testimony::default();
         let former_address = store.inner.former_address(&store.view());
-        let marking = Marking { store, file, stored, randomness, opened, former_address, testimony, marked: None };
+        let rota = Rota::of(store.inner.node_id);
+        let marking =
+            Marking { store, file, stored, randomness, opened, former_address, testimony, rota, marked: None };
         let inner = &marking.store.inner;
         let view = marking.store.view();
         let original = &marking.stored.original;
@@ -90,6 +94,7 @@ impl<R: Runtime> Marking<R> {
                     }
                 }
             }
+            self.rota.pass_ends();
             let pause = if matches!(before, SelfCheck::Copy { .. }) { REMINDER } else { TICK };
             if self.unless_stopped(tokio::time::timeout(pause, checks.changed())).await.is_err() {
                 return;
@@ -112,17 +117,19 @@ impl<R: Runtime> Marking<R> {
         let view = self.store.view();
         match check {
             SelfCheck::Copy { original } => {
-                self.unless_stopped(inner.ask_witnesses(&self.testimony)).await?;
+                self.unless_stopped(inner.ask_witnesses(&self.testimony, Circle::All)).await?;
                 self.save(StoredMark { original: original.clone(), ..self.stored.clone() }).await
             }
-            SelfCheck::Pending | SelfCheck::Unanswered => self.ask().await,
+            SelfCheck::Pending | SelfCheck::Unanswered => self.ask(Circle::All).await,
             SelfCheck::PutBack => self.catch_up().await,
             SelfCheck::Passed | SelfCheck::CaughtUp if !self.stored.original.is_empty() => {
                 self.save(StoredMark { original: String::new(), ..self.stored.clone() }).await
             }
             SelfCheck::Passed | SelfCheck::CaughtUp if !has_marks(&view, inner.node_id) => Ok(()),
-            SelfCheck::Passed | SelfCheck::CaughtUp if !inner.has_leader() || inner.gate.is_unconfirmed() => {
-                self.ask().await
+            SelfCheck::Passed | SelfCheck::CaughtUp if inner.gate.is_unconfirmed() => self.ask(Circle::All).await,
+            SelfCheck::Passed | SelfCheck::CaughtUp if !inner.has_leader() => {
+                let Some(circle) = self.rota.next_round(view.count::<Node>()) else { return Ok(()) };
+                self.ask(circle).await
             }
             // A mark would go with the question, and make the original take itself for put back. So it waits.
             SelfCheck::Passed if self.has_just_moved_alone(&view) => self.ask_former_address().await,
@@ -132,9 +139,9 @@ impl<R: Runtime> Marking<R> {
     }
 
     /// Asks the other nodes, and concludes from their answers.
-    async fn ask(&mut self) -> Result<(), PassError> {
+    async fn ask(&mut self, circle: Circle) -> Result<(), PassError> {
         let inner = self.store.inner.clone();
-        self.testimony = self.unless_stopped(inner.ask_witnesses(&self.testimony)).await?;
+        self.testimony = self.unless_stopped(inner.ask_witnesses(&self.testimony, circle)).await?;
         if let Some(original) = self.testimony.original.clone() {
             return self.become_copy(original).await;
         }
@@ -200,7 +207,7 @@ impl<R: Runtime> Marking<R> {
     async fn catch_up(&mut self) -> Result<(), PassError> {
         let inner = self.store.inner.clone();
         self.save(StoredMark { is_put_back: true, ..self.stored.clone() }).await?;
-        self.ask().await?;
+        self.ask(Circle::All).await?;
         if inner.gate.check() != SelfCheck::PutBack {
             return Ok(());
         }

@@ -1,5 +1,7 @@
 //! Asks the other nodes what they know of this one, and answers the same question for them.
 
+pub(super) mod rota;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use crate::marks::{SelfCheck, rules};
 use crate::raft::membership_from_raft;
 use crate::runtime::{Runtime, blocking};
 use crate::transport::{CheckAnswer, CheckRequest, Machine, PeerAnswer, PeerCall, RaftTarget};
+use rota::Circle;
 
 /// A machine that does not answer at a node's known address within this time is taken to be gone.
 const PROBE: Duration = Duration::from_millis(1200);
@@ -115,11 +118,11 @@ impl<R: Runtime> Inner<R> {
         found.is_ok_and(|found| found.first().is_some_and(|own| own.id != entry))
     }
 
-    /// Asks all other nodes at once, and the address at which this node is known. The gate examines each answer.
-    pub(super) async fn ask_witnesses(&self, earlier: &Testimony) -> Testimony {
+    /// Asks the nodes of the circle at once, and the address at which this node is known. The gate examines each answer.
+    pub(super) async fn ask_witnesses(&self, earlier: &Testimony, circle: Circle) -> Testimony {
         let own = self.gate.machine();
         let ask = |(node, address)| self.ask(node, address, CheckRequest::default()).map(move |answer| (node, answer));
-        let mut questions: FuturesUnordered<_> = self.witnesses(earlier).into_iter().map(ask).collect();
+        let mut questions: FuturesUnordered<_> = circle.choose(self.witnesses(earlier)).into_iter().map(ask).collect();
         let mut probe = std::pin::pin!(self.find_original(self.node_id, &own));
         let mut testimony = Testimony::default();
         let mut is_probing = !own.is_copy;
