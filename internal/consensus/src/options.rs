@@ -118,6 +118,8 @@ impl Default for Limits {
 pub struct Timing {
     /// Time between two heartbeats of a leader.
     pub heartbeat: Duration,
+    /// Time between two attempts of a caller that waits for a leader.
+    pub retry: Duration,
     /// Shortest random wait before an election.
     pub election_min: Duration,
     /// Longest random wait before an election; also the length of the leader's lease.
@@ -125,19 +127,21 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// How long a proposal or read waits for a leader: callers must not notice an ordinary election.
+    /// How long a proposal or read waits for a leader: callers must not notice an ordinary election, or a second round of it.
     pub(crate) fn wait_for_leader(&self) -> Duration {
-        4 * self.election_max
+        3 * self.election_max + 2 * self.retry
     }
 }
 
 impl Default for Timing {
-    /// With these intervals, a lost leader is replaced in about 0.8 s. The heartbeats take most of an idle node's processor time.
+    /// With these intervals, a lost leader is replaced in about 0.9 s, and a heartbeat may be 350 ms late before the lease ends.
+    /// The heartbeats take most of an idle node's processor time.
     fn default() -> Self {
         Timing {
-            heartbeat: Duration::from_millis(150),
+            heartbeat: Duration::from_millis(250),
+            retry: Duration::from_millis(100),
             election_min: Duration::from_millis(300),
-            election_max: Duration::from_millis(500),
+            election_max: Duration::from_millis(600),
         }
     }
 }

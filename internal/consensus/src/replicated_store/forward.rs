@@ -67,7 +67,7 @@ pub(super) async fn forward<R: Runtime>(
             Err(AttemptError::Final(error)) => return Err(error),
             Err(AttemptError::NotWritten(error)) => error,
         };
-        if !change.wait(patience, inner.timing.heartbeat).await {
+        if !change.wait(patience, inner.timing.retry).await {
             return Err(error);
         }
     }

@@ -57,7 +57,7 @@ impl<R: Runtime> Inner<R> {
             if self.has_successor(former) {
                 return;
             }
-            if !change.wait(deadline, self.timing.heartbeat).await && !self.has_failed() {
+            if !change.wait(deadline, self.timing.retry).await && !self.has_failed() {
                 std::future::pending::<()>().await;
             }
         }

@@ -151,7 +151,7 @@ impl<R: Runtime> Inner<R> {
             if !self.raft.metrics().borrow_watched().state.is_leader() {
                 return Ok(());
             }
-            if !change.wait(deadline, self.timing.heartbeat).await {
+            if !change.wait(deadline, self.timing.retry).await {
                 return Err(MembershipError::OutcomeUnknown);
             }
         }

@@ -45,7 +45,7 @@ async fn retry_for<R: Runtime>(inner: &Arc<Inner<R>>, patience: Duration) -> Res
             Ok(Err(error)) => error,
             Err(_elapsed) => return Err(ProposeError::QuorumLost),
         };
-        if !change.wait(patience, inner.timing.heartbeat).await {
+        if !change.wait(patience, inner.timing.retry).await {
             return Err(if inner.has_failed() { ProposeError::Stopped } else { last_error });
         }
     }

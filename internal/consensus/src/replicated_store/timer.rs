@@ -42,9 +42,9 @@ impl Role {
         match self {
             Role::Alone => rest(PAUSE_WHEN_ALONE),
             Role::Leader => Duty { sends_heartbeat: true, ..rest(timing.heartbeat) },
-            // Raft never elects sooner, not even after a leader has given up its lease.
-            Role::Follower(silence) if silence < timing.election_min => {
-                rest(timing.election_min.saturating_sub(silence))
+            // The leader has its lease for this long. One that gives it up names a successor, who needs no timer.
+            Role::Follower(silence) if silence < timing.election_max => {
+                rest(timing.election_max.saturating_sub(silence))
             }
             Role::Follower(_) | Role::Leaderless => Duty { may_elect: true, ..rest(timing.heartbeat) },
         }
@@ -84,17 +84,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rafts_timer_runs_from_the_earliest_time_of_an_election_on() {
+    fn rafts_timer_runs_from_the_end_of_the_leaders_lease_on() {
         let duty = |role: Role| {
             let duty = role.duty(&Timing::default());
             (duty.sends_heartbeat, duty.may_elect, duty.pause.as_millis())
         };
         let following = |ms| Role::Follower(Duration::from_millis(ms));
         assert_eq!(duty(Role::Alone), (false, false, 3_600_000));
-        assert_eq!(duty(Role::Leader), (true, false, 150));
-        assert_eq!(duty(following(0)), (false, false, 300));
-        assert_eq!(duty(following(299)), (false, false, 1));
-        assert_eq!(duty(following(300)), (false, true, 150));
-        assert_eq!(duty(Role::Leaderless), (false, true, 150));
+        assert_eq!(duty(Role::Leader), (true, false, 250));
+        assert_eq!(duty(following(0)), (false, false, 600));
+        assert_eq!(duty(following(599)), (false, false, 1));
+        assert_eq!(duty(following(600)), (false, true, 250));
+        assert_eq!(duty(Role::Leaderless), (false, true, 250));
     }
 }

@@ -207,9 +207,9 @@ fn hand_out(
 async fn overdue<R: Runtime>(inner: &Inner<R>, leader: NodeId) {
     let since = Instant::now();
     loop {
-        // After a successor was seen, the old leader has one more heartbeat interval for its answer.
+        // After a successor was seen, the old leader has one more pause for its answer.
         let has_successor = inner.has_successor(leader);
-        tokio::time::sleep(inner.timing.heartbeat).await;
+        tokio::time::sleep(inner.timing.retry).await;
         let waited = since.elapsed();
         let silence = inner.last_leader.silence(leader).map_or(waited, |silence| silence.min(waited));
         if has_successor || silence > MAX_SILENCE * inner.timing.election_max || waited > inner.limits.deadline {

@@ -30,6 +30,22 @@ async fn a_lost_leader_is_replaced_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn writes_go_on_about_a_second_after_the_loss_of_the_leader_and_always_within_two() {
+    let mut outages = Vec::new();
+    for seed in 1..=41 {
+        let mut cluster = MemoryCluster::start(seed, 3).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(500 + 7 * seed)).await;
+        let begun = Instant::now();
+        cluster.crash(node(1)).await;
+        write_again(cluster.store(node(2)).unwrap(), "a").await;
+        outages.push(begun.elapsed());
+        shutdown(&mut cluster).await;
+    }
+    outages.sort();
+    assert!(outages[20] < Duration::from_millis(1_050) && outages[40] < Duration::from_secs(2), "{outages:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_leader_without_its_majority_neither_acts_nor_acknowledges() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let old = cluster.store(node(1)).unwrap().clone();
