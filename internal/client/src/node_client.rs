@@ -171,10 +171,14 @@ impl NodeClient {
         self.inner.moved().insert(node, address);
     }
 
-    /// Closes the connections that have not been used for a while. A call that is under way goes on.
-    pub fn close_unused(&self) {
+    /// Closes the connections that have not been used for a while, except those for consensus with the nodes in `ready_for`. A call that
+    /// is under way goes on.
+    pub fn close_unused(&self, ready_for: &[NodeId]) {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        connections.retain(|_, kept| Arc::strong_count(&kept.connection) > 1 || kept.used_at.elapsed() < KEPT_UNUSED);
+        connections.retain(|(node, purpose), kept| {
+            let is_used = Arc::strong_count(&kept.connection) > 1 || kept.used_at.elapsed() < KEPT_UNUSED;
+            is_used || (*purpose == Purpose::Control && ready_for.contains(node))
+        });
     }
 
     /// Sends one raft message and returns its answer. The node may still act on the message after `deadline` has passed.

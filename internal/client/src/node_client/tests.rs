@@ -127,18 +127,25 @@ async fn the_first_calls_after_a_power_cut_reach_the_node() {
     run_until_power_cut(&node, every_call_is_answered(&client, &record, "after the reboot")).await;
 }
 
-#[tokio::test]
-async fn only_connections_that_have_long_been_unused_are_given_up() {
+/// The connections that a second round of calls must open anew, after a cleanup.
+async fn reopened(unused_for: Duration, has_session: bool, ready_for: &[NodeId]) -> usize {
     let node = TestNode::start("n1", "127.0.0.1").await;
     let (client, record) = (client_of(&node), record(&node));
     let calls = async {
         every_call_is_answered(&client, &record, "at first").await;
-        let _session = client.session(record.id, node.address(), Box::pin(futures_util::stream::pending()));
-        for unused_for in [Duration::ZERO, KEPT_UNUSED] {
-            client.inner.shared.lock().unwrap().values_mut().for_each(|kept| kept.used_at -= unused_for);
-            client.close_unused();
-            every_call_is_answered(&client, &record, "later").await;
-        }
+        let _session =
+            has_session.then(|| client.session(record.id, node.address(), Box::pin(futures_util::stream::pending())));
+        client.inner.shared.lock().unwrap().values_mut().for_each(|kept| kept.used_at -= unused_for);
+        client.close_unused(ready_for);
+        every_call_is_answered(&client, &record, "later").await;
     };
-    assert_eq!(run_until_power_cut(&node, Box::pin(calls)).await.len(), 3 + 2, "the connection of the session stays");
+    run_until_power_cut(&node, Box::pin(calls)).await.len() - 3
+}
+
+#[tokio::test]
+async fn only_connections_that_have_long_been_unused_are_given_up() {
+    assert_eq!(reopened(Duration::ZERO, false, &[]).await, 0);
+    assert_eq!(reopened(KEPT_UNUSED, false, &[NodeId(2)]).await, 3);
+    assert_eq!(reopened(KEPT_UNUSED, true, &[]).await, 2, "that of a session stays");
+    assert_eq!(reopened(KEPT_UNUSED, false, &[NodeId(1)]).await, 2, "that for votes stays");
 }

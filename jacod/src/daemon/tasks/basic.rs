@@ -36,9 +36,11 @@ pub(in crate::daemon) fn start(parts: &Parts, api: &Api) {
 }
 
 fn spawn_connection_cleanup(base: &Base, cluster: &ClusterParts) {
-    let dialer = cluster.dialer.clone();
+    let (dialer, store) = (cluster.dialer.clone(), base.replicated_store.clone());
     base.supervisor.spawn_loop(LoopSpec::new(UNUSED_CONNECTIONS, CONNECTIONS_TICK), Wake::new(), move |_context| {
-        dialer.close_unused();
+        // Between distant voters, a handshake would use up the time that raft gives a vote.
+        let voters = Vec::from_iter(store.status().voters);
+        dialer.close_unused(if voters.contains(&store.node_id()) { &voters } else { &[] });
         std::future::ready(Ok::<(), std::convert::Infallible>(()))
     });
 }
