@@ -95,7 +95,7 @@ fn a_peer_has_its_blocks_its_address_and_its_measured_mtu() {
         key: [2; 32],
         endpoint: "192.0.2.2:51820".parse().unwrap(),
         address: Ipv4Addr::new(10, 245, 0, 2),
-        ranges: ["10.244.0.0/24", "10.244.1.0/24", "10.245.0.2/32"].map(|range| range.parse().unwrap()).into(),
+        ranges: ["10.244.1.0/24", "10.244.3.0/24", "10.245.0.2/32"].map(|range| range.parse().unwrap()).into(),
         mtu: 1280,
     };
     let expected =
