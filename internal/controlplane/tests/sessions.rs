@@ -65,7 +65,9 @@ async fn a_dead_node_is_unreachable_then_down_and_comes_back_as_joining() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_knows_within_a_second_of_its_return_that_the_leader_has_heard_it() {
+async fn a_node_that_returns_is_heard_within_a_second_and_gets_its_entries_with_the_next_stream() {
+    // Unlike TCP, this network sends nothing again. A stream that began during the cut takes its 2.4 s to fail, and raft's pause follows.
+    let next_stream = Duration::from_millis(2_400 + 300);
     let mut lab = Lab::start(3).await;
     for tenths in [150, 153, 156, 159, 162] {
         lab.cut_store(3);
@@ -74,6 +76,7 @@ async fn a_node_knows_within_a_second_of_its_return_that_the_leader_has_heard_it
         lab.heal();
         tokio::time::sleep(SECOND).await;
         assert_eq!(lab.state(3), Some(NodeState::Joining), "{tenths}");
+        tokio::time::sleep(next_stream - SECOND).await;
         assert_eq!(lab.status(3).applied_index, lab.status(1).applied_index, "{tenths}");
     }
     lab.end().await;
