@@ -110,12 +110,12 @@ fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
         Sabotage::StaleReads => 2,
         Sabotage::KeptMarks => 12,
+        Sabotage::BlindTrials => 15,
+        Sabotage::UncastVotes => 16,
         Sabotage::EarlySync => 18,
-        Sabotage::BlindTrials => 28,
-        Sabotage::NoLease => 36,
-        Sabotage::MinorityCommits => 48,
-        Sabotage::UncastVotes => 63,
-        Sabotage::NoTerms
+        Sabotage::NoLease => 33,
+        Sabotage::MinorityCommits
+        | Sabotage::NoTerms
         | Sabotage::NewRequestIds
         | Sabotage::LostChanges
         | Sabotage::NoGuard
