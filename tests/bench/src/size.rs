@@ -79,7 +79,6 @@ fn measure(settings: &Settings, site: &Site, measured: &mut Measured) -> anyhow:
     let forming = site.form().context("forming the cluster")?;
     say(&format!("  formed in {forming:.1} s"));
     measured.add(Quantity::Forming, forming);
-    site.prefer_voters()?;
     start_replicas(settings, site, measured).context("starting the replicas")?;
     stay_idle(settings, site, measured).context("while idle")?;
     let follower = site.follower()?;

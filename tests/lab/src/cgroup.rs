@@ -146,21 +146,6 @@ fn enable_controllers(group: &Path) {
     }
 }
 
-/// Gives a host this many times the usual share of a busy processor, at most 100.
-pub(crate) fn set_processor_weight(host: &Group, times: u32) -> anyhow::Result<()> {
-    for hierarchy in hierarchies() {
-        let (name, usual) = match hierarchy.kind {
-            Kind::V1(_) => ("cpu.shares", 1024),
-            Kind::V2 => ("cpu.weight", 100),
-        };
-        let file = host.path(&hierarchy).join(name);
-        if file.exists() {
-            return write(&file, &(usual * times).to_string());
-        }
-    }
-    anyhow::bail!("this machine has no controller for the processor")
-}
-
 /// Freezes or thaws every process of a host, with the v1 freezer if there is one and with `cgroup.freeze` otherwise.
 pub(crate) fn set_frozen(host: &Group, frozen: bool) -> anyhow::Result<()> {
     let (file, value, done) = freezer(&hierarchies(), host, frozen).context("this machine has no freezer")?;

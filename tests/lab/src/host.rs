@@ -159,11 +159,6 @@ impl Host {
         cgroup::set_frozen(&self.spec.group(), false)
     }
 
-    /// Gives the host this many times the share of another host while the processor is busy, from 1 to 100.
-    pub fn set_processor_weight(&self, times: u32) -> anyhow::Result<()> {
-        cgroup::set_processor_weight(&self.spec.group(), times)
-    }
-
     /// Fails when the host is frozen: a program that is started in it would be frozen, too, and could not even be killed.
     fn ensure_awake(&self) -> anyhow::Result<()> {
         self.init()?;

@@ -25,8 +25,6 @@ const PAUSE: Duration = Duration::from_millis(250);
 const EXPLAINING: Duration = Duration::from_secs(20);
 /// Most replicas and hosts that the explanation of a failure shows.
 const SHOWN: usize = 3;
-/// A voter gets this many times the processor of another node while they compete for it.
-const VOTER_WEIGHT: u32 = 20;
 
 /// The hosts of one size, with their stand-ins. Everything ends when this value is dropped.
 pub(super) struct Site {
@@ -75,16 +73,6 @@ impl Site {
             Ok(())
         })?;
         Ok(begun.elapsed().as_secs_f64())
-    }
-
-    /// Lets the voters have the processor first. With an equal share of two cores among 50 nodes, the leader would get less than its
-    /// heartbeats take, and lose the lead whenever all nodes work.
-    pub(super) fn prefer_voters(&self) -> anyhow::Result<()> {
-        let status = insist(self.lab.host(1), &["cluster", "status"])?;
-        for voter in list(&status, "nodes").filter(|node| node["suffrage"] == "voter") {
-            self.lab.host_named(voter["hostname"].as_str().unwrap_or_default())?.set_processor_weight(VOTER_WEIGHT)?;
-        }
-        Ok(())
     }
 
     /// The host of the leader.
