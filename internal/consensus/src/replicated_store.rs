@@ -56,8 +56,8 @@ pub enum Phase {
 
 /// The replicated store of this node. Cheap to clone; all clones are the same store.
 ///
-/// Runs on the tokio runtime on which it was opened. It has five tasks (batches of proposals, forwarding, snapshots, marks, and a watch
-/// for failures of raft) and the two threads of [`FileLog`](crate::FileLog). [`ReplicatedStore::shutdown`] ends all of them.
+/// Runs on the tokio runtime on which it was opened. It has six tasks (batches of proposals, forwarding, snapshots, marks, the timer, and a
+/// watch for failures of raft) and the two threads of [`FileLog`](crate::FileLog). [`ReplicatedStore::shutdown`] ends all of them.
 ///
 /// `R` is what raft runs on: tokio's runtime in a daemon, [`SeededRuntime`](crate::SeededRuntime) in a simulation.
 pub struct ReplicatedStore<R: Runtime = TokioRuntime> {
@@ -93,6 +93,7 @@ struct Inner<R: Runtime> {
     limits: Limits,
     timing: Timing,
     observer: Arc<dyn Observer>,
+    lead_gained: watch::Sender<()>,
     fatal: watch::Sender<Option<Fatal>>,
     stopping: watch::Sender<bool>,
     tasks: Mutex<JoinSet<()>>,
@@ -326,5 +327,9 @@ impl<R: Runtime> Store for ReplicatedStore<R> {
 
     fn leadership(&self) -> Leadership {
         self.inner.leadership()
+    }
+
+    fn lead_gained(&self) -> watch::Receiver<()> {
+        self.inner.lead_gained.subscribe()
     }
 }

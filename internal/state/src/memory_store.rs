@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tokio::sync::watch;
+
 use crate::clock::Clock;
 use crate::command::Command;
 use crate::machine::{EntryMeta, Outcome, StateMachine};
@@ -26,6 +28,7 @@ struct Inner {
 pub struct MemoryStore {
     inner: Mutex<Inner>,
     hub: Hub,
+    lead_gained: watch::Sender<()>,
     clock: Arc<dyn Clock>,
 }
 
@@ -41,7 +44,7 @@ impl MemoryStore {
         let term = machine.view().term().max(1);
         let inner =
             Inner { machine, leadership: Leadership::Leader { term }, term, failures: VecDeque::new(), stopped: false };
-        MemoryStore { inner: Mutex::new(inner), hub, clock }
+        MemoryStore { inner: Mutex::new(inner), hub, lead_gained: watch::Sender::default(), clock }
     }
 
     /// Does the same as [`Store::propose`], without an async runtime.
@@ -77,6 +80,7 @@ impl MemoryStore {
         inner.leadership = leadership;
         if let Leadership::Leader { term } = leadership {
             inner.term = term;
+            self.lead_gained.send_replace(());
         }
     }
 
@@ -125,6 +129,10 @@ impl Store for MemoryStore {
 
     fn leadership(&self) -> Leadership {
         self.lock().leadership
+    }
+
+    fn lead_gained(&self) -> watch::Receiver<()> {
+        self.lead_gained.subscribe()
     }
 }
 

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use jaco_types::NodeId;
+use tokio::sync::watch;
 
 use crate::propose::ProposeError;
 use crate::transaction::{Commit, Transaction};
@@ -53,6 +54,10 @@ pub trait Store: Send + Sync + 'static {
 
     /// Which node leads. [`Leadership::Leader`] only while a majority confirms it.
     fn leadership(&self) -> Leadership;
+
+    /// Changes soon after [`Store::leadership`] has become [`Leadership::Leader`]: after an election, and when a majority confirms the same
+    /// leader again. No record changes at these moments.
+    fn lead_gained(&self) -> watch::Receiver<()>;
 }
 
 impl<S: Store + ?Sized> Store for Arc<S> {
@@ -82,5 +87,9 @@ impl<S: Store + ?Sized> Store for Arc<S> {
 
     fn leadership(&self) -> Leadership {
         (**self).leadership()
+    }
+
+    fn lead_gained(&self) -> watch::Receiver<()> {
+        (**self).lead_gained()
     }
 }

@@ -60,4 +60,8 @@ impl<W: StoreWrapper> Store for AsStore<W> {
     fn leadership(&self) -> Leadership {
         self.0.inner().leadership()
     }
+
+    fn lead_gained(&self) -> tokio::sync::watch::Receiver<()> {
+        self.0.inner().lead_gained()
+    }
 }

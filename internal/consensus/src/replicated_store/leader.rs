@@ -35,6 +35,24 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
+    /// Resolves when this node leads and a majority has confirmed it. Each step of raft wakes it, so it suits short waits only.
+    pub(super) async fn until_confirmed(&self) {
+        let mut metrics = self.raft.metrics();
+        while !matches!(self.leadership(), Leadership::Leader { .. }) {
+            if metrics.changed().await.is_err() {
+                // Raft has ended, so no change will come.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// When the last confirmation of a majority stops counting.
+    pub(super) fn lease_end(&self) -> Instant {
+        let now = Instant::now();
+        let age = self.raft.metrics().borrow_watched().last_quorum_acked.as_ref().map(|acked| acked.elapsed());
+        now + age.map_or(Duration::ZERO, |age| self.timing.election_max.saturating_sub(age))
+    }
+
     /// The leader, when it is another node.
     pub(super) fn other_leader(&self) -> Option<RaftTarget> {
         let metrics = self.raft.metrics();

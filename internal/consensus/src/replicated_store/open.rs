@@ -89,6 +89,7 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         limits: options.limits,
         timing: options.timing,
         observer: options.observer,
+        lead_gained: watch::Sender::default(),
         fatal: watch::Sender::new(None),
         stopping: watch::Sender::new(false),
         tasks: Mutex::new(JoinSet::new()),

@@ -1,10 +1,11 @@
-//! Sends a leader's heartbeats, and runs raft's own timer only while an election may be due.
+//! Sends a leader's heartbeats, announces its lead, and runs raft's own timer only while an election may be due.
 //!
 //! That timer fires five times per heartbeat on every node, and an idle node spends its processor time on waking up.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use jaco_state::Leadership;
 use jaco_types::NodeId;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
@@ -51,7 +52,29 @@ impl Role {
     }
 }
 
+/// The lead of this node, as one look finds it.
+#[derive(Debug, Clone, Copy)]
+struct Lead {
+    term: u64,
+    /// It lasts at least until then; `None` for the only voter, which needs no confirmation.
+    until: Option<Instant>,
+}
+
+impl Lead {
+    /// Whether the node has certainly led at every moment since an earlier look. No event tells of a lease that ends and is renewed.
+    fn continues(self, earlier: Lead, now: Instant) -> bool {
+        self.term == earlier.term && earlier.until.map_or(self.until.is_none(), |until| now < until)
+    }
+}
+
 impl<R: Runtime> Inner<R> {
+    fn lead(&self) -> Option<Lead> {
+        // Read first: the lease may lapse and be renewed while this runs.
+        let until = if self.is_alone() { None } else { Some(self.lease_end()) };
+        let Leadership::Leader { term } = self.leadership() else { return None };
+        Some(Lead { term, until })
+    }
+
     /// From the same metrics that [`Inner::leader_change`] watches, so that no change falls between the two.
     fn role(&self) -> Role {
         let metrics = self.raft.server_metrics();
@@ -68,20 +91,46 @@ impl<R: Runtime> Inner<R> {
 
 /// Runs until the store stops.
 pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
+    let mut earlier = None;
     while !*inner.stopping.borrow() {
         let mut change = inner.leader_change();
-        let duty = inner.role().duty(&inner.timing);
+        let lead = inner.lead();
+        if let Some(lead) = lead
+            && !earlier.is_some_and(|earlier| lead.continues(earlier, Instant::now()))
+        {
+            inner.lead_gained.send_replace(());
+        }
+        earlier = lead;
+        let role = inner.role();
+        let duty = role.duty(&inner.timing);
         inner.raft.runtime_config().tick(duty.may_elect);
         if duty.sends_heartbeat && inner.raft.trigger().heartbeat().await.is_err() {
             return;
         }
-        change.wait(Instant::now() + duty.pause, duty.pause).await;
+        let awaits_confirmation = lead.is_none() && matches!(role, Role::Alone | Role::Leader);
+        tokio::select! {
+            biased;
+            _ = change.wait(Instant::now() + duty.pause, duty.pause) => {}
+            () = inner.until_confirmed(), if awaits_confirmation => {}
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lead_continues_only_within_its_term_and_its_lease() {
+        let begun = Instant::now();
+        let at = |ms| begun + Duration::from_millis(ms);
+        let lead = |term, until: Option<u64>| Lead { term, until: until.map(at) };
+        assert!(lead(1, Some(900)).continues(lead(1, Some(600)), at(599)));
+        assert!(!lead(1, Some(900)).continues(lead(1, Some(600)), at(600)));
+        assert!(!lead(2, Some(900)).continues(lead(1, Some(600)), at(599)));
+        assert!(lead(1, None).continues(lead(1, None), at(5_000)));
+        assert!(!lead(1, Some(900)).continues(lead(1, None), at(599)), "a second voter has joined");
+    }
 
     #[test]
     fn rafts_timer_runs_from_the_end_of_the_leaders_lease_on() {

@@ -134,6 +134,10 @@ impl Store for Lagging {
     fn leadership(&self) -> Leadership {
         Leadership::Follower { leader: None }
     }
+
+    fn lead_gained(&self) -> tokio::sync::watch::Receiver<()> {
+        self.leader.lead_gained()
+    }
 }
 
 #[tokio::test]
