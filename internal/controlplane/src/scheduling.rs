@@ -50,8 +50,8 @@ pub struct SchedulingStats {
 
 /// A plan could not be committed.
 #[derive(Debug, thiserror::Error)]
-#[error("a plan could not be committed")]
-pub struct SchedulingError(#[source] ProposeError);
+#[error("a plan could not be committed: {0}")]
+pub struct SchedulingError(ProposeError);
 
 impl Scheduling {
     /// The scheduler over this store.

@@ -24,7 +24,7 @@ const UNHEARD: Duration = Duration::from_secs(600);
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipPassError {
     /// A step of raft's membership was not made.
-    #[error("{step:?} was not made")]
+    #[error("{step:?} was not made: {source}")]
     Step {
         /// The step.
         step: MembershipStep,
@@ -33,7 +33,7 @@ pub enum MembershipPassError {
         source: MembershipError,
     },
     /// Raft did not take the new address of a node.
-    #[error("the new address of node {node} was not taken")]
+    #[error("the new address of node {node} was not taken: {source}")]
     Address {
         /// The node.
         node: NodeId,
@@ -42,7 +42,7 @@ pub enum MembershipPassError {
         source: MembershipError,
     },
     /// A change of voters that an earlier leader left half-done was not finished.
-    #[error("a change of voters that was left half-done was not finished")]
+    #[error("a change of voters that was left half-done was not finished: {source}")]
     Unfinished {
         /// The cause.
         #[source]
