@@ -26,13 +26,13 @@ use crate::local::Run;
 use crate::mesh::config::{MeshConfig, Peer};
 use crate::mesh::{DeviceKind, Mesh};
 use crate::netlink::Socket;
-use crate::render::render;
+use crate::render::{Zones, render};
 use crate::shared::{Shared, replace};
 
 pub(crate) struct Host {
     shared: Arc<Shared>,
     drivers: Mutex<Drivers>,
-    /// Each start and each stop of a container needs a pass, which renders the names of the whole cluster.
+    /// Each start and each stop of a container needs a pass, which renders the names in all networks of its deployment.
     passes: SharedPass,
     /// Set when the table, or the links and routes, may have been changed. The next pass then reads them from the kernel.
     pub(crate) check_table: AtomicBool,
@@ -51,6 +51,7 @@ struct Drivers {
     /// The mesh in force; `None` when the next pass must compare it with the kernel.
     applied: Option<WantedMesh>,
     resolver: Option<Resolver>,
+    zones: Zones,
     is_closed: bool,
 }
 
@@ -66,7 +67,14 @@ impl Host {
         let mesh = Mesh::new(shared.key_file(), shared.options.mesh_port, shared.options.mesh_offload);
         Host {
             shared,
-            drivers: Mutex::new(Drivers { firewall: None, mesh, applied: None, resolver: None, is_closed: false }),
+            drivers: Mutex::new(Drivers {
+                firewall: None,
+                mesh,
+                applied: None,
+                resolver: None,
+                zones: Zones::default(),
+                is_closed: false,
+            }),
             passes: SharedPass::default(),
             check_table: AtomicBool::new(true),
             check_routes: AtomicBool::new(true),
@@ -103,7 +111,7 @@ impl Host {
         }
         self.shared.set_local(|local| &mut local.unavailable_ports, options.unavailable_ports.borrow().clone());
         let local = self.shared.local.borrow().clone();
-        let world = render(&view, cluster, options.node, options.dns_port, &local);
+        let world = render(&view, cluster, options.node, options.dns_port, &local, &mut drivers.zones);
         self.names.send_replace(Arc::new(world.names));
         // The resolver's port also keeps a second daemon on this host from writing over the table and the routes of the first.
         if let Err(error) = self.start_resolver(drivers) {

@@ -3,6 +3,7 @@
 mod names;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
@@ -22,6 +23,7 @@ use crate::helper::ContainerRoutes;
 use crate::local::{Local, LocalContainer, Run, ipv4};
 use crate::mesh::config::{MTU, MeshConfig, Peer};
 use crate::mesh::key;
+pub(crate) use zones::Zones;
 
 /// Maximum number of rules for `keep_client_address`, one for each port and replica. The listener serves further ports.
 const MAX_PORT_RULES: usize = 1024;
@@ -38,7 +40,15 @@ pub(crate) struct World {
     pub(crate) container_routes: BTreeMap<Run, ContainerRoutes>,
 }
 
-pub(crate) fn render(view: &View, cluster: &ClusterMeta, node: NodeId, dns_port: u16, local: &Local) -> World {
+/// `zones` saves work from one call to the next, and has no effect on the result.
+pub(crate) fn render(
+    view: &View,
+    cluster: &ClusterMeta,
+    node: NodeId,
+    dns_port: u16,
+    local: &Local,
+    zones: &mut Zones,
+) -> World {
     let input = Input::read(view, cluster, node, local);
     let bridges = input.scopes.iter().map(|(scope, subnets)| {
         let remote_subnets = subnets.remote.iter().map(Ipv4Net::network).collect();
@@ -57,7 +67,7 @@ pub(crate) fn render(view: &View, cluster: &ClusterMeta, node: NodeId, dns_port:
     World {
         mesh: input.mesh(),
         unreachable: [cluster.ipam_pool, cluster.mesh_cidr].into_iter().chain(input.fixed.keys().copied()).collect(),
-        names: names::render(&input, &policy.inside),
+        names: names::render(&input, &policy.inside, zones),
         container_routes: routes.collect(),
         policy,
     }

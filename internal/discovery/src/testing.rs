@@ -14,7 +14,7 @@ use jaco_types::*;
 use crate::addresses::Addresses;
 use crate::bridges::needed_by;
 use crate::local::{Local, LocalContainer};
-use crate::render::{World, render};
+use crate::render::{World, Zones, render};
 use crate::{DnsSockets, Options};
 
 /// A cluster with the mesh, whose nodes have the numbers from 1 on.
@@ -143,7 +143,7 @@ impl TestCluster {
     /// The world of node 1.
     pub(crate) fn world(&self, local: &Local) -> World {
         let view = self.view();
-        render(&view, view.cluster().unwrap(), NodeId(1), 653, local)
+        render(&view, view.cluster().unwrap(), NodeId(1), 653, local, &mut Zones::default())
     }
 
     pub(crate) fn options(&self, node: u64, folder: &Path) -> Options {

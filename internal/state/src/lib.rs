@@ -15,6 +15,7 @@
 //! No task is started here. Only [`Hub`] and [`update`] use tokio: `Hub` its `sync` module, `update` its timer.
 
 mod audit;
+mod changed_deployments;
 mod clock;
 mod command;
 #[cfg(test)]

@@ -24,6 +24,6 @@ pub use records::{
     deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of, route,
     sandbox, service, service_name,
 };
-pub use store::{TestStore, cluster_store, empty_store};
+pub use store::{TestStore, cluster_store, each_record_gone_and_back, empty_store};
 pub use store_wrapper::{AsStore, StoreWrapper};
 pub use wait::eventually;

@@ -3,8 +3,8 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use jaco_state::{Commit, MemoryStore, ProposeError, Transaction};
-use jaco_types::Actor;
+use jaco_state::{Commit, MemoryStore, ProposeError, Store, Transaction, View, Write};
+use jaco_types::{Actor, Kind};
 
 use crate::clock::ManualClock;
 use crate::records::{cluster_meta, ready_node};
@@ -55,6 +55,26 @@ pub fn cluster_store(hostnames: &[&str]) -> TestStore {
     };
     store.write(fill).unwrap();
     store
+}
+
+/// Deletes each record in turn and writes it back. `check` gets the view before the first step and after each, with a name of the step.
+///
+/// For code that keeps results between views: it must notice a change of every record that it reads.
+///
+/// # Panics
+/// When the store refuses a write, or has a record of an unknown kind.
+#[allow(clippy::unwrap_used)] // Either is a mistake in the test.
+pub fn each_record_gone_and_back(store: &MemoryStore, mut check: impl FnMut(&View, &str)) {
+    let whole = store.view();
+    check(&whole, "at the start");
+    for record in whole.records() {
+        let (kind, key) = (Kind::from_number(record.kind).unwrap(), &record.key);
+        let gone = Write::Delete { kind, key: key.to_string() };
+        for (write, step) in [(gone, "gone"), (Write::Put(record.entity.clone().unwrap()), "back")] {
+            store.commit(Transaction { writes: vec![write], ..Transaction::new(Actor::System) }).unwrap();
+            check(&store.view(), &format!("{kind:?} {key} is {step}"));
+        }
+    }
 }
 
 #[cfg(test)]

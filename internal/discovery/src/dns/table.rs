@@ -54,7 +54,7 @@ pub(crate) struct Client {
 }
 
 /// The names of one scope.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Zone {
     /// The scope's subnet on this node.
     pub(crate) subnet: Ipv4Net,
@@ -64,7 +64,7 @@ pub(crate) struct Zone {
     names: HashMap<String, Vec<(usize, Option<usize>)>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) deployment: String,
@@ -72,7 +72,7 @@ pub(crate) struct Service {
     pub(crate) replicas: Vec<Replica>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Replica {
     pub(crate) id: String,
     pub(crate) index: String,

@@ -1,0 +1,180 @@
+//! Derives the zone of each scope that has a bridge on this node. Pure.
+//!
+//! A zone has the replicas of all nodes, and every change in the cluster leads to a pass. So a pass keeps each zone of the one before
+//! whose inputs are the same: the subnets of its scope, the deployments that may join it, and the silent nodes.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use jaco_state::View;
+use jaco_types::{
+    DeploymentName, DeploymentRevision, DeploymentSpec, JoinedNetwork, NodeId, NodeState, NodeStatus, Protocol,
+    ReplicaDesired, ReplicaObserved, Scope, ServiceName, ServiceSpec, Subnet,
+};
+
+use super::{Input, ScopeSubnets};
+use crate::dns::table::{Distance, Replica, Service, Zone};
+use crate::local::{ipv4, spec_of};
+
+/// Maximum number of ports of a service in its SRV records.
+const MAX_PORTS: usize = 16;
+
+type SilentNodes = BTreeMap<NodeId, NodeState>;
+
+/// The zones of one node, with the inputs from which they were made.
+#[derive(Default)]
+pub(crate) struct Zones {
+    view: View,
+    silent: SilentNodes,
+    by_scope: BTreeMap<Scope, Rendered>,
+}
+
+struct Rendered {
+    own: Subnet,
+    remote: Vec<Ipv4Net>,
+    zone: Arc<Zone>,
+}
+
+impl Zones {
+    pub(super) fn get(&self, scope: &Scope) -> Option<&Arc<Zone>> {
+        Some(&self.by_scope.get(scope)?.zone)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Scope, &Arc<Zone>)> {
+        self.by_scope.iter().map(|(scope, rendered)| (scope, &rendered.zone))
+    }
+
+    /// `specs` are those of all active revisions.
+    pub(super) fn update(&mut self, input: &Input<'_>, specs: &[&DeploymentSpec]) {
+        self.drop_outdated(input);
+        let missing = input.scopes.iter().filter(|(scope, _)| !self.by_scope.contains_key(**scope));
+        let mut fresh: BTreeMap<&Scope, (&ScopeSubnets<'_>, Zone)> = missing
+            .map(|(scope, subnets)| (*scope, (subnets, Zone::new(subnets.own.cidr, subnets.own.internal))))
+            .collect();
+        for spec in specs {
+            if fresh.keys().any(|scope| may_join(input.view, &spec.name, scope)) {
+                add_services(input, &self.silent, spec, &mut fresh);
+            }
+        }
+        for (scope, (subnets, zone)) in fresh {
+            let rendered = Rendered { own: subnets.own.clone(), remote: subnets.remote.clone(), zone: Arc::new(zone) };
+            self.by_scope.insert(scope.clone(), rendered);
+        }
+    }
+
+    fn drop_outdated(&mut self, input: &Input<'_>) {
+        let silent = input.view.list::<NodeStatus>().filter(|status| status.is_silent());
+        let silent: SilentNodes = silent.map(|status| (status.id, status.state)).collect();
+        if silent != self.silent {
+            self.by_scope.clear();
+        }
+        let changed = input.view.deployments_changed_since(&self.view);
+        self.by_scope.retain(|scope, rendered| {
+            let Some(subnets) = input.scopes.get(scope) else { return false };
+            let has_same_subnets = *subnets.own == rendered.own && subnets.remote == rendered.remote;
+            let matters =
+                |deployment| may_join(&self.view, deployment, scope) || may_join(input.view, deployment, scope);
+            has_same_subnets && !changed.iter().any(matters)
+        });
+        self.view = input.view.clone();
+        self.silent = silent;
+    }
+}
+
+/// Every stored revision counts, because replicas of older ones may still run.
+fn may_join(view: &View, deployment: &DeploymentName, scope: &Scope) -> bool {
+    if let Some(owner) = &scope.deployment {
+        return owner == deployment;
+    }
+    let services =
+        view.of_deployment::<DeploymentRevision>(deployment).flat_map(|revision| revision.spec.services.values());
+    let mut attachments = services.flat_map(|service| service.container.networks.values());
+    attachments.any(|attachment| attachment.external.as_ref() == Some(&scope.network))
+}
+
+/// Adds the services of a deployment to those of these zones whose networks they use.
+fn add_services(
+    input: &Input<'_>,
+    silent: &SilentNodes,
+    spec: &DeploymentSpec,
+    zones: &mut BTreeMap<&Scope, (&ScopeSubnets<'_>, Zone)>,
+) {
+    let mut replicas: BTreeMap<&ServiceName, Vec<&ReplicaDesired>> = BTreeMap::new();
+    for replica in input.view.replicas_of(&spec.name) {
+        replicas.entry(&replica.service).or_default().push(replica);
+    }
+    for (name, service) in &spec.services {
+        let replicas = replicas.get(name).map(Vec::as_slice).unwrap_or_default();
+        for network in networks_in_use(input, spec, service, replicas) {
+            let Some((subnets, zone)) = zones.get_mut(&network.scope) else { continue };
+            let entry = Service {
+                name: name.as_str().to_ascii_lowercase(),
+                deployment: spec.name.as_str().to_ascii_lowercase(),
+                ports: ports(spec, name, service),
+                replicas: replicas.iter().map(|desired| replica(input, silent, subnets, desired)).collect(),
+            };
+            let container = &service.container;
+            zone.add(
+                entry,
+                network.attachment.aliases.iter().chain(&container.container_name).chain(&container.hostname),
+            );
+        }
+    }
+}
+
+/// The networks of a service, and those that its replicas of older revisions still have during a rollout.
+fn networks_in_use(
+    input: &Input<'_>,
+    spec: &DeploymentSpec,
+    service: &ServiceSpec,
+    replicas: &[&ReplicaDesired],
+) -> Vec<JoinedNetwork> {
+    let revisions: BTreeMap<u64, &ReplicaDesired> =
+        replicas.iter().map(|replica| (replica.revision, *replica)).collect();
+    let specs = revisions.into_values().filter_map(|replica| spec_of(input.view, replica)).chain([(spec, service)]);
+    let networks = specs.flat_map(|(spec, service)| spec.networks_of(service));
+    networks.map(|network| (network.scope.clone(), network)).collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+fn replica(input: &Input<'_>, silent: &SilentNodes, subnets: &ScopeSubnets<'_>, desired: &ReplicaDesired) -> Replica {
+    let observed = input.view.get::<ReplicaObserved>(desired.id.as_str());
+    let locate = |observed: &ReplicaObserved, endpoints: &[jaco_types::Endpoint]| {
+        let address = endpoints
+            .iter()
+            .filter_map(|endpoint| ipv4(endpoint.address))
+            .find(|address| subnets.contains(*address))?;
+        let distance = match silent.get(&observed.node) {
+            _ if observed.node == input.node => Distance::Local,
+            Some(NodeState::Down) => return None,
+            Some(_) => Distance::Unreachable,
+            None => Distance::Remote,
+        };
+        Some((distance, address))
+    };
+    let hostname = spec_of(input.view, desired)
+        .and_then(|(_, service)| service.templates.and(service.container.hostname.as_ref()));
+    Replica {
+        id: desired.id.to_string(),
+        index: desired.index.to_string().to_ascii_lowercase(),
+        serving: observed.and_then(|observed| locate(observed, observed.serving(desired)?.1)),
+        starting: observed.and_then(|observed| locate(observed, &observed.starting_endpoints)),
+        hostname: hostname.map(|text| {
+            jaco_types::Placeholder::fill(text, |placeholder| placeholder.value(desired, 0)).to_ascii_lowercase()
+        }),
+    }
+}
+
+/// The container ports that the manifests name.
+fn ports(spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
+    let routed = spec.routes.iter().filter(|route| route.service == *name).map(|route| (Protocol::Tcp, route.port));
+    let published = service.ports.iter().map(|port| (port.protocol, port.target));
+    let exposed = service.container.expose.iter().filter_map(|text| match text.strip_suffix("/udp") {
+        Some(port) => Some((Protocol::Udp, port.parse().ok()?)),
+        None => Some((Protocol::Tcp, text.trim_end_matches("/tcp").parse().ok()?)),
+    });
+    routed.chain(published).chain(exposed).take(MAX_PORTS).collect()
+}

@@ -1,0 +1,50 @@
+use jaco_testkit::{deployment_spec, each_record_gone_and_back};
+
+use super::*;
+use crate::local::Local;
+use crate::render::render;
+use crate::testing::{TestCluster, scope, service};
+
+/// Two deployments on two nodes. Each has a network of its own, and both join an external one.
+fn two_deployments() -> TestCluster {
+    let cluster = TestCluster::new(2, "10.244.0.0/16");
+    for name in ["shop", "shop-two"] {
+        let web = service(2, r#"{"networks": {"default": {}, "edge": {"external": "edge"}}}"#);
+        cluster.run(deployment_spec(name, [("web", web)]));
+    }
+    cluster
+}
+
+fn update(zones: &mut Zones, view: &View) -> BTreeMap<Scope, Arc<Zone>> {
+    let cluster =
+        jaco_types::ClusterMeta { ipam_pool: "10.244.0.0/16".parse().unwrap(), ..jaco_testkit::cluster_meta() };
+    render(view, &cluster, NodeId(1), 653, &Local::default(), zones);
+    zones.iter().map(|(scope, zone)| (scope.clone(), Arc::clone(zone))).collect()
+}
+
+#[test]
+fn a_change_keeps_the_zones_that_its_deployment_cannot_join() {
+    let cluster = two_deployments();
+    let mut zones = Zones::default();
+    let before = update(&mut zones, &cluster.view());
+    cluster.write(|transaction| transaction.delete::<ReplicaObserved>("shop-web-1"));
+    let after = update(&mut zones, &cluster.view());
+    let kept = after.keys().filter(|scope| Arc::ptr_eq(&before[*scope], &after[*scope]));
+    assert_eq!((after.len(), Vec::from_iter(kept)), (3, vec![&scope("shop-two/default")]));
+
+    cluster.run(deployment_spec("blog", [("web", service(2, "{}"))]));
+    let with_blog = update(&mut zones, &cluster.view());
+    assert!(after.iter().all(|(scope, zone)| Arc::ptr_eq(zone, &with_blog[scope])));
+}
+
+#[test]
+fn kept_zones_equal_new_ones_whichever_record_changes() {
+    let cluster = two_deployments();
+    let mut zones = Zones::default();
+    for state in [NodeState::Ready, NodeState::Unreachable, NodeState::Down] {
+        cluster.set_state(2, state);
+        each_record_gone_and_back(&cluster.0, |view, step| {
+            assert_eq!(update(&mut zones, view), update(&mut Zones::default(), view), "{state:?}, {step}");
+        });
+    }
+}
