@@ -6,12 +6,14 @@ pub(crate) mod cache;
 pub(crate) mod compiled;
 pub(crate) mod live_route;
 pub(crate) mod path;
-pub(crate) mod render;
+pub(crate) mod renderer;
 pub(crate) mod router;
 pub(crate) mod secrets;
+pub(crate) mod section;
 pub(crate) mod table;
 
-pub use render::{H2C_LABEL, render};
+pub use renderer::render;
 pub use router::{Found, Router};
 pub use secrets::{TableSecrets, Unseal};
+pub use section::H2C_LABEL;
 pub use table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};

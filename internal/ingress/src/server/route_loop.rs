@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Ingress;
 use crate::routes::cache;
-use crate::routes::render::render;
+use crate::routes::renderer::Renderer;
 use crate::routes::secrets::TableSecrets;
 use crate::routes::table::Table;
 
@@ -34,6 +34,7 @@ impl Ingress {
     async fn follow(&self, store: &dyn Store, own: NodeId, tables: watch::Sender<Arc<Table>>) {
         let mut watcher = store.watch(WatchFrom::Now);
         let mut pace = Pace::new(Pace::OF_TRAFFIC);
+        let mut renderer = Renderer::default();
         // The first event is a snapshot.
         while let Some(event) = watcher.next().await {
             if !event.wakes(Part::Ingress) {
@@ -41,17 +42,17 @@ impl Ingress {
             }
             pace.turn(store.view().count::<ReplicaDesired>()).await;
             while watcher.try_next().is_some() {}
-            if let Some(table) = self.take_view(&store.view(), own) {
+            if let Some(table) = self.take_view(&store.view(), own, &mut renderer) {
                 tables.send_replace(Arc::new(table));
             }
         }
     }
 
     /// Puts the table of a view in force, and returns it if it is new.
-    fn take_view(&self, view: &View, own: NodeId) -> Option<Table> {
+    fn take_view(&self, view: &View, own: NodeId, renderer: &mut Renderer) -> Option<Table> {
         view.cluster()?;
         let secrets = self.unseal.as_deref().map(|unseal| TableSecrets::open(view, unseal)).unwrap_or_default();
-        let table = Table { secrets, ..render(view, own) };
+        let table = Table { secrets, ..renderer.render(view, own) };
         let is_new = self.apply(&table);
         self.applied_index.send_replace(view.index());
         is_new.then_some(table)

@@ -10,7 +10,8 @@ use jaco_types::{
     RouteSpec, TrialState,
 };
 
-use super::{MeshPeer, NodeState, NodeStatus, render};
+use super::{MeshPeer, NodeState, NodeStatus};
+use crate::routes::renderer::render;
 use crate::routes::table::{Table, UpstreamProtocol};
 
 fn endpoint(network: &str, address: &str) -> Endpoint {

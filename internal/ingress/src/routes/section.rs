@@ -1,4 +1,4 @@
-//! Builds the routing [`Table`] from a view of the store. Pure.
+//! Builds the part of the routing table that belongs to one deployment. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -6,11 +6,10 @@ use std::net::{IpAddr, SocketAddr};
 use jaco_state::View;
 use jaco_types::{
     AcmeSettings, CLUSTER_KEY, Deployment, DeploymentName, DeploymentSpec, ManagedCertificate, MeshPeer, NodeId,
-    NodeState, NodeStatus, PortRoute, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName,
-    TrialState,
+    NodeState, NodeStatus, PortRoute, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName, TrialState,
 };
 
-use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};
+use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, UpstreamProtocol};
 
 #[cfg(test)]
 mod tests;
@@ -66,25 +65,59 @@ impl<'a> From<Destination<'a>> for Recipients<'a> {
     }
 }
 
-/// Builds the table of the node `own`. The upstreams of a service are its [serving](ReplicaObserved::serving) containers, on this node
-/// and on those that the mesh reaches.
-pub fn render(view: &View, own: NodeId) -> Table {
-    let candidates = candidates(view, own);
-    let down = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Down);
-    let mut table = Table { down_nodes: down.map(|status| status.id).collect(), ..Table::default() };
-    let starting = starting_services(view, &table.down_nodes);
-    table.key_authorizations = view
-        .list::<ManagedCertificate>()
-        .filter_map(|managed| managed.order.as_ref()?.key_authorization.clone())
-        .collect();
-    table.dashboard = view.dashboard_domain().map(ToString::to_string);
+/// What decides whether this node can reach the containers of another.
+#[derive(PartialEq, Eq)]
+pub(super) struct Nodes {
+    own: NodeId,
+    in_mesh: BTreeSet<NodeId>,
+    silent: BTreeMap<NodeId, NodeState>,
+}
+
+impl Nodes {
+    pub(super) fn read(view: &View, own: NodeId) -> Self {
+        let silent = view.list::<NodeStatus>().filter(|status| status.is_silent());
+        Nodes {
+            own,
+            in_mesh: view.list::<MeshPeer>().map(|peer| peer.node).collect(),
+            silent: silent.map(|status| (status.id, status.state)).collect(),
+        }
+    }
+}
+
+/// The routes and published ports of one deployment.
+#[derive(Default)]
+pub(super) struct Entrances<'a> {
+    pub(super) routes: Vec<&'a Route>,
+    pub(super) ports: Vec<&'a PortRoute>,
+}
+
+/// The rules of one deployment. They refer to its own backends by position.
+#[derive(Default)]
+pub(super) struct Section {
+    pub(super) routes: Vec<RouteRule>,
+    pub(super) ports: Vec<PortRule>,
+    pub(super) backends: Vec<Backend>,
+}
+
+/// The upstreams of a service are its [serving](ReplicaObserved::serving) containers, on this node and on those that the mesh reaches.
+///
+/// [`Renderer`](super::renderer::Renderer) keeps the result, and so must know every kind of record that is read here.
+pub(super) fn section<'a>(
+    view: &'a View,
+    nodes: &Nodes,
+    deployment: &'a DeploymentName,
+    entrances: &Entrances<'a>,
+) -> Section {
+    let candidates = candidates(view, nodes, deployment);
+    let starting = starting_services(view, nodes, deployment);
+    let mut section = Section::default();
     let mut positions = BTreeMap::new();
-    let mut backend = |table: &mut Table, recipients| -> usize {
+    let mut backend = |section: &mut Section, recipients| -> usize {
         *positions.entry(recipients).or_insert_with_key(|recipients: &Recipients<'_>| {
             let Destination { key, port, .. } = recipients.destination;
             let may_sleep = may_sleep(view, key);
             let protocol = protocol_of(view.active_spec(key.0), key.1, port).unwrap_or_default();
-            table.backends.push(Backend {
+            section.backends.push(Backend {
                 deployment: key.0.clone(),
                 service: key.1.clone(),
                 port,
@@ -94,20 +127,20 @@ pub fn render(view: &View, own: NodeId) -> Table {
                 is_starting: (may_sleep || starting.contains(&key)) && !candidates.contains_key(&key),
                 endpoints: endpoints(view, &candidates, recipients, protocol),
             });
-            table.backends.len() - 1
+            section.backends.len() - 1
         })
     };
-    for route in view.list::<Route>() {
+    for route in &entrances.routes {
         let auth_backend = route.options.forward_auth.as_ref().map(|auth| {
             let key = (&route.deployment, &auth.service);
-            backend(&mut table, Destination { key, port: auth.port, other_ports: BTreeMap::new() }.into())
+            backend(&mut section, Destination { key, port: auth.port, other_ports: BTreeMap::new() }.into())
         });
         let recipients = recipients(view, &candidates, (&route.deployment, &route.service), route.port, |spec| {
             let same = spec.routes.iter().find(|old| (&old.domain, &old.path) == (&route.domain, &route.path))?;
             Some((&same.service, same.port))
         });
-        let backend = backend(&mut table, recipients);
-        table.routes.push(RouteRule {
+        let backend = backend(&mut section, recipients);
+        section.routes.push(RouteRule {
             domain: route.domain.as_str().to_owned(),
             path: route.path.clone(),
             strip_path: route.strip_path,
@@ -118,7 +151,7 @@ pub fn render(view: &View, own: NodeId) -> Table {
             auth_backend,
         });
     }
-    for port in view.list::<PortRoute>() {
+    for port in &entrances.ports {
         let recipients = recipients(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
             let mut published =
                 spec.services.iter().flat_map(|(name, service)| service.ports.iter().map(move |old| (name, old)));
@@ -126,22 +159,24 @@ pub fn render(view: &View, own: NodeId) -> Table {
                 published.find(|(_, old)| (old.protocol, old.host_port) == (port.protocol, port.host_port))?;
             Some((name, same.target))
         });
-        let backend = backend(&mut table, recipients);
-        table.ports.push(PortRule { protocol: port.protocol, host_port: port.host_port, backend });
+        let backend = backend(&mut section, recipients);
+        section.ports.push(PortRule { protocol: port.protocol, host_port: port.host_port, backend });
     }
-    table
+    section
 }
 
-fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidate>> {
-    let in_mesh: BTreeSet<NodeId> = view.list::<MeshPeer>().map(|peer| peer.node).collect();
-    let states: BTreeMap<NodeId, NodeState> =
-        view.list::<NodeStatus>().map(|status| (status.id, status.state)).collect();
+fn candidates<'a>(
+    view: &'a View,
+    nodes: &Nodes,
+    deployment: &'a DeploymentName,
+) -> BTreeMap<ServiceKey<'a>, Vec<Candidate>> {
+    let &Nodes { own, ref in_mesh, ref silent } = nodes;
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for desired in view.list::<ReplicaDesired>().filter(|desired| !desired.is_run()) {
+    for desired in view.replicas_of(deployment).filter(|desired| !desired.is_run()) {
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
 
         let remote = (observed.node != own).then_some(observed.node);
-        let state = remote.and_then(|node| states.get(&node).copied());
+        let state = remote.and_then(|node| silent.get(&node).copied());
         let is_beyond_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own));
         if state == Some(NodeState::Down) || is_beyond_mesh {
             continue;
@@ -188,9 +223,10 @@ fn recipients<'a>(
     let containers_of =
         |service: &'a ServiceName| candidates.get(&(deployment, service)).map(Vec::as_slice).unwrap_or_default();
     let destination = |service: &'a ServiceName, port: u16| {
-        let other_ports = containers_of(service).iter().filter_map(|candidate| {
-            let (target, other) = target_of(candidate.revision)?;
-            (target == service && other != port).then_some((candidate.revision, other))
+        let revisions: BTreeSet<u64> = containers_of(service).iter().map(|candidate| candidate.revision).collect();
+        let other_ports = revisions.into_iter().filter_map(|revision| {
+            let (target, other) = target_of(revision)?;
+            (target == service && other != port).then_some((revision, other))
         });
         Destination { key: (deployment, service), port, other_ports: other_ports.collect() }
     };
@@ -211,6 +247,7 @@ fn may_sleep(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
         .is_some_and(|limits| limits.min == 0)
         && view
             .get::<ReplicaObserved>(&format!("{deployment}-{service}-0"))
+            .filter(|first| first.deployment == *deployment)
             .is_none_or(|first| first.state != ReplicaState::Failed)
 }
 
@@ -242,14 +279,16 @@ fn endpoints<'a>(
 }
 
 /// The services with a container that is being created or started. A replica that is pulled, waits or has failed does not count.
-fn starting_services<'a>(view: &'a View, down_nodes: &[NodeId]) -> BTreeSet<ServiceKey<'a>> {
+fn starting_services<'a>(view: &'a View, nodes: &Nodes, deployment: &'a DeploymentName) -> BTreeSet<ServiceKey<'a>> {
     let is_starting = |replica: &&ReplicaObserved| {
         matches!(replica.state, ReplicaState::Pending | ReplicaState::Updating)
             && (replica.message.is_none() || replica.awaits_health())
             && replica.failures == 0
-            && !down_nodes.contains(&replica.node)
+            && nodes.silent.get(&replica.node) != Some(&NodeState::Down)
     };
-    view.list::<ReplicaObserved>().filter(is_starting).map(|replica| (&replica.deployment, &replica.service)).collect()
+    let replicas =
+        view.list_prefix::<ReplicaObserved>(deployment.as_str()).filter(|replica| replica.deployment == *deployment);
+    replicas.filter(is_starting).map(|replica| (&replica.deployment, &replica.service)).collect()
 }
 
 /// A domain is redirected once it has a certificate, but not for one that no CA will renew.
