@@ -89,9 +89,13 @@ impl MeasuredDemand {
         if view.count::<Route>() == 0 && self.replicas.is_empty() {
             return None;
         }
+        // The state of a deployment takes a look at all its rollouts and replicas, and is the same for all its routes.
+        let mut of_deployments = BTreeMap::new();
         let readings = view.list::<Route>().take(MAX_ENTRIES).filter_map(|route| {
             let RouteCounters { answers, errors, .. } = counters(&route.key())?;
-            Some((route.key(), Reading::of(view, &route.deployment, Counts { answers, errors })?))
+            let read = || Reading::of(view, &route.deployment);
+            let state = (*of_deployments.entry(&route.deployment).or_insert_with(read))?;
+            Some((route.key(), state.with(Counts { answers, errors })))
         });
         let routes = self.answers.follow(readings, now);
         let services = self.rates.by_service(|route| counters(route).map_or(0, |counted| counted.in_flight));

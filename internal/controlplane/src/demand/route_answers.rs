@@ -50,8 +50,8 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    /// The counts of a route, with the state of its deployment; `None` if that is gone.
-    pub(super) fn of(view: &View, deployment: &DeploymentName, counts: Counts) -> Option<Reading> {
+    /// The state of a deployment, as the reading of a route without answers; `None` if the deployment is gone.
+    pub(super) fn of(view: &View, deployment: &DeploymentName) -> Option<Reading> {
         let open: Vec<&Rollout> =
             view.of_deployment::<Rollout>(deployment).filter(|rollout| rollout.is_open()).collect();
         let serves = |replica: &ReplicaDesired| {
@@ -62,7 +62,12 @@ impl Reading {
                 && !view.replicas_of(deployment).any(|replica| replica.service == rollout.service && serves(replica))
         });
         let attempt = view.get::<Deployment>(deployment.as_str())?.attempt;
-        Some(Reading { counts, attempt, is_rolling: !open.is_empty(), is_in_gap })
+        Some(Reading { counts: Counts::default(), attempt, is_rolling: !open.is_empty(), is_in_gap })
+    }
+
+    /// The reading of a route of the same deployment.
+    pub(super) fn with(self, counts: Counts) -> Reading {
+        Reading { counts, ..self }
     }
 }
 
@@ -192,14 +197,14 @@ mod tests {
                 transaction.put(desired.clone()).put(observed).put(rollout);
             });
             written.unwrap();
-            let reading = Reading::of(&cluster.store.view(), &desired.deployment, Counts::default()).unwrap();
+            let reading = Reading::of(&cluster.store.view(), &desired.deployment).unwrap();
             (reading.is_rolling, reading.is_in_gap)
         };
         assert_eq!(read(RolloutState::InProgress, 0, false), (true, true));
         assert_eq!(read(RolloutState::InProgress, 0, true), (true, false), "the old container serves");
         assert_eq!(read(RolloutState::InProgress, 1, false), (true, false), "every replica was replaced");
         assert_eq!(read(RolloutState::Completed, 0, false), (false, false));
-        assert!(Reading::of(&cluster.store.view(), &deployment_name("gone"), Counts::default()).is_none());
+        assert!(Reading::of(&cluster.store.view(), &deployment_name("gone")).is_none());
     }
 
     #[test]
