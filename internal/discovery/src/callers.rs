@@ -60,9 +60,7 @@ impl Callers {
     pub(crate) fn await_end(&self) -> io::Result<()> {
         let begun = Instant::now();
         loop {
-            let over_ipv6 = std::fs::read_to_string("/proc/thread-self/net/tcp6").unwrap_or_default();
-            let sockets = std::fs::read_to_string("/proc/thread-self/net/tcp")? + &over_ipv6;
-            if !self.are_connected(&sockets) || begun.elapsed() >= LIMIT {
+            if !self.are_connected(&tcp_sockets()?) || begun.elapsed() >= LIMIT {
                 return Ok(());
             }
             #[allow(clippy::disallowed_methods)]
@@ -81,6 +79,23 @@ impl Callers {
         let mut open = sockets.iter().filter(|socket| [ESTABLISHED, SYN_RECEIVED].contains(&socket.state));
         open.any(|socket| listening.contains(&socket.port) && socket.remote.is_some_and(is_caller))
     }
+}
+
+/// The lines of `/proc/net/tcp` and `tcp6` in the network namespace of the calling thread.
+fn tcp_sockets() -> io::Result<String> {
+    let read = |name: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
+    // For each list the kernel walks its table of the whole host, which takes milliseconds. Most containers use one family only.
+    let list = |family: &str| {
+        let unused = format!("TCP{family}: inuse 0");
+        let counts = read(&format!("sockstat{family}")).unwrap_or_default();
+        if counts.lines().any(|line| line.starts_with(&unused)) {
+            Ok(String::new())
+        } else {
+            read(&format!("tcp{family}"))
+        }
+    };
+    // A kernel may lack IPv6.
+    Ok(list("")? + &list("6").unwrap_or_default())
 }
 
 /// A line of `/proc/net/tcp` or `tcp6`.
@@ -141,7 +156,7 @@ mod tests {
         let callers =
             |except: [u8; 4]| Callers { subnets: vec!["127.0.0.0/26".parse().unwrap()], except: vec![except.into()] };
         let are_connected = |except| {
-            let sockets = namespace.shell("cat /proc/net/tcp /proc/net/tcp6");
+            let sockets = namespace.inside(tcp_sockets).unwrap();
             callers(except).are_connected(&sockets)
         };
         for any in ["0.0.0.0:80", "[::]:81"] {
