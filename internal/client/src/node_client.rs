@@ -2,7 +2,7 @@
 //!
 //! Each node has one connection for consensus and short calls, one for its logs, and one for blobs. Each command in a
 //! container or on a volume has its own. A connection whose node is silent for 3 s is closed, in use or not, and the next call dials.
-//! So is one that has not been used for a while.
+//! So is one that has not been used for a while, unless it is between two voters.
 
 mod questions;
 
