@@ -176,6 +176,8 @@ impl Ingress {
         let Some(path) = &self.cache_file else { return };
         match cache::load(path, self.cache_key.as_ref()) {
             Ok(Some(table)) => {
+                // After a boot the mesh is not up yet, and the containers of this node do not run.
+                self.shared.state().registry.count_as_starting(&table);
                 self.shared.apply(&table);
                 tracing::info!(routes = table.routes.len(), "serving the last known routes until the store is read");
             }

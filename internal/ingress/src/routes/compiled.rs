@@ -124,6 +124,12 @@ impl Registry {
         live
     }
 
+    /// Treats the replicas in the table that is compiled next as just started: for a while, a request that reaches none of them waits.
+    pub(crate) fn count_as_starting(&mut self, next: &Table) {
+        let services = next.backends.iter().map(|backend| (backend.deployment.clone(), backend.service.clone()));
+        self.starting.extend(services.map(|service| (service, u64::MAX)));
+    }
+
     fn compile_backends(&mut self, table: &Table, setup: &Setup<'_>) -> Vec<Arc<UpstreamSet>> {
         let endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints);
         self.named = endpoints.map(|endpoint| endpoint.container.clone()).collect();

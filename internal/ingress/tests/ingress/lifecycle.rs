@@ -197,6 +197,22 @@ async fn a_start_serves_the_last_known_routes_at_once() {
 }
 
 #[tokio::test]
+async fn after_a_boot_a_request_waits_until_a_replica_can_be_reached() {
+    let folder = tempfile::tempdir().unwrap();
+    let cache_file = folder.path().join("routes.json");
+    let cached = serde_json::json!({ "version": 1, "table": table(&[dead_address().await]) });
+    std::fs::write(&cache_file, cached.to_string()).unwrap();
+    let ingress = Ingress::start(Options { cache_file: Some(cache_file), ..options() }).unwrap();
+    let replica = Replica::named().await;
+    let read_store = async {
+        jaco_testkit::eventually("the cached replica fails", async || ingress.stats().upstream_failures > 0).await;
+        ingress.apply(&table(&[replica.address]));
+    };
+    let (reply, ()) = tokio::join!(fetch(ingress.addresses()[0], get("/")), read_store);
+    assert_eq!(reply.status, 200);
+}
+
+#[tokio::test]
 async fn changes_of_the_store_are_served_within_a_second() {
     let store = store();
     let (ingress, address) = start_with(&jaco_ingress::Table::default(), Limits::default());
