@@ -18,13 +18,18 @@ pub(crate) fn routes(view: &View, domain: Option<&str>) -> Vec<v1::Route> {
     let mut list: Vec<&Route> =
         view.list::<Route>().filter(|route| domain.is_none_or(|domain| route.domain.as_str() == domain)).collect();
     list.sort_by_key(|route| (route.domain.clone(), Reverse(route.path.len()), route.path.clone()));
-    list.into_iter().map(|route| render(view, route)).collect()
+    let mut replicas: BTreeMap<_, Vec<&ReplicaDesired>> = BTreeMap::new();
+    for desired in view.list::<ReplicaDesired>() {
+        replicas.entry((&desired.deployment, &desired.service)).or_default().push(desired);
+    }
+    let rendered = list.into_iter().map(|route| {
+        let of_service = replicas.get(&(&route.deployment, &route.service));
+        render(view, route, of_service.map(Vec::as_slice).unwrap_or_default())
+    });
+    rendered.collect()
 }
 
-fn render(view: &View, route: &Route) -> v1::Route {
-    let replicas = view
-        .list::<ReplicaDesired>()
-        .filter(|desired| desired.deployment == route.deployment && desired.service == route.service);
+fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route {
     let mut ready = 0;
     let mut total = 0;
     let mut hosts: BTreeSet<&str> = BTreeSet::new();
