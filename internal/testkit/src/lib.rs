@@ -20,9 +20,9 @@ pub use cluster::{
 };
 pub use disturbed_store::{DisturbedStore, Disturber};
 pub use records::{
-    CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, claim, cluster_meta, data_key, deployed,
-    deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of, route,
-    sandbox, service, service_name,
+    CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, blank_certificate, claim, cluster_meta, data_key,
+    deployed, deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of,
+    route, sandbox, service, service_name,
 };
 pub use store::{TestStore, cluster_store, each_record_gone_and_back, empty_store};
 pub use store_wrapper::{AsStore, StoreWrapper};

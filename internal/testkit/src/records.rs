@@ -10,10 +10,10 @@ use std::sync::Arc;
 use jaco_state::Transaction;
 use jaco_types::{
     BackupSettings, Claim, ClaimKind, ClusterMeta, ContainerSpec, DataKey, Deployment, DeploymentName,
-    DeploymentRevision, DeploymentSpec, DeploymentStatus, Domain, Hostname, NetworkAttachment, NetworkName,
-    NetworkSpec, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Placement, PullPolicy, ReplaceOrder,
-    ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState, Reschedule, RestartMode,
-    RevisionCounter, RevisionKind, Route, RouteTls, SealedValue, ServiceName, ServiceSpec,
+    DeploymentRevision, DeploymentSpec, DeploymentStatus, Domain, Hostname, IssuedCertificate, NetworkAttachment,
+    NetworkName, NetworkSpec, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Placement, PullPolicy,
+    ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState, Reschedule,
+    RestartMode, RevisionCounter, RevisionKind, Route, RouteTls, SealedValue, ServiceName, ServiceSpec,
 };
 
 /// Id of the cluster of [`cluster_meta`].
@@ -315,5 +315,18 @@ pub fn sandbox(id: &str, deployment: &str) -> jaco_types::Sandbox {
         metadata: Default::default(),
         stopped: None,
         request_hash: None,
+    }
+}
+
+/// A certificate without a chain or a key, which expired at 1 ms.
+pub fn blank_certificate() -> IssuedCertificate {
+    IssuedCertificate {
+        chain: String::new(),
+        key: SealedValue { epoch: 1, bytes: String::new() },
+        issuer: String::new(),
+        serial: String::new(),
+        not_before_ms: 0,
+        not_after_ms: 1,
+        stored_at_ms: 0,
     }
 }

@@ -14,9 +14,7 @@ use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage};
 use jaco_state::{Store, Transaction};
 use jaco_task::{OnExit, Supervisor, TaskContext};
 use jaco_testkit::{cluster_meta, deployed, deployment_spec, ready_node, replica_desired, replica_observed, service};
-use jaco_types::{
-    Actor, CustomCertificate, Domain, IssuedCertificate, NodeId, ReplicaObserved, ReplicaState, SealedValue,
-};
+use jaco_types::{Actor, CustomCertificate, Domain, NodeId, ReplicaObserved, ReplicaState};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::encoding::text::encode;
@@ -76,15 +74,7 @@ fn one_of_each_record() -> Transaction {
     let replica = replica_desired(&shop.revision, "web", 0, &node.node);
     transaction.put(replica_observed(&replica, ReplicaState::Running));
     let name = Domain::new("example.org").unwrap();
-    let issued = IssuedCertificate {
-        chain: String::new(),
-        key: SealedValue { epoch: 1, bytes: String::new() },
-        issuer: String::new(),
-        serial: String::new(),
-        not_before_ms: 0,
-        not_after_ms: 1,
-        stored_at_ms: 0,
-    };
+    let issued = jaco_testkit::blank_certificate();
     transaction.put(CustomCertificate { name: name.clone(), domains: vec![name], issued });
     transaction.audit("backup_taken", [("bytes", "1")]);
     transaction

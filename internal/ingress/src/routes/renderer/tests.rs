@@ -4,8 +4,7 @@ use jaco_testkit::{
     replica_desired, replica_observed, route, service, service_name,
 };
 use jaco_types::{
-    Domain, Endpoint, ForwardAuth, IssuedCertificate, MeshPeer, NetworkName, Protocol, ReplicaObserved, ReplicaState,
-    RouteTls, SealedValue,
+    Domain, Endpoint, ForwardAuth, MeshPeer, NetworkName, Protocol, ReplicaObserved, ReplicaState, RouteTls,
 };
 
 use super::*;
@@ -29,15 +28,7 @@ fn deploy(transaction: &mut Transaction, name: &str, host_port: u16) {
 
 /// A managed certificate for one deployment, and a custom one for the other.
 fn certify(transaction: &mut Transaction) {
-    let issued = IssuedCertificate {
-        chain: String::new(),
-        key: SealedValue { epoch: 1, bytes: String::new() },
-        issuer: String::new(),
-        serial: String::new(),
-        not_before_ms: 0,
-        not_after_ms: 1,
-        stored_at_ms: 0,
-    };
+    let issued = jaco_testkit::blank_certificate();
     let managed: ManagedCertificate = serde_json::from_str(r#"{"domain": "shop.test"}"#).unwrap();
     let name = Domain::new("shop-two.test").unwrap();
     transaction
