@@ -1,5 +1,6 @@
 //! Resolves names for the containers of this node: those of the cluster from a table, all others by forwarding.
 
+mod address_record;
 pub(crate) mod answer;
 mod batches;
 mod cache;

@@ -1,13 +1,15 @@
 //! Reads a query, answers it from the table, and encodes the reply. Pure.
 
+use std::iter;
 use std::net::Ipv4Addr;
 
-use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, PTR, SOA, SRV};
+use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode, emit_message_parts};
+use hickory_proto::rr::rdata::{PTR, SOA, SRV};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 use jaco_types::Protocol;
 
+use super::address_record::AddressRecord;
 use super::table::{Client, DOMAIN, NameTable, Target};
 
 /// Seconds for which a client may keep an answer, and the lack of one.
@@ -77,21 +79,54 @@ impl Request {
         edns
     }
 
-    /// Encodes a reply with the code and the records of `answer`. It is marked as truncated when records do not fit.
-    pub(crate) fn reply(self, mut answer: Message) -> Option<Vec<u8>> {
-        answer.metadata.id = self.metadata.id;
-        answer.metadata.recursion_desired = self.metadata.recursion_desired;
-        answer.metadata.recursion_available = true;
-        answer.edns = self.edns.is_some().then(|| self.own_edns());
-        answer.queries = vec![self.question];
+    /// Encodes the reply. It is marked as truncated when records do not fit.
+    pub(super) fn reply(self, content: Content) -> Option<Vec<u8>> {
         let mut packet = Vec::with_capacity(512);
         let mut encoder = BinEncoder::new(&mut packet);
         encoder.set_max_size(self.room);
-        answer.emit(&mut encoder).ok()?;
+        let edns = self.edns.is_some().then(|| self.own_edns());
+        match content {
+            Content::Addresses(records) => {
+                let mut metadata = Metadata::new(0, MessageType::Response, OpCode::Query);
+                metadata.authoritative = true;
+                emit_message_parts(
+                    &self.as_reply(metadata),
+                    &mut iter::once(&self.question),
+                    &mut records.iter(),
+                    &mut iter::empty::<&Record>(),
+                    &mut iter::empty::<&Record>(),
+                    edns.as_ref(),
+                    None,
+                    &mut encoder,
+                )
+                .ok()?;
+            }
+            Content::Other(mut message) => {
+                message.metadata = self.as_reply(message.metadata);
+                message.edns = edns;
+                message.queries = vec![self.question];
+                message.emit(&mut encoder).ok()?;
+            }
+        }
         let length = encoder.offset();
         packet.truncate(length);
         Some(packet)
     }
+
+    fn as_reply(&self, mut metadata: Metadata) -> Metadata {
+        metadata.id = self.metadata.id;
+        metadata.recursion_desired = self.metadata.recursion_desired;
+        metadata.recursion_available = true;
+        metadata
+    }
+}
+
+/// What a reply says.
+pub(super) enum Content {
+    /// The addresses of a name in the table; at least one.
+    Addresses(Vec<AddressRecord>),
+    /// The code and the records of this message.
+    Other(Message),
 }
 
 pub(super) fn failure() -> Message {
@@ -106,7 +141,7 @@ pub(super) fn no_such_name() -> Message {
 
 /// An answer from the table.
 pub(crate) struct Answer<'a> {
-    pub(crate) message: Message,
+    pub(super) content: Content,
     /// The name that was asked for, in lower case and without the cluster's domain.
     pub(crate) name: String,
     /// The replicas behind that name, whatever the type of the question.
@@ -135,9 +170,17 @@ pub(crate) fn from_table<'a>(
     };
     let is_ours =
         |name: &str| below_domain.is_some() || is_own_service(name) || !(name.is_empty() || name.contains('.'));
-    let named = resolve(name);
-    let (kind, records) = if let Some(targets) = &named {
-        (RecordType::A, Some(targets.iter().map(|target| RData::A(A(target.address))).collect()))
+    let mut named = resolve(name);
+    if *query_type == RecordType::A
+        && let Some(targets) = named.take_if(|targets| !targets.is_empty())
+    {
+        let records = targets.iter().take(MAX_RECORDS).map(|target| AddressRecord::new(target.address, TTL));
+        let content = Content::Addresses(records.collect());
+        return Some(Answer { content, name: name.to_owned(), targets, is_miss: false });
+    }
+    let (kind, records) = if named.is_some() {
+        // The name exists, and has no record of this type.
+        (*query_type, Some(Vec::new()))
     } else if let Some(address) =
         reversed_address(name).filter(|address| table.inside.iter().any(|range| range.contains(address)))
     {
@@ -171,7 +214,7 @@ pub(crate) fn from_table<'a>(
     }
     let is_of_deployment = || is_own_service(name) || is_own_service(&format!("{name}.{}", client.deployment));
     let is_miss = named.as_ref().map_or_else(is_of_deployment, Vec::is_empty);
-    Some(Answer { message: answer, name: name.to_owned(), targets: named.unwrap_or_default(), is_miss })
+    Some(Answer { content: Content::Other(answer), name: name.to_owned(), targets: named.unwrap_or_default(), is_miss })
 }
 
 /// Rotates the targets of each distance among themselves.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jaco_types::Protocol;
 
-use super::answer::{self, Request};
+use super::answer::{self, Content, Request};
 use super::table::{Client, Distance, NameTable, Replica, Service, Zone};
 
 /// The reply over UDP for a client whose network has the service `web` with 100 replicas.
@@ -29,5 +29,5 @@ pub fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
     let client = Client { zones: vec![Arc::new(zone)], ..Client::default() };
     let table = NameTable { inside: vec![subnet], ..NameTable::default() };
     let answer = answer::from_table(&table, &client, &request, packet.len());
-    request.reply(answer.map_or_else(answer::failure, |answer| answer.message))
+    request.reply(answer.map_or_else(|| Content::Other(answer::failure()), |answer| answer.content))
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
 use jaco_task::CancellationToken;
 use jaco_types::Protocol;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::answer::{self, DATAGRAM_BYTES, Request};
+use super::answer::{self, Content, DATAGRAM_BYTES, Request};
 use super::batches::{self, BATCH};
 use super::forward::{Forwarder, read_frame, write_frame};
 use super::given::{Early, GivenAnswers};
@@ -157,7 +157,7 @@ impl Server {
         {
             return request.reply(answer);
         }
-        let Some(permit) = self.queries.take(subnet) else { return request.reply(answer::failure()) };
+        let Some(permit) = self.queries.take(subnet) else { return request.reply(Content::Other(answer::failure())) };
         while waiting.try_join_next().is_some() {}
         let server = Arc::clone(self);
         waiting.spawn(async move {
@@ -221,7 +221,7 @@ impl Server {
         table: &NameTable,
         (client, source): (&Client, Ipv4Addr),
         request: &Request,
-    ) -> Option<(Message, Option<Early>)> {
+    ) -> Option<(Content, Option<Early>)> {
         let answer = answer::from_table(table, client, request, random_rotation())?;
         if answer.is_miss {
             for name in [request.name(), answer.name.clone()] {
@@ -230,15 +230,15 @@ impl Server {
         }
         let has_addresses = request.question.query_type == RecordType::A;
         let early = if has_addresses { self.given.note(client, &answer.name, &answer.targets) } else { None };
-        Some((answer.message, early))
+        Some((answer.content, early))
     }
 
-    async fn resolve(&self, source: Ipv4Addr, request: &Request) -> Message {
+    async fn resolve(&self, source: Ipv4Addr, request: &Request) -> Content {
         let has_routes =
             |table: &Arc<NameTable>| table.client(source).is_none_or(|(client, _)| !client.waits_for_routes);
         drop(timeout(ROUTES_LIMIT, self.table.clone().wait_for(has_routes)).await);
         let table = Arc::clone(&self.table.borrow());
-        let Some((client, subnet)) = table.client(source) else { return answer::failure() };
+        let Some((client, subnet)) = table.client(source) else { return Content::Other(answer::failure()) };
         if let Some((answer, early)) = self.answer_locally(&table, (client, source), request) {
             if let Some(early) = early {
                 let _elapsed = timeout(ROUTES_LIMIT, self.given.until_right(early)).await;
@@ -246,7 +246,7 @@ impl Server {
             return answer;
         }
         if self.misses().is_continued_by(source, &request.name(), &self.forwarder.search(client), Instant::now()) {
-            return answer::no_such_name();
+            return Content::Other(answer::no_such_name());
         }
         let upstreams =
             if client.may_forward_from(subnet) { self.forwarder.upstreams(client, &table.inside) } else { Vec::new() };
@@ -256,7 +256,7 @@ impl Server {
         if is_foreign_service && answer.metadata.response_code == ResponseCode::ServFail {
             answer.metadata.response_code = ResponseCode::NXDomain;
         }
-        answer
+        Content::Other(answer)
     }
 }
 

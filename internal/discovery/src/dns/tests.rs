@@ -1,12 +1,13 @@
 mod forwarding;
 
-use hickory_proto::op::{Message, Query};
-use hickory_proto::rr::{Name, RecordType};
+use hickory_proto::op::{Edns, Message, Query};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
 use jaco_testkit::deployment_spec;
 use jaco_types::{NodeId, NodeState, NodeStatus, Protocol, ReplicaObserved, ReplicaState};
 use proptest::prelude::*;
 
-use super::answer::{Request, from_table};
+use super::address_record::AddressRecord;
+use super::answer::{Content, Request, from_table};
 use super::fuzz::answer_any_packet;
 use super::resolv_conf::{self, HostResolver};
 use crate::testing::{TestCluster, service};
@@ -27,7 +28,7 @@ fn ask(cluster: &TestCluster, name: &str, kind: RecordType, rotation: usize) -> 
     let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();
     let answer = from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, rotation);
     answer.map_or("forwarded".to_owned(), |answer| {
-        shown(&Message::from_vec(&request.reply(answer.message).unwrap()).unwrap())
+        shown(&Message::from_vec(&request.reply(answer.content).unwrap()).unwrap())
     })
 }
 
@@ -85,7 +86,8 @@ fn a_sandbox_gets_the_names_of_the_world_and_none_of_the_cluster() {
     assert!(sandbox.may_forward_from(subnet));
     let own_answer = |name, kind| {
         let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();
-        from_table(&table, sandbox, &request, 0).map(|answer| shown(&answer.message))
+        from_table(&table, sandbox, &request, 0)
+            .map(|answer| shown(&Message::from_vec(&request.reply(answer.content).unwrap()).unwrap()))
     };
     for name in ["web", "web.shop", "1.web.shop.jaco.internal", "shop-web-1", "www.example.org"] {
         assert!(own_answer(name, RecordType::A).is_none_or(|answer| answer == "NXDomain"), "{name}");
@@ -136,6 +138,30 @@ fn only_the_name_of_a_service_without_an_address_is_a_miss() {
     };
     assert_eq!(["idle", "idle.jaco.internal", "zdb", "zdb.shop"].map(is_miss), [true; 4]);
     assert_eq!(["web", "printer", "app"].map(is_miss), [false; 3]);
+}
+
+#[test]
+fn addresses_are_encoded_as_the_library_encodes_them() {
+    let name = Name::from_ascii("wEb.Shop.").unwrap();
+    for (count, has_edns, transport) in [
+        (1, false, Protocol::Udp),
+        (3, true, Protocol::Udp),
+        (100, false, Protocol::Udp),
+        (100, true, Protocol::Udp),
+        (100, true, Protocol::Tcp),
+    ] {
+        let mut query = Message::query();
+        query.add_query(Query::query(name.clone(), RecordType::A));
+        query.metadata.recursion_desired = true;
+        query.edns = has_edns.then(Edns::new);
+        let reply = |content| Request::read(&query.to_vec().unwrap(), transport).unwrap().reply(content).unwrap();
+        let addresses = || (0..count).map(|last| std::net::Ipv4Addr::new(10, 244, 0, last));
+        let mut general = Message::response(0, query.metadata.op_code);
+        general.metadata.authoritative = true;
+        general.add_answers(addresses().map(|address| Record::from_rdata(name.clone(), 300, RData::A(address.into()))));
+        let records = addresses().map(|address| AddressRecord::new(address, 300)).collect();
+        assert_eq!(reply(Content::Addresses(records)), reply(Content::Other(general)), "{count} {has_edns}");
+    }
 }
 
 #[test]
