@@ -10,11 +10,13 @@ use jaco_types::Protocol;
 use super::encode::HEADER;
 use super::expressions::protocol_number;
 use super::table::Policy;
-use crate::netlink::{DUMP, IPV4, Message, Received, Socket, bytes, if_present, nested};
+use crate::netlink::{Attribute, DUMP, IPV4, Message, Received, Socket, bytes, if_present, nested};
 
 /// Requests and attributes of `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
+const GET_TOTALS: u16 = 0x105;
+const TOTAL_FLOWS: u16 = 1;
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
 const STATUS: u16 = 3;
@@ -54,16 +56,29 @@ impl Flow {
     }
 }
 
+fn request(kind: u16, flags: u16, attributes: Vec<Attribute>) -> [Message; 1] {
+    [Message { kind, flags, header: vec![IPV4, 0, 0, 0], attributes }]
+}
+
+/// The number of flows in the socket's network namespace, if the kernel tells it.
+pub(super) fn count(socket: &Socket) -> Option<u32> {
+    let answers = socket.call(&request(GET_TOTALS, 0, Vec::new())).ok()?;
+    Received(answers.first()?).after(HEADER).get(TOTAL_FLOWS).array().map(u32::from_be_bytes)
+}
+
 pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
-    let call =
-        |kind, flags, attributes| socket.call(&[Message { kind, flags, header: vec![IPV4, 0, 0, 0], attributes }]);
-    for body in call(GET, DUMP, Vec::new())? {
+    // All namespaces share one hash table, and a list locks each of its buckets: milliseconds even for a new container without a flow.
+    if count(socket) == Some(0) {
+        return Ok(());
+    }
+    for body in socket.call(&request(GET, DUMP, Vec::new()))? {
         let flow = Received(&body).after(HEADER);
         if Flow::read(flow).is_some_and(|flow| is_stale(&flow)) {
             let copy = |(kind, part): (u16, Received<'_>)| {
                 nested(kind, part.attributes().map(|(kind, value)| bytes(kind, value.0)))
             };
-            if_present(call(DELETE, 0, vec![nested(ORIGINAL, flow.get(ORIGINAL).attributes().map(copy))]))?;
+            let original = nested(ORIGINAL, flow.get(ORIGINAL).attributes().map(copy));
+            if_present(socket.call(&request(DELETE, 0, vec![original])))?;
         }
     }
     Ok(())

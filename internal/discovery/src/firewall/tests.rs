@@ -166,3 +166,29 @@ fn a_change_of_bridges_names_only_the_elements_that_differ_and_any_other_change_
         assert_eq!(counts(&other), None, "{other:?}");
     }
 }
+
+#[test]
+fn flows_are_counted_and_forgotten_within_their_own_namespace() {
+    let tracking = || {
+        let namespace = Namespace::new("flows_are_counted_and_forgotten_within_their_own_namespace")?;
+        let mut firewall = namespace.inside(Firewall::open).unwrap();
+        firewall.apply(policy(1)).unwrap();
+        Some((namespace, firewall.socket))
+    };
+    let (Some((busy, of_busy)), Some((_quiet, of_quiet))) = (tracking(), tracking()) else { return };
+    let sender = busy.inside(|| std::net::UdpSocket::bind("127.0.0.1:0")).unwrap();
+    sender.send_to(b"x", sender.local_addr().unwrap()).unwrap();
+    sender.recv(&mut [0]).unwrap();
+    assert_eq!([&of_busy, &of_quiet].map(conntrack::count), [Some(1), Some(0)]);
+
+    let forgotten = |socket| {
+        let asked = std::cell::Cell::new(0);
+        let is_stale = |_: &conntrack::Flow| {
+            asked.update(|asked| asked + 1);
+            true
+        };
+        conntrack::forget(socket, is_stale).unwrap();
+        asked.get()
+    };
+    assert_eq!([&of_quiet, &of_busy, &of_busy].map(forgotten), [0, 1, 0]);
+}
