@@ -45,7 +45,7 @@ pub(crate) struct Upstream {
     /// The [`short_hash`] of its container, for sticky cookies.
     pub(crate) id: u64,
     /// Cancelled when its node is down.
-    pub(crate) lost: CancellationToken,
+    lost: CancellationToken,
     /// Requests, tunnels, connections and flows in flight.
     active: AtomicUsize,
     /// Until when the upstream is left out after a failure, in milliseconds of the ingress' clock.
@@ -100,6 +100,17 @@ impl Upstream {
 
     pub(crate) fn active(&self) -> usize {
         self.active.load(Ordering::SeqCst)
+    }
+
+    /// Ends its connections, because its node is down.
+    pub(crate) fn mark_lost(&self) {
+        self.lost.cancel();
+    }
+
+    /// A token for one connection, which is cancelled when the node is down. Each poll of a connection takes the lock of its token, so
+    /// with a common one all threads would wait for each other.
+    pub(crate) fn new_lost_token(&self) -> CancellationToken {
+        self.lost.child_token()
     }
 
     /// The lower one of two is chosen: the less loaded, and the nearer one when they are equal.

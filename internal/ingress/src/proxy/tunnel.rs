@@ -38,7 +38,7 @@ pub(crate) fn switch(
             copy_bidirectional(&mut client_side, &mut upstream_side).await?;
             Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
         };
-        if let Some(Err(error)) = target.upstream().lost.run_until_cancelled(joined).await {
+        if let Some(Err(error)) = target.upstream().new_lost_token().run_until_cancelled(joined).await {
             tracing::debug!(error, "tunnel ended");
         }
         drop(target);

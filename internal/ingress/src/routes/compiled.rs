@@ -135,7 +135,7 @@ impl Registry {
         self.named = endpoints.map(|endpoint| endpoint.container.clone()).collect();
         self.withdrawn.retain(|container| self.named.contains(container));
         let is_lost = |key: &UpstreamKey| key.remote.is_some_and(|node| table.down_nodes.contains(&node));
-        self.all().iter().filter(|upstream| is_lost(&upstream.key)).for_each(|upstream| upstream.lost.cancel());
+        self.all().iter().filter(|upstream| is_lost(&upstream.key)).for_each(|upstream| upstream.mark_lost());
         self.upstreams.retain(|key, upstream| upstream.strong_count() > 0 && !is_lost(key));
         let was_starting = std::mem::take(&mut self.starting);
         let compile = |backend: &Backend| {

@@ -79,7 +79,7 @@ async fn http1_over(
     let stream = TokioIo::new(stream);
     // Vectored writes would save a copy of uploaded bodies, but make every request without a body slower.
     let (sender, connection) = http1::Builder::new().max_buf_size(piece).writev(false).handshake(stream).await?;
-    let (address, lost) = (upstream.key.address, upstream.lost.clone());
+    let (address, lost) = (upstream.key.address, upstream.new_lost_token());
     let task = worker.upstreams.spawn(async move {
         if let Some(Err(error)) = lost.run_until_cancelled(connection.with_upgrades()).await {
             tracing::debug!(%address, %error, "connection to an upstream ended");
@@ -110,7 +110,7 @@ pub(crate) async fn http2(
         .max_send_buf_size(limits.piece_bytes)
         .handshake(TokioIo::new(stream))
         .await?;
-    let (address, lost) = (upstream.key.address, upstream.lost.clone());
+    let (address, lost) = (upstream.key.address, upstream.new_lost_token());
     let driver = Arc::new(Mutex::new(connection));
     let shared = Http2Connection::new(sender, window, &driver);
     worker.upstreams.spawn(async move {

@@ -32,7 +32,7 @@ pub(crate) async fn relay(
         match connect::tcp(&shared.limits, upstream, addresses).await {
             Ok(stream) => {
                 return upstream
-                    .lost
+                    .new_lost_token()
                     .run_until_cancelled(join(shared, client, stream, counters))
                     .await
                     .unwrap_or(Ok(()));
