@@ -37,6 +37,26 @@ async fn status_shows_desired_and_observed_state() {
     server.end().await;
 }
 
+#[test]
+fn each_route_counts_the_replicas_of_its_own_service_and_deployment() {
+    use jaco_testkit::{cluster_store, deployed, deployment_spec, ready_node, replica_desired, route, service};
+    let cluster = cluster_store(&["one"]);
+    let written = cluster.write(|transaction| {
+        for (deployment, name, count) in
+            [("blog", "web", 1), ("shop", "api", 2), ("shop", "idle", 0), ("shop", "web", 3)]
+        {
+            let revision = deployed(deployment_spec(deployment, [(name, service("web:1", count))])).revision;
+            transaction.put(route(&format!("{deployment}-{name}.test"), deployment, name, 80));
+            for index in 0..count {
+                transaction.put(replica_desired(&revision, name, index, &ready_node(1, "one").node));
+            }
+        }
+    });
+    written.unwrap();
+    let routes = crate::render::routes(&cluster.store.view(), None);
+    assert_eq!(Vec::from_iter(routes.iter().map(|route| route.total_replicas)), [1, 2, 0, 3]);
+}
+
 #[tokio::test]
 async fn a_replica_with_a_container_of_an_older_generation_is_updating() {
     let server = Server::cluster().await;

@@ -405,3 +405,14 @@ fn writers_that_go_on_at_once_share_their_syncs() {
         store.shutdown().await;
     });
 }
+
+#[tokio::test]
+async fn the_only_node_announces_its_lead() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ReplicatedStore::open(options(folder.path())).await.unwrap();
+    let mut lead_gained = store.lead_gained();
+    store.initialise(meta(), Transaction::new("test")).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(10), lead_gained.changed()).await.unwrap().unwrap();
+    assert!(matches!(store.leadership(), Leadership::Leader { .. }));
+    store.shutdown().await;
+}
