@@ -108,13 +108,13 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
 /// The seed that is tried first. It only saves time: a change of the code changes what happens in a seed, and then the others are tried.
 fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
-        Sabotage::StaleReads => 2,
         Sabotage::KeptMarks => 12,
-        Sabotage::BlindTrials => 15,
         Sabotage::UncastVotes => 16,
         Sabotage::EarlySync => 18,
+        Sabotage::BlindTrials => 19,
         Sabotage::NoLease => 33,
-        Sabotage::MinorityCommits
+        Sabotage::StaleReads
+        | Sabotage::MinorityCommits
         | Sabotage::NoTerms
         | Sabotage::NewRequestIds
         | Sabotage::LostChanges
