@@ -1,4 +1,4 @@
-//! (c) Measures the ingress of a real daemon, compared with nginx, haproxy and the upstream alone.
+//! (c) Measures the ingress of a real daemon, compared with nginx, haproxy, the barest proxy of the same library, and the upstream alone.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -38,12 +38,14 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let node = Node::start(&engine.socket())?;
     let upstream = publish(&node, &engine, "off")?;
     let folder = tempfile::Builder::new().prefix("peers-").tempdir()?;
-    let [nginx_address, haproxy_address] = free_addresses::<2>()?;
+    let [nginx_address, haproxy_address, bare_address] = free_addresses::<3>()?;
     let _nginx = peers::nginx(folder.path(), nginx_address, upstream, None)?;
     let _haproxy = peers::haproxy(folder.path(), haproxy_address, upstream, None)?;
+    let _bare = peers::bare_proxy(folder.path(), bare_address, upstream)?;
     let ways = [
         Candidate::ours("jaco", node.http()),
         Candidate::other("nginx", nginx_address),
+        Candidate::other("hyper alone", bare_address),
         Candidate::other("haproxy", haproxy_address),
         Candidate::other("direct", upstream),
     ];
@@ -122,17 +124,17 @@ fn wrk_micros(text: &str) -> anyhow::Result<f64> {
     bail!("{text:?} is no time of wrk's")
 }
 
-fn add_figures(report: &mut Report, [jaco, nginx, haproxy, direct]: &[Series<Load>; 4]) {
+fn add_figures(report: &mut Report, [jaco, nginx, bare, haproxy, direct]: &[Series<Load>; 5]) {
     let rate_beside = |other: &Series<Load>| {
         let row = Row::new('c', &format!("ingress, beside {}", other.name), "req/s", rate(jaco));
         row.beside(other.name, rate(other)).note(NOTE)
     };
-    report.add(rate_beside(nginx).floor(direct.name, rate(direct)).bar(BAR));
-    report.add(rate_beside(haproxy).floor(direct.name, rate(direct)));
+    report.add(rate_beside(nginx).floor(bare.name, rate(bare)).bar(BAR));
+    report.add(rate_beside(haproxy).floor(bare.name, rate(bare)));
     report.add(rate_beside(direct));
     for peer in [nginx, haproxy] {
         let row = Row::new('c', &format!("ingress p99, beside {}", peer.name), "ms", tail(jaco));
-        report.add(row.beside(peer.name, tail(peer)).floor(direct.name, tail(direct)));
+        report.add(row.beside(peer.name, tail(peer)).floor(bare.name, tail(bare)));
     }
 }
 

@@ -5,6 +5,7 @@
 //! Their curves are named. A system's `openssl.cnf` may put P-384 first, and OpenSSL 3.0 takes 4 ms for a key exchange on that curve.
 
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -71,6 +72,14 @@ pub(crate) fn haproxy(
     let mut command = Command::new("haproxy");
     command.args(["-db", "-q", "-f"]).arg(folder.join("haproxy.cfg"));
     Process::start(command, &folder.join("haproxy.log"))
+}
+
+/// The floor of a plain HTTP proxy, in front of an upstream.
+pub(crate) fn bare_proxy(folder: &Path, listen: SocketAddr, upstream: SocketAddr) -> anyhow::Result<Process> {
+    let mut command = Command::new(jaco_lab::program("jaco-floors"));
+    // `tests/bench/run` ends only processes that have its folder in their command line.
+    command.arg0(folder.join("jaco-floors")).args(["proxy", &listen.to_string(), &upstream.to_string()]);
+    Process::start(command, &folder.join("floor.log"))
 }
 
 /// caddy with HTTPS in front of an upstream.

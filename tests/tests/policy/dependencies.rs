@@ -192,11 +192,12 @@ const CONFINED: &[(&str, &[&str])] = &[
             "jaco-outbound",
             "jaco",
             "jacod",
+            "jaco-floors",
             "jaco-lab",
         ],
     ),
     ("lettre", &["jaco-alerts"]),
-    ("mimalloc", &["jacod", "jaco-bench"]),
+    ("mimalloc", &["jacod", "jaco-bench", "jaco-floors"]),
     ("minisign-verify", &["jaco-upgrade"]),
     ("saphyr-parser", &["jaco-manifest"]),
 ];
@@ -211,7 +212,7 @@ fn crates_depend_only_in_the_allowed_directions() {
     let allowed: BTreeMap<&str, &[&str]> = DIRECTIONS.iter().copied().collect();
     let mut wrong = Vec::new();
     for (name, dependencies) in &members {
-        if ["jaco-testkit", "jaco-e2e", "jaco-bench", "jaco-lab", "jaco-sim"].contains(&name.as_str()) {
+        if ["jaco-testkit", "jaco-e2e", "jaco-bench", "jaco-floors", "jaco-lab", "jaco-sim"].contains(&name.as_str()) {
             continue;
         }
         let Some(allowed) = allowed.get(name.as_str()) else {

@@ -23,7 +23,7 @@ struct Answers {
     p99: f64,
 }
 
-/// All three servers listen on the container's gateway, and answer one name with three addresses.
+/// All servers listen on the container's gateway, and answer one name with three addresses.
 pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Container<'_>) -> anyhow::Result<()> {
     let Container { host, gateway, .. } = client;
     let records = |each: fn(u8) -> String| [1, 2, 3].map(each).concat();
@@ -37,17 +37,24 @@ pub(super) fn queries(settings: &Settings, report: &mut Report, client: &Contain
     let dnsmasq = format!(
         "dnsmasq --no-daemon --conf-file=/dev/null --port=5302 --bind-interfaces --listen-address={gateway}{hosts}"
     );
-    let _servers = [serve(host, "unbound -d -c /run/unbound.conf")?, serve(host, &dnsmasq)?];
+    let bare = format!("jaco-floors resolver {gateway}:5303");
+    let _servers = [serve(host, "unbound -d -c /run/unbound.conf")?, serve(host, &dnsmasq)?, serve(host, &bare)?];
 
-    let ports =
-        [Candidate::ours("jaco", RESOLVER_PORT), Candidate::other("unbound", 5301), Candidate::other("dnsmasq", 5302)];
+    let ports = [
+        Candidate::other("a fixed answer", 5303),
+        Candidate::ours("jaco", RESOLVER_PORT),
+        Candidate::other("dnsmasq", 5302),
+        Candidate::other("unbound", 5301),
+    ];
     let rounds = settings.pairs(needed(&[UNBOUND_BAR, DNSMASQ_BAR, TAIL_BAR]), 1);
-    let [ours, unbound, dnsmasq] = alternate(report, "(l) resolver", rounds, &ports, |port| load(client, *port));
+    let [bare, ours, dnsmasq, unbound] = alternate(report, "(l) resolver", rounds, &ports, |port| load(client, *port));
     let rate = |series: &Series<Answers>| series.measure(|answers| answers.per_second);
     let tail = |series: &Series<Answers>| series.measure(|answers| answers.p99);
     for (peer, bar) in [(unbound, UNBOUND_BAR), (dnsmasq, DNSMASQ_BAR)] {
-        report.add(Row::new('l', "resolver", "queries/s", rate(&ours)).beside(peer.name, rate(&peer)).bar(bar));
-        report.add(Row::new('l', "resolver p99", "ms", tail(&ours)).beside(peer.name, tail(&peer)).bar(TAIL_BAR));
+        let rates = Row::new('l', "resolver", "queries/s", rate(&ours)).beside(peer.name, rate(&peer));
+        report.add(rates.floor(bare.name, rate(&bare)).bar(bar));
+        let tails = Row::new('l', "resolver p99", "ms", tail(&ours)).beside(peer.name, tail(&peer));
+        report.add(tails.floor(bare.name, tail(&bare)).bar(TAIL_BAR));
     }
     Ok(())
 }

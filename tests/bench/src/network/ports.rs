@@ -13,8 +13,8 @@ use crate::{Settings, image, ingress};
 const STREAM_BAR: Bar = Bar::RatioAtLeast(0.9);
 const REQUESTS_BAR: Bar = Bar::RatioAtLeast(1.0);
 const KERNEL_BAR: Bar = Bar::RatioAtLeast(0.95);
-const NOTE: &str = "the client is on another host; for the floor it is on the container's host and uses the \
-                    container's address, so it also saves the link between the hosts";
+const NOTE: &str = "the client is on another host; for the floor of keep_client_address it is on the container's host \
+                    and uses the container's address, so it also saves the link between the hosts";
 
 /// A way to the servers in a container.
 struct Way<'a> {
@@ -28,8 +28,9 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host, cli
     let _servers = start_servers(host)?;
     let published = |stream_port: u16, http_port: u16| Way { client, address: host.address(), stream_port, http_port };
     let address = Container::of_service(host, "listener")?.address;
-    // Each of ours is next to its peer, so that the turns of a pair are close in time.
+    // Each of ours is next to its peer, so that the turns of a pair are close in time in most rounds.
     let ways = [
+        Candidate::other("a bare relay", published(9005, 9015)),
         Candidate::ours("published port", published(9001, 9011)),
         Candidate::other("haproxy", published(9003, 9013)),
         Candidate::ours("keep_client_address", published(9002, 9012)),
@@ -51,11 +52,11 @@ pub(super) fn measure(settings: &Settings, report: &mut Report, host: &Host, cli
     Ok(())
 }
 
-fn add_figures(report: &mut Report, unit: &'static str, all: &[Series<f64>; 5], listener_bar: Bar) {
-    let [listener, haproxy, kernel, engine, direct] = all;
-    for (ours, peer, bar) in [(listener, haproxy, listener_bar), (kernel, engine, KERNEL_BAR)] {
+fn add_figures(report: &mut Report, unit: &'static str, all: &[Series<f64>; 6], listener_bar: Bar) {
+    let [bare, listener, haproxy, kernel, engine, direct] = all;
+    for (ours, peer, floor, bar) in [(listener, haproxy, bare, listener_bar), (kernel, engine, direct, KERNEL_BAR)] {
         let row = Row::new('l', ours.name, unit, ours.plain()).beside(peer.name, peer.plain());
-        report.add(row.floor(direct.name, direct.plain()).bar(bar).note(NOTE));
+        report.add(row.floor(floor.name, floor.plain()).bar(bar).note(NOTE));
     }
 }
 
@@ -73,6 +74,9 @@ fn start_servers(host: &Host) -> anyhow::Result<Vec<Process>> {
     std::fs::write(host.path("/run/haproxy.cfg")?, haproxy)?;
     std::fs::write(host.path("/run/nginx.conf")?, image::configuration(80))?;
     let mut servers = vec![serve(host, "haproxy -db -f /run/haproxy.cfg")?];
+    for (published, port) in [(9005, 5201), (9015, 80)] {
+        servers.push(serve(host, &format!("jaco-floors relay 0.0.0.0:{published} {}:{port}", targets[0].address))?);
+    }
     for target in &targets {
         servers.push(serve(host, &target.enter("iperf3 --server"))?);
         servers.push(serve(host, &target.enter("nginx -c /run/nginx.conf -g 'master_process off;'"))?);

@@ -1,4 +1,6 @@
 //! Measures the processor time of an idle cluster of three real daemons, beside the engines of three idle managers of Swarm.
+//!
+//! The floor is three members that run only the store, and so do nothing but send and answer raft's heartbeats.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -7,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use jaco_lab::Host;
 
+use crate::cluster::{Cluster, MEMBERS, Ours};
 use crate::hosts::start_lab;
 use crate::idle::wait;
 use crate::process::{context_switches, processor_seconds};
@@ -19,10 +22,12 @@ const TITLE: &str = "(i) idle daemons";
 const WINDOW: Duration = Duration::from_secs(5);
 /// Earlier work must end first: joins, and the threads and connections that are kept for up to 20 s after their last use.
 const SETTLING: Duration = Duration::from_secs(22);
+const OURS: &str = "jaco";
 const PEER: &str = "Swarm's dockerd";
+const FLOOR: &str = "JACO's store alone";
 const NOTE: &str = "three hosts of the lab without replicas, in windows of 5 s; a follower is the mean of both; jacod \
                     alone, while Swarm's figure has the whole idle engine in it; the switches of a thread that ends \
-                    within a window are not counted";
+                    within a window are not counted; the members of the floor use loopback";
 
 /// The counters of a process.
 struct Counters {
@@ -47,50 +52,61 @@ struct Window {
     follower: Usage,
 }
 
-/// A cluster, with the process that is measured on each of its hosts.
-struct Watched {
-    site: Site,
-    side: Side,
-    leader: String,
-    /// The leader's first.
-    pids: [u32; 3],
+/// The windows of one cluster. One that could not be started has none.
+struct Observation {
+    cluster: Option<Watched>,
+    series: Series<Window>,
 }
 
+/// The measured processes of a cluster, the leader's first.
+#[derive(Clone, Copy, PartialEq)]
+struct Watched([u32; MEMBERS]);
+
 pub(super) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    let Some(lab) = start_lab(TITLE, 3, report)? else { return Ok(()) };
-    let jaco = Watched::of(Side::Jaco, Site::form(Side::Jaco, lab)?)?;
-    let swarm = Site::start(Side::Swarm).and_then(|site| Watched::of(Side::Swarm, site));
-    let swarm = swarm.inspect_err(|error| report.skip("(i) an idle Swarm", format!("{error:#}"))).ok();
+    let Some(lab) = start_lab(TITLE, MEMBERS, report)? else { return Ok(()) };
+    let jaco = Site::form(Side::Jaco, lab)?;
+    let swarm = Site::start(Side::Swarm);
+    let store = Ours::start();
+    let ours = Watched::of_site(Side::Jaco, &jaco)?;
+    let mut all = [
+        Observation { cluster: Some(ours), series: Series { name: OURS, rounds: Vec::new() } },
+        Observation::of_other(report, PEER, &swarm, |site| Watched::of_site(Side::Swarm, site)),
+        Observation::of_other(report, FLOOR, &store, Watched::of_members),
+    ];
     wait(SETTLING);
-    let (mut ours, mut theirs) =
-        (Series { name: "jaco", rounds: Vec::new() }, Series { name: PEER, rounds: Vec::new() });
     for round in 1..=settings.pairs(MANY, 2) {
-        let (own, peer) = (jaco.counters(), swarm.as_ref().map(Watched::counters));
+        let before = all.each_ref().map(|observation| observation.cluster.as_ref().map(Watched::counters));
         wait(WINDOW);
-        let own = jaco.window_since(own);
-        let peer = swarm.as_ref().zip(peer).map(|(swarm, before)| swarm.window_since(before));
-        for (series, is_ours, window) in [(&mut ours, true, Some(own)), (&mut theirs, false, peer)] {
+        for (Observation { cluster, series }, before) in all.iter_mut().zip(before) {
             let candidate = series.name;
+            let window = cluster.zip(before).map(|(cluster, before)| cluster.window_since(before));
             let window = window.transpose().unwrap_or_else(|error| {
                 let (what, reason) = (TITLE.to_owned(), format!("{error:#}"));
-                report.fail_round(FailedRound { what, round, candidate, is_ours, reason });
+                report.fail_round(FailedRound { what, round, candidate, is_ours: candidate == OURS, reason });
                 None
             });
             say(&format!("  window {round}, {candidate}: {window:.2?}"));
             series.rounds.push(window);
         }
     }
-    add_figures(report, &ours, &theirs);
-    ensure!(jaco.side.leader(jaco.site.lab())?.name() == jaco.leader, "the idle cluster has changed its leader");
+    add_figures(report, all.each_ref().map(|observation| &observation.series));
+    ensure!(Watched::of_site(Side::Jaco, &jaco)? == ours, "the idle cluster has changed its leader");
+    let [.., floor] = all;
+    if let (Ok(store), Some(before)) = (&store, floor.cluster) {
+        ensure!(Watched::of_members(store)? == before, "the idle floor has changed its leader");
+    }
     Ok(())
 }
 
-fn add_figures(report: &mut Report, ours: &Series<Window>, theirs: &Series<Window>) {
+fn add_figures(report: &mut Report, [ours, theirs, floor]: [&Series<Window>; 3]) {
     let mut add = |role: &str, usage: fn(&Window) -> Usage, most: f64| {
         let row = |what: &str, unit: &'static str, number: fn(Usage) -> f64| {
             let measure = |series: &Series<Window>| series.measure(|window| number(usage(window)));
             let name = format!("idle cluster of 3 daemons, {what} of {role}");
-            Row::new('i', &name, unit, measure(ours)).beside(theirs.name, measure(theirs)).note(NOTE)
+            Row::new('i', &name, unit, measure(ours))
+                .beside(theirs.name, measure(theirs))
+                .floor(floor.name, measure(floor))
+                .note(NOTE)
         };
         report.add(row("processor", "% of a core", |usage| usage.processor).bar(Bar::AtMost(most)));
         report.add(row("context switches", "/s", |usage| usage.switches));
@@ -99,8 +115,22 @@ fn add_figures(report: &mut Report, ours: &Series<Window>, theirs: &Series<Windo
     add("a follower", |window| window.follower, 0.3);
 }
 
+impl Observation {
+    /// Of the peer or the floor, whose failure is only reported.
+    fn of_other<C>(
+        report: &mut Report,
+        name: &'static str,
+        started: &anyhow::Result<C>,
+        watch: impl FnOnce(&C) -> anyhow::Result<Watched>,
+    ) -> Observation {
+        let watched = started.as_ref().map_err(|error| anyhow::anyhow!("{error:#}")).and_then(watch);
+        let cluster = watched.inspect_err(|error| report.skip(format!("(i) {name}"), format!("{error:#}"))).ok();
+        Observation { cluster, series: Series { name, rounds: Vec::new() } }
+    }
+}
+
 impl Watched {
-    fn of(side: Side, site: Site) -> anyhow::Result<Watched> {
+    fn of_site(side: Side, site: &Site) -> anyhow::Result<Watched> {
         let lab = site.lab();
         let leader = side.leader(lab)?;
         let pid = |after_leader: usize| {
@@ -110,12 +140,18 @@ impl Watched {
                 Side::Swarm => engine_pid(host),
             }
         };
-        let (pids, leader) = ([pid(0)?, pid(1)?, pid(2)?], leader.name().to_owned());
-        Ok(Watched { site, side, leader, pids })
+        Ok(Watched([pid(0)?, pid(1)?, pid(2)?]))
+    }
+
+    fn of_members(members: &Ours) -> anyhow::Result<Watched> {
+        let [one, two, three] = *members.processes() else { anyhow::bail!("a member has ended") };
+        let mut pids = [one.id(), two.id(), three.id()];
+        pids.rotate_left(members.leader()?);
+        Ok(Watched(pids))
     }
 
     fn counters(&self) -> anyhow::Result<[Counters; 3]> {
-        let [leader, one, other] = self.pids.map(Counters::of);
+        let [leader, one, other] = self.0.map(Counters::of);
         Ok([leader?, one?, other?])
     }
 
