@@ -194,8 +194,6 @@ fn config(timing: &Timing) -> Config {
         // A leader must send a follower that was put back its entries again, or that follower never catches up. From feature level 7
         // on, the gate keeps it out of majorities until then. Below that level it counts at once.
         allow_log_reversion: Some(true),
-        // Replication begins as soon as the log has taken an entry, and not only at the end of raft's round.
-        broadcast_submitted_on_append: Some(true),
         ..Config::default()
     }
 }
