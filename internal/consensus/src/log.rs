@@ -79,7 +79,7 @@ pub enum Demand {
 pub enum Room {
     /// There is room.
     Granted,
-    /// Space is being prepared: wait for [`LogStorage::space_changed`] and ask again.
+    /// Space is being prepared, or is reserved: ask again after [`LogStorage::space_changed`] or a short pause.
     Wait,
     /// The disk is full.
     Full,
@@ -128,7 +128,7 @@ pub trait LogStorage: Send + Sync + 'static {
     /// Why the log accepts no more writes; `None` while it does.
     fn failure(&self) -> Option<String>;
 
-    /// Wakes when the answer of [`LogStorage::reserve`] or [`LogStorage::failure`] may have changed.
+    /// Wakes when space was prepared, when the disk has become full or has room again, and when the log has failed.
     fn space_changed(&self) -> Arc<tokio::sync::Notify>;
 
     /// Numbers for metrics.

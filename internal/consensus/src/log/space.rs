@@ -12,6 +12,28 @@ use std::time::Duration;
 use super::segment::{SegmentHeader, create_segment, segment_path};
 use crate::data_dir::{free_bytes, is_disk_full, sync_directory};
 
+/// With this many bytes above its minimum, a disk is checked only every [`RARE_CHECKS`] intervals: few are written full sooner.
+const PLENTY: u64 = 4 << 30;
+const RARE_CHECKS: u32 = 4;
+
+/// The free space of the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Free {
+    TooLittle,
+    Enough,
+    Plenty,
+}
+
+impl Free {
+    fn of(free_bytes: u64, needed_bytes: u64) -> Free {
+        match free_bytes.checked_sub(needed_bytes) {
+            None => Free::TooLittle,
+            Some(..PLENTY) => Free::Enough,
+            Some(PLENTY..) => Free::Plenty,
+        }
+    }
+}
+
 /// The state that the space thread shares with the rest of the log.
 pub(crate) struct Space {
     state: Mutex<SpaceState>,
@@ -37,7 +59,7 @@ pub(crate) struct SpaceOptions {
     pub header: SegmentHeader,
     /// Below this many free bytes the disk counts as full.
     pub min_free_bytes: u64,
-    /// How often free space is checked.
+    /// How often free space is checked, unless there is plenty.
     pub check_interval: Duration,
 }
 
@@ -120,10 +142,11 @@ impl Space {
             let mut state = self.lock();
             state.obsolete.drain(..obsolete.len());
             let full_before = state.disk_full;
+            let intervals = if matches!(result, Ok(Free::Plenty)) { RARE_CHECKS } else { 1 };
             match result {
-                Ok(full) => {
-                    state.disk_full = full;
-                    if !full && wanted.is_some() {
+                Ok(free) => {
+                    state.disk_full = free == Free::TooLittle;
+                    if !state.disk_full && wanted.is_some() {
                         state.wanted = None;
                     }
                 }
@@ -138,31 +161,45 @@ impl Space {
                 tracing::warn!(full, directory = %options.directory.display(), "the disk of the raft log changed between full and not full");
             }
             self.changed.notify_all();
-            self.notify.notify_waiters();
+            if wanted.is_some() || state.disk_full != full_before || state.failed.is_some() {
+                self.notify.notify_waiters();
+            }
             if state.wanted.is_some() && !state.disk_full && state.failed.is_none() || !state.obsolete.is_empty() {
                 continue;
             }
             if !state.stop {
-                let waited = self.changed.wait_timeout(state, options.check_interval);
+                let waited = self.changed.wait_timeout(state, intervals * options.check_interval);
                 drop(waited.unwrap_or_else(PoisonError::into_inner));
             }
         }
     }
 
-    /// Removes obsolete segments, checks the free space, and creates the wanted segment. Returns whether the disk is full.
-    fn work(&self, options: &SpaceOptions, wanted: Option<u64>, obsolete: &VecDeque<u64>) -> io::Result<bool> {
+    /// Removes obsolete segments, checks the free space, and creates the wanted segment.
+    fn work(&self, options: &SpaceOptions, wanted: Option<u64>, obsolete: &VecDeque<u64>) -> io::Result<Free> {
         for segment in obsolete {
             fs::remove_file(segment_path(&options.directory, *segment))?;
             // One by one: a power cut must never leave an older segment when a newer one is gone.
             sync_directory(&options.directory)?;
         }
         let needed = if wanted.is_some() { options.header.size } else { 0 };
-        if free_bytes(&options.directory)? < options.min_free_bytes.saturating_add(needed) {
-            return Ok(true);
+        let free = Free::of(free_bytes(&options.directory)?, options.min_free_bytes.saturating_add(needed));
+        if free == Free::TooLittle {
+            return Ok(free);
         }
         if let Some(segment) = wanted {
             create_segment(&options.directory, SegmentHeader { segment, ..options.header })?;
         }
-        Ok(false)
+        Ok(free)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plenty_is_counted_above_what_is_needed() {
+        let found = [99, 100, PLENTY + 99, PLENTY + 100].map(|free_bytes| Free::of(free_bytes, 100));
+        assert_eq!(found, [Free::TooLittle, Free::Enough, Free::Enough, Free::Plenty]);
     }
 }

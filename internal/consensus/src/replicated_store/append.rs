@@ -102,8 +102,10 @@ async fn wait_for_room<R: Runtime>(
         if inner.has_failed() {
             return Err(ProposeError::Stopped);
         }
-        if tokio::time::timeout_at(deadline, notified).await.is_err() {
+        if Instant::now() >= deadline {
             return Err(ProposeError::DiskFull);
         }
+        // Room that other writes give back wakes nobody, so this also asks again after a pause.
+        let _paused = tokio::time::timeout_at(deadline.min(Instant::now() + inner.timing.retry), notified).await;
     }
 }
