@@ -134,11 +134,12 @@ impl Timing {
 }
 
 impl Default for Timing {
-    /// With these intervals, a lost leader is replaced in about 0.9 s, and a heartbeat may be 350 ms late before the lease ends.
-    /// The heartbeats take most of an idle node's processor time.
+    /// With these intervals, a lost leader is replaced in about 0.9 s, and a heartbeat may be 345 ms late before the lease ends.
+    /// The heartbeats take most of an idle node's processor time. Four of them last a little longer than a second, so the read that
+    /// confirms the sessions every second replaces the fourth, if it takes less than 20 ms.
     fn default() -> Self {
         Timing {
-            heartbeat: Duration::from_millis(250),
+            heartbeat: Duration::from_millis(255),
             retry: Duration::from_millis(100),
             election_min: Duration::from_millis(300),
             election_max: Duration::from_millis(600),

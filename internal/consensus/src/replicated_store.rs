@@ -5,6 +5,7 @@ mod batching;
 mod compaction;
 mod forward;
 mod leader;
+mod lease_alarm;
 mod majority;
 mod marking;
 mod membership;
@@ -88,6 +89,10 @@ struct Inner<R: Runtime> {
     batcher: batching::Batcher,
     forwarder: forward::batch::Forwarder,
     last_leader: predecessor::LastLeader,
+    lease_alarm: lease_alarm::LeaseAlarm,
+    /// Notified with the interval of heartbeats while this node hears no leader, or leads without confirmation.
+    leader_missed: tokio::sync::Notify,
+    last_read: timer::LastRead,
     majority: majority::MajorityContact,
     forwarded_writes: Arc<dyn ForwardedWrites>,
     limits: Limits,
@@ -241,8 +246,7 @@ impl<R: Runtime> ReplicatedStore<R> {
         let _ = closed.await;
     }
 
-    /// Time since this node was last in contact with a majority of the voters; zero while it leads. Must be asked at least every few
-    /// seconds, because only the calls see that this node leads or that the leader has changed.
+    /// Time since this node was last in contact with a majority of the voters; zero while it leads.
     pub fn since_majority(&self) -> Duration {
         self.inner.majority.age(self.inner.leadership())
     }

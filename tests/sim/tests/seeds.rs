@@ -112,7 +112,7 @@ fn likely_seed(sabotage: Sabotage) -> u64 {
         Sabotage::UncastVotes => 16,
         Sabotage::EarlySync => 18,
         Sabotage::BlindTrials => 19,
-        Sabotage::NoLease => 33,
+        Sabotage::NoLease => 44,
         Sabotage::StaleReads
         | Sabotage::MinorityCommits
         | Sabotage::NoTerms

@@ -133,18 +133,20 @@ impl<R: Runtime> LeaderChange<R> {
     /// end then, as this function no longer waits.
     pub(super) async fn wait(&mut self, deadline: Instant, pause: Duration) -> bool {
         let next = deadline.min(Instant::now() + pause);
-        let changed = async {
-            if self.receiver.changed().await.is_err() {
-                // Raft has ended, so no change will come.
-                std::future::pending::<()>().await;
-            }
-        };
         tokio::select! {
             biased;
-            _ = self.stopping.wait_for(|stopping| *stopping) => return false,
-            () = changed => {}
-            () = tokio::time::sleep_until(next) => {}
+            goes_on = self.next() => goes_on && Instant::now() < deadline,
+            () = tokio::time::sleep_until(next) => Instant::now() < deadline,
         }
-        Instant::now() < deadline
+    }
+
+    /// Waits for a change. Returns false when the store stops.
+    pub(super) async fn next(&mut self) -> bool {
+        tokio::select! {
+            biased;
+            _ = self.stopping.wait_for(|stopping| *stopping) => false,
+            // An error means that raft has ended, so no change will come.
+            Ok(()) = self.receiver.changed() => true,
+        }
     }
 }

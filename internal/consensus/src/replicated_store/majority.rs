@@ -31,6 +31,12 @@ impl Default for MajorityContact {
 impl MajorityContact {
     /// Time since the last contact, by the present leadership.
     pub(super) fn age(&self, leadership: Leadership) -> Duration {
+        self.observe(leadership);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).at.elapsed()
+    }
+
+    /// Notes the contact that this leadership proves. A new leader counts from the moment at which it is first observed.
+    pub(super) fn observe(&self, leadership: Leadership) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match leadership {
             Leadership::Leader { .. } => *last = LastContact { at: Instant::now(), leader: None },
@@ -39,10 +45,9 @@ impl MajorityContact {
             }
             Leadership::Follower { .. } => {}
         }
-        last.at.elapsed()
     }
 
-    /// Notes a contact at this moment. The present leader is not new after it, even if [`MajorityContact::age`] has never seen it.
+    /// Notes a contact at this moment. The present leader is not new after it, even if [`MajorityContact::observe`] has never seen it.
     pub(super) fn note(&self, leadership: Leadership) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.at = Instant::now();

@@ -16,8 +16,10 @@ use crate::marks::{Floor, MarkFile, SelfCheck, StoredMark, rules};
 use crate::options::Randomness;
 use crate::runtime::Runtime;
 
-/// Time between two passes.
+/// Time between two passes while there is something to ask or to mark.
 const TICK: Duration = Duration::from_millis(500);
+/// A node that only waits for its next mark looks this often within the interval of marks.
+const LOOKS_PER_MARK: u32 = 60;
 /// A node asks the others again when no leader has called for this long: another machine may have taken its place.
 const LEADERLESS: Duration = Duration::from_secs(2);
 /// The only voter waits this long for any answer at a new address, as the network of a copy may come up late. Other nodes go on waiting.
@@ -95,10 +97,33 @@ impl<R: Runtime> Marking<R> {
                 }
             }
             self.rota.pass_ends();
-            let pause = if matches!(before, SelfCheck::Copy { .. }) { REMINDER } else { TICK };
-            if self.unless_stopped(tokio::time::timeout(pause, checks.changed())).await.is_err() {
+            let next = async {
+                tokio::select! {
+                    biased;
+                    _ = checks.changed() => {}
+                    () = self.pause(&before) => {}
+                }
+            };
+            if self.unless_stopped(next).await.is_err() {
                 return;
             }
+        }
+    }
+
+    /// Waits until the next pass is due.
+    async fn pause(&self, check: &SelfCheck) {
+        let inner = &self.store.inner;
+        let is_checked = matches!(check, SelfCheck::Passed | SelfCheck::CaughtUp) && !inner.gate.is_unconfirmed();
+        // The rota counts passes, so it must have finished before they become rare.
+        if let Some((marked_at, _)) = &self.marked
+            && is_checked
+            && self.rota.is_due()
+            && inner.has_leader()
+        {
+            let rest = rest(inner.limits.mark_interval, marked_at.elapsed());
+            let _rested = tokio::time::timeout(rest, inner.leader_missed.notified()).await;
+        } else {
+            tokio::time::sleep(if matches!(check, SelfCheck::Copy { .. }) { REMINDER } else { TICK }).await;
         }
     }
 
@@ -319,6 +344,12 @@ impl<R: Runtime> Inner<R> {
     }
 }
 
+/// The pause of a node that only waits for its next mark. After the interval, that mark waits for a change of the store.
+fn rest(interval: Duration, since_mark: Duration) -> Duration {
+    let until_due = interval.checked_sub(since_mark).unwrap_or(Duration::MAX);
+    until_due.min(interval / LOOKS_PER_MARK).max(TICK)
+}
+
 /// Whether the cluster has marks, and the node belongs to it.
 fn has_marks(view: &View, node: NodeId) -> bool {
     view.cluster().is_some_and(ClusterMeta::has_marks) && view.get::<Node>(&node.to_string()).is_some()
@@ -348,4 +379,16 @@ fn record(view: &View, node: NodeId, mark: Mark, address: &str, floor: Option<&F
         transaction.audit("node_put_back", [("hostname", hostname), ("has_data", has_old_data.to_string())]);
     }
     transaction
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rest_ends_with_the_interval_of_marks() {
+        let rests =
+            [0, 298, 300, 301].map(|since| rest(Duration::from_secs(300), Duration::from_secs(since)).as_millis());
+        assert_eq!(rests, [5_000, 2_000, 500, 5_000]);
+    }
 }

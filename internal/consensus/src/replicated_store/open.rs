@@ -10,6 +10,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::lease_alarm::LeaseAlarm;
 use super::majority::MajorityContact;
 use super::marking::Marking;
 use super::predecessor::LastLeader;
@@ -84,6 +85,9 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         batcher,
         forwarder,
         last_leader: LastLeader::default(),
+        lease_alarm: LeaseAlarm::default(),
+        leader_missed: tokio::sync::Notify::new(),
+        last_read: timer::LastRead::default(),
         majority: MajorityContact::default(),
         forwarded_writes: options.forwarded_writes,
         limits: options.limits,

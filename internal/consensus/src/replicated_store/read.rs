@@ -53,10 +53,12 @@ async fn retry_for<R: Runtime>(inner: &Arc<Inner<R>>, patience: Duration) -> Res
 
 async fn attempt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError> {
     match inner.other_leader() {
-        None => match inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
-            Ok(_read) => Ok(inner.machine.hub.view()),
-            Err(error) => Err(read_error(&error)),
-        },
+        None => {
+            let begun = Instant::now();
+            inner.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|error| read_error(&error))?;
+            inner.note_read(begun);
+            Ok(inner.machine.hub.view())
+        }
         Some(leader) => {
             // Short, so that a lost request is soon sent again.
             let deadline = 2 * inner.timing.election_max;
@@ -86,10 +88,11 @@ async fn attempt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError
 
 /// The log index that a view on another node must reach for a linearizable read. Only a leader with a majority gives it.
 pub(super) async fn read_index<R: Runtime>(inner: &Inner<R>) -> Result<u64, ProposeError> {
-    match inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
-        Ok((read, _applied)) => Ok(read.index()),
-        Err(error) => Err(read_error(&error)),
-    }
+    let begun = Instant::now();
+    let (read, _applied) =
+        inner.raft.get_read_log_id(ReadPolicy::ReadIndex).await.map_err(|error| read_error(&error))?;
+    inner.note_read(begun);
+    Ok(read.index())
 }
 
 fn read_error<R: Runtime>(error: &RaftError<Types<R>, LinearizableReadError<Types<R>>>) -> ProposeError {

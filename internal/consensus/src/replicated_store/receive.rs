@@ -138,7 +138,7 @@ async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerReq
     inner.network.address_from_request(from, &request.address);
     match request.call {
         PeerCall::Append(request) => {
-            inner.last_leader.record_request(from);
+            inner.note_request_of_leader(from);
             let shape = AppendShape::of(&request);
             let _room = reserve_room(inner, &request).await?;
             let request = append_to_raft::<R>(request).map_err(|error| malformed(&error))?;
@@ -306,7 +306,7 @@ async fn accept<R: Runtime>(
     let PeerCall::Append(append) = request.call else {
         return Err(Refusal::new(RefusalCode::Malformed, "only entries travel in this stream"));
     };
-    inner.last_leader.record_request(from);
+    inner.note_request_of_leader(from);
     let reserved = reserve_room(inner, &append).await?;
     Ok((append_to_raft::<R>(append).map_err(|error| malformed(&error))?, reserved))
 }

@@ -2,7 +2,7 @@
 //!
 //! That timer fires five times per heartbeat on every node, and an idle node spends its processor time on waking up.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use jaco_state::Leadership;
@@ -17,14 +17,30 @@ use crate::runtime::Runtime;
 /// A change of the membership or of the leader ends this pause, as it ends every other.
 const PAUSE_WHEN_ALONE: Duration = Duration::from_secs(3600);
 
+/// When the last confirmed read of this leader began. A read sends a heartbeat to every node.
+#[derive(Default)]
+pub(super) struct LastRead(Mutex<Option<Instant>>);
+
+impl LastRead {
+    fn record(&self, begun: Instant) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = (*last).max(Some(begun));
+    }
+
+    fn age(&self) -> Option<Duration> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).map(|begun| begun.elapsed())
+    }
+}
+
 /// What this node is in raft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
     /// It leads, and there is no other voter or learner.
     Alone,
-    Leader,
-    /// It follows a leader, whose last request came this long ago.
-    Follower(Duration),
+    /// It leads, and its last read sent heartbeats this long ago.
+    Leader(Option<Duration>),
+    /// It follows this leader, whose last request came this long ago.
+    Follower(NodeId, Duration),
     /// It knows no leader that has called it.
     Leaderless,
 }
@@ -42,12 +58,15 @@ impl Role {
         let rest = |pause| Duty { sends_heartbeat: false, may_elect: false, pause };
         match self {
             Role::Alone => rest(PAUSE_WHEN_ALONE),
-            Role::Leader => Duty { sends_heartbeat: true, ..rest(timing.heartbeat) },
+            Role::Leader(Some(since_read)) if since_read < timing.heartbeat => {
+                rest(timing.heartbeat.saturating_sub(since_read))
+            }
+            Role::Leader(_) => Duty { sends_heartbeat: true, ..rest(timing.heartbeat) },
             // The leader has its lease for this long. One that gives it up names a successor, who needs no timer.
-            Role::Follower(silence) if silence < timing.election_max => {
+            Role::Follower(_, silence) if silence < timing.election_max => {
                 rest(timing.election_max.saturating_sub(silence))
             }
-            Role::Follower(_) | Role::Leaderless => Duty { may_elect: true, ..rest(timing.heartbeat) },
+            Role::Follower(..) | Role::Leaderless => Duty { may_elect: true, ..rest(timing.heartbeat) },
         }
     }
 }
@@ -68,6 +87,32 @@ impl Lead {
 }
 
 impl<R: Runtime> Inner<R> {
+    /// Notes entries or a heartbeat from a node that takes itself for the leader.
+    pub(super) fn note_request_of_leader(&self, leader: NodeId) {
+        self.last_leader.record_request(leader);
+        self.lease_alarm.renew(leader, Instant::now() + self.timing.election_max);
+    }
+
+    /// Notes a read that this node has confirmed as the leader.
+    pub(super) fn note_read(&self, begun: Instant) {
+        // The only voter reads without a heartbeat, so its learners still need theirs.
+        if !self.is_alone() {
+            self.last_read.record(begun);
+        }
+    }
+
+    /// Waits for the pause of a duty. That of a follower lasts for as long as its leader renews the lease.
+    async fn pause(&self, role: Role, duty: Duty) {
+        let end = Instant::now() + duty.pause;
+        if let Role::Follower(leader, _) = role
+            && !duty.may_elect
+        {
+            self.lease_alarm.ended(leader, end).await;
+        } else {
+            tokio::time::sleep_until(end).await;
+        }
+    }
+
     fn lead(&self) -> Option<Lead> {
         // Read first: the lease may lapse and be renewed while this runs.
         let until = if self.is_alone() { None } else { Some(self.lease_end()) };
@@ -81,11 +126,11 @@ impl<R: Runtime> Inner<R> {
         let metrics = metrics.borrow_watched();
         if metrics.state.is_leader() {
             let is_alone = metrics.membership_config.membership().nodes().all(|(node, _)| *node == self.node_id.0);
-            return if is_alone { Role::Alone } else { Role::Leader };
+            return if is_alone { Role::Alone } else { Role::Leader(self.last_read.age()) };
         }
+        let Some(leader) = metrics.current_leader.map(NodeId) else { return Role::Leaderless };
         // The requests of a deposed leader do not keep this node from an election.
-        let silence = metrics.current_leader.and_then(|leader| self.last_leader.silence(NodeId(leader)));
-        silence.map_or(Role::Leaderless, Role::Follower)
+        self.last_leader.silence(leader).map_or(Role::Leaderless, |silence| Role::Follower(leader, silence))
     }
 }
 
@@ -102,15 +147,24 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
         }
         earlier = lead;
         let role = inner.role();
+        // Raft publishes the metrics of the role first, and a follower does not look again while its leader calls.
+        inner.majority.observe(match role {
+            Role::Follower(leader, _) => Leadership::Follower { leader: Some(leader) },
+            Role::Alone | Role::Leader(_) | Role::Leaderless => inner.leadership(),
+        });
         let duty = role.duty(&inner.timing);
         inner.raft.runtime_config().tick(duty.may_elect);
         if duty.sends_heartbeat && inner.raft.trigger().heartbeat().await.is_err() {
             return;
         }
-        let awaits_confirmation = lead.is_none() && matches!(role, Role::Alone | Role::Leader);
+        let awaits_confirmation = lead.is_none() && matches!(role, Role::Alone | Role::Leader(_));
+        if duty.may_elect || awaits_confirmation {
+            inner.leader_missed.notify_waiters();
+        }
         tokio::select! {
             biased;
-            _ = change.wait(Instant::now() + duty.pause, duty.pause) => {}
+            _goes_on = change.next() => {}
+            () = inner.pause(role, duty) => {}
             () = inner.until_confirmed(), if awaits_confirmation => {}
         }
     }
@@ -138,12 +192,14 @@ mod tests {
             let duty = role.duty(&Timing::default());
             (duty.sends_heartbeat, duty.may_elect, duty.pause.as_millis())
         };
-        let following = |ms| Role::Follower(Duration::from_millis(ms));
+        let following = |ms| Role::Follower(NodeId(1), Duration::from_millis(ms));
         assert_eq!(duty(Role::Alone), (false, false, 3_600_000));
-        assert_eq!(duty(Role::Leader), (true, false, 250));
+        assert_eq!(duty(Role::Leader(None)), (true, false, 255));
+        assert_eq!(duty(Role::Leader(Some(Duration::from_millis(254)))), (false, false, 1));
+        assert_eq!(duty(Role::Leader(Some(Duration::from_millis(255)))), (true, false, 255));
         assert_eq!(duty(following(0)), (false, false, 600));
         assert_eq!(duty(following(599)), (false, false, 1));
-        assert_eq!(duty(following(600)), (false, true, 250));
-        assert_eq!(duty(Role::Leaderless), (false, true, 250));
+        assert_eq!(duty(following(600)), (false, true, 255));
+        assert_eq!(duty(Role::Leaderless), (false, true, 255));
     }
 }

@@ -3,6 +3,7 @@
 mod failure;
 mod forwarding;
 mod full;
+mod idle;
 mod marks;
 mod membership;
 mod quota;

@@ -48,9 +48,14 @@ impl Rota {
         self.passes_to_skip = self.passes_to_skip.saturating_sub(1);
     }
 
+    /// Whether no more passes must be counted before the next round.
+    pub(crate) fn is_due(&self) -> bool {
+        self.passes_to_skip == 0
+    }
+
     /// The round that is due. In a cluster of any size, all nodes together ask as often as in one of five.
     pub(crate) fn next_round(&mut self, nodes: usize) -> Option<Circle> {
-        if self.passes_to_skip > 0 {
+        if !self.is_due() {
             return None;
         }
         self.passes_to_skip = nodes.div_ceil(ASKED + 1);

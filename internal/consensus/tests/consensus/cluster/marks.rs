@@ -192,3 +192,29 @@ async fn a_cluster_with_older_nodes_gets_no_marks_and_no_questions() {
     assert!(!asked.load(std::sync::atomic::Ordering::Relaxed));
     shutdown(&mut cluster).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_rests_until_its_next_mark_asks_when_it_has_no_leader() {
+    let mut cluster = marked(3, 0).await;
+    cluster.limits.mark_interval = Duration::from_secs(3600);
+    for id in 1..=3 {
+        reboot(&mut cluster, id).await;
+    }
+    sleep(LONG).await;
+    let leader = cluster.leader().unwrap();
+    let (sender, askers) = std::sync::mpsc::channel();
+    cluster.network.judge(move |from, _to, request| {
+        if request.kind() == "check" {
+            let _test_ended = sender.send(from);
+        }
+        jaco_testkit::Fate::Lost
+    });
+    for id in 1..=3 {
+        cluster.network.cut(node(id), leader);
+    }
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(askers.try_recv(), Ok(leader));
+    cluster.crash(leader).await;
+    sleep(Duration::from_millis(2500)).await;
+    assert_eq!(std::collections::BTreeSet::from_iter(askers.try_iter().filter(|from| *from != leader)).len(), 2);
+}
