@@ -19,7 +19,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_state::Store;
+use jaco_state::{Leadership, Store};
 use jaco_task::{Backoff, LoopSpec, OnExit, Supervisor, Wake};
 use jaco_types::Part;
 
@@ -40,6 +40,8 @@ const MEMBERS_TICK: Duration = Duration::from_secs(1);
 const OPERATIONS_TICK: Duration = Duration::from_secs(5);
 /// Interval of the loop for autoscaling and rebalancing, while no service is autoscaled.
 const SCALING_TICK: Duration = Duration::from_secs(3);
+/// Interval of the loops for liveness and membership on a node that follows a leader. Gaining the lead wakes them.
+const FOLLOWER_TICK: Duration = Duration::from_secs(5);
 
 /// Names of the tasks, in the order in which they stop.
 pub const LEADER_LOOPS: &[&str] = &["session-confirm", "liveness", "membership", "node-operations", "scaling"];
@@ -84,7 +86,10 @@ impl LeaderLoops {
         // Retry soon: after a short election, liveness checks must resume at once.
         let spec =
             |name, tick| LoopSpec::new(name, tick).backoff(Backoff::new(Duration::from_millis(100), MEMBERS_TICK));
-        supervisor.spawn_loop(spec("liveness", LIVENESS_TICK), self.table.returns(), self.liveness());
+        let loops = self.clone();
+        supervisor.spawn_woken_loop(spec("liveness", LIVENESS_TICK), self.liveness(), move |wake| {
+            loops.clone().wake_liveness(wake)
+        });
         supervisor.spawn_loop(
             spec("scaling", SCALING_TICK),
             Wake::new(),
@@ -95,4 +100,22 @@ impl LeaderLoops {
         supervisor.spawn_woken_loop(spec("membership", MEMBERS_TICK), self.members(), woken.clone());
         supervisor.spawn_woken_loop(spec("node-operations", OPERATIONS_TICK), self.operations(), woken);
     }
+
+    /// Wakes the loop when a silent node is heard again, and when this node gains the lead.
+    async fn wake_liveness(self, wake: Wake) {
+        let mut lead_gained = self.store.lead_gained();
+        loop {
+            tokio::select! {
+                biased;
+                Ok(()) = lead_gained.changed() => {}
+                () = self.table.node_returned() => {}
+            }
+            wake.notify();
+        }
+    }
+}
+
+/// The longer tick of a loop while another node leads.
+fn follower_tick(store: &dyn Store) -> Option<Duration> {
+    matches!(store.leadership(), Leadership::Follower { leader: Some(_) }).then_some(FOLLOWER_TICK)
 }

@@ -19,7 +19,7 @@ use crate::wake::Wake;
 pub struct LoopSpec {
     /// Name in the status and in logs.
     pub name: String,
-    /// Safety tick: longest time between the end of a run and the next one.
+    /// Safety tick: longest time between the end of a run and the next one, unless [`LoopBody::period`] gives another.
     pub period: Duration,
     /// Quiet time after a wake-up before the run begins; zero runs at once.
     pub debounce: Duration,
@@ -112,6 +112,11 @@ pub trait LoopBody: Send + 'static {
     /// Why a pass failed.
     type Error: Display + Send;
 
+    /// A safety tick that replaces the one of the [`LoopSpec`] until the next pass. It is asked for after each pass that succeeds.
+    fn period(&self) -> Option<Duration> {
+        None
+    }
+
     /// Makes one full, idempotent pass.
     ///
     /// It must end soon after `context.shutdown` is cancelled. If it does not, it is dropped in the middle when its share
@@ -169,7 +174,7 @@ pub(crate) async fn run_loop<B: LoopBody>(
         let wait = match outcome {
             Ok(()) => {
                 record.succeeded();
-                let tick = beat.last_within(spec.period);
+                let tick = beat.last_within(body.period().unwrap_or(spec.period));
                 tokio::select! {
                     biased;
                     () = shutdown.cancelled() => return,

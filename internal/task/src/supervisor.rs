@@ -99,8 +99,10 @@ impl Supervisor {
             let woken = wake.clone();
             let waker = run::run_waker(move || waker(woken.clone()), Arc::clone(&record));
             tokio::select! {
-                () = run::run_loop(spec, wake, body, record, jitter, beat) => {}
+                // The waker subscribes before the first pass looks, so that no change falls between the two.
+                biased;
                 () = waker => {}
+                () = run::run_loop(spec, wake, body, record, jitter, beat) => {}
             }
         });
     }

@@ -417,3 +417,26 @@ async fn hanging_tasks_are_stalled_and_waiting_ones_are_not() {
     supervisor.stop(&[], ms(100)).await;
     assert_eq!(supervisor.stalled(TICK * 2), Vec::<String>::new());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_change_during_the_first_pass_wakes_the_loop() {
+    let supervisor = supervisor();
+    // Many, as a random order of waker and pass would be right for half of them.
+    for number in 0..32 {
+        let changes = tokio::sync::watch::Sender::new(());
+        let watched = changes.clone();
+        let pass = move |_: TaskContext| {
+            changes.send_replace(());
+            async { Ok::<(), Infallible>(()) }
+        };
+        supervisor.spawn_woken_loop(LoopSpec::new(number.to_string(), TICK), pass, move |wake| {
+            let mut changes = watched.subscribe();
+            async move {
+                changes.changed().await.unwrap();
+                wake.notify();
+            }
+        });
+    }
+    tokio::time::sleep(ms(100)).await;
+    assert_eq!(Vec::from_iter(supervisor.status().iter().map(|task| task.runs)), [2; 32]);
+}

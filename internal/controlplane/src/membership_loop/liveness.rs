@@ -1,6 +1,7 @@
 //! Marks silent nodes as `unreachable` or `down`, and publishes what nodes report in their sessions.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use jaco_scheduler::judge;
 use jaco_state::{ProposeError, Store, View, commit};
@@ -23,6 +24,10 @@ impl LivenessPass {
 
 impl LoopBody for LivenessPass {
     type Error = ProposeError;
+
+    fn period(&self) -> Option<Duration> {
+        super::follower_tick(&*self.store)
+    }
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         let Some((term, sessions)) = self.table.tick() else { return Ok(()) };

@@ -127,6 +127,10 @@ impl MembershipPass {
 impl LoopBody for MembershipPass {
     type Error = MembershipPassError;
 
+    fn period(&self) -> Option<Duration> {
+        super::follower_tick(&*self.store)
+    }
+
     async fn run(&mut self, context: &TaskContext) -> Result<(), MembershipPassError> {
         for _ in 0..STEPS {
             let Some((term, sessions)) = self.table.silences() else { return Ok(()) };

@@ -285,3 +285,33 @@ fn the_level_stays_while_the_last_node_may_still_go_back() {
         assert_eq!(level::raise(&store.view(), 1, &reports).is_some(), is_raised);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_quick_loops_rest_on_a_follower_and_resume_with_the_lead() {
+    let store = cluster_of(1, 1);
+    store.set_leadership(Leadership::Follower { leader: Some(NodeId(2)) });
+    let table = SessionTable::new(SessionTableOptions {
+        store: store.clone(),
+        predecessor: Arc::new(()),
+        own: OWN,
+        clock: Arc::new(ManualClock::new(1)),
+        terms: Default::default(),
+    });
+    let raft =
+        FakeRaft { status: Mutex::new(status(vec![member(1, true, 0)])), changes: Mutex::default(), fails: false };
+    let supervisor = Supervisor::new();
+    LeaderLoops::new(store.clone(), table, Arc::new(raft)).spawn(&supervisor);
+    let runs = || {
+        ["liveness", "membership"].map(|name| supervisor.status().iter().find(|task| task.name == name).unwrap().runs)
+    };
+    let runs_within = async |ms| {
+        let before = runs();
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+        [0, 1].map(|position| runs()[position] - before[position])
+    };
+    runs_within(100).await;
+    assert_eq!(runs_within(10_000).await, [2, 2]);
+    store.set_leadership(Leadership::Leader { term: 2 });
+    assert_eq!(runs_within(30).await, [1, 1]);
+    assert_eq!(runs_within(10_000).await, [20, 10]);
+}

@@ -11,7 +11,6 @@ use jaco_proto::v1::session_request::Message as Request;
 use jaco_proto::v1::session_response::Message as Response;
 use jaco_scheduler::{Capacity, Facts, LeaseTerms, Leases, Sessions};
 use jaco_state::{Clock, Leadership, Store};
-use jaco_task::Wake;
 use jaco_types::{ErrorCode, Node, NodeId, NodeStatus};
 use tokio::sync::{Notify, mpsc};
 
@@ -64,7 +63,7 @@ pub(super) struct Inner {
     pub(super) state: Mutex<State>,
     /// Notified when a heartbeat waits for its confirmation.
     pub(super) arrived: Notify,
-    returns: Wake,
+    returns: Notify,
 }
 
 #[derive(Default)]
@@ -135,7 +134,7 @@ impl SessionTable {
         let state = Mutex::default();
         let arrived = Notify::new();
         SessionTable {
-            inner: Arc::new(Inner { store, predecessor, own, clock, terms, state, arrived, returns: Wake::new() }),
+            inner: Arc::new(Inner { store, predecessor, own, clock, terms, state, arrived, returns: Notify::new() }),
         }
     }
 
@@ -144,9 +143,9 @@ impl SessionTable {
         self.inner.own
     }
 
-    /// Wakes a loop when a node is heard that the store has as silent.
-    pub(crate) fn returns(&self) -> Wake {
-        self.inner.returns.clone()
+    /// Resolves when a node is heard that the store has as silent.
+    pub(crate) async fn node_returned(&self) {
+        self.inner.returns.notified().await;
     }
 
     /// The table's clock.
@@ -292,7 +291,7 @@ impl SessionTable {
         drop(state);
         self.inner.arrived.notify_one();
         if self.inner.store.view().get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_silent) {
-            self.inner.returns.notify();
+            self.inner.returns.notify_one();
         }
         Ok(())
     }
