@@ -32,9 +32,9 @@ use crate::closable::Closable;
 
 /// Between nodes, a TCP connection is made at once or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Together the time after which a dead connection is closed.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Together the time after which a dead connection is closed. A session has an answer every second, so its connection needs no ping.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1100);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// An unused connection is kept for this long. Its pings go on, and every node calls every other at some time.
 const KEPT_UNUSED: Duration = Duration::from_secs(15);

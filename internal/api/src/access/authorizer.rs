@@ -30,8 +30,8 @@ use crate::daemon::Consensus;
 use crate::limits::Limits;
 use crate::scrape::Page;
 
-/// How often the authorizer checks whether there is a leader.
-const LEADER_CHECK: Duration = Duration::from_secs(1);
+/// Shortest time between two checks whether this node is cut off.
+const CUT_OFF_CHECK: Duration = Duration::from_secs(1);
 /// How often open streams are judged again even when nothing has changed.
 const RECHECK: Duration = Duration::from_secs(60);
 
@@ -86,7 +86,7 @@ impl Authorizer {
     pub(crate) async fn run(&self) {
         let mut watcher = self.inner.store.watch(WatchFrom::Now);
         let mut minute = tokio::time::interval(RECHECK);
-        let mut second = tokio::time::interval(LEADER_CHECK);
+        let mut next_check = tokio::time::Instant::now();
         loop {
             let again = tokio::select! {
                 event = watcher.next() => match event {
@@ -94,7 +94,10 @@ impl Authorizer {
                     Some(event) => event.wakes(Part::Access),
                 },
                 _ = minute.tick() => true,
-                _ = second.tick() => self.inner.majority.is_cut_off(),
+                () = tokio::time::sleep_until(next_check) => {
+                    next_check = tokio::time::Instant::now() + self.inner.majority.until_cut_off().max(CUT_OFF_CHECK);
+                    self.inner.majority.is_cut_off()
+                }
             };
             if again {
                 self.inner.streams.all().iter().for_each(|stream| self.recheck(stream));

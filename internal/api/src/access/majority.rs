@@ -50,6 +50,11 @@ impl Majority {
         stale_ms(&*self.consensus).is_some()
     }
 
+    /// The node is not cut off before this time has passed.
+    pub(super) fn until_cut_off(&self) -> Duration {
+        CUT_OFF_AFTER.saturating_sub(self.consensus.since_majority())
+    }
+
     /// Refuses a call that needs a majority on a node that is cut off, before any work is done for it.
     pub(super) fn check(&self, need: Need) -> Result<(), UserError> {
         if need == Need::Majority && self.has_cluster() && self.is_cut_off() {

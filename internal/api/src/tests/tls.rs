@@ -143,6 +143,8 @@ async fn a_revoked_token_is_refused_and_its_streams_end() {
 #[tokio::test]
 async fn streams_of_operators_end_when_the_leader_stays_away() {
     let server = Secured::cluster().await;
+    // The authorizer looks again when the node could be cut off, so the silence must not leap there from zero.
+    server.fake.silence_ms.store(4_000, Ordering::Relaxed);
     let viewer = server.client(&server.operator("eve", Role::Viewer)).await;
     let mut watch = viewer.subscribe(v1::SubscribeRequest::default(), soon()).await.unwrap();
     assert!(watch.next().await.unwrap().is_some());
