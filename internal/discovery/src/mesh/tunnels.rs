@@ -8,7 +8,7 @@ mod tests;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use gotatun::noise::handshake::parse_handshake_anon;
 use gotatun::noise::index_table::IndexTable;
@@ -42,6 +42,8 @@ struct Tunnel {
     protocol: Tunn,
     /// The address from which the peer's last authentic packet came.
     endpoint: SocketAddr,
+    /// When this node last began or repeated a handshake.
+    greeted: Option<Instant>,
 }
 
 pub(super) struct Tunnels {
@@ -79,7 +81,7 @@ impl Tunnels {
             let tunnel = match known.remove(&peer.key) {
                 Some(tunnel) if tunnel.peer.endpoint == peer.endpoint => Tunnel { peer, ..tunnel },
                 Some(tunnel) => Tunnel { endpoint: peer.endpoint, peer, ..tunnel },
-                None => Tunnel { protocol: self.new_protocol(peer.key), endpoint: peer.endpoint, peer },
+                None => Tunnel { protocol: self.new_protocol(peer.key), endpoint: peer.endpoint, peer, greeted: None },
             };
             self.tunnels.insert(tunnel.peer.key, tunnel);
         }
@@ -104,6 +106,12 @@ impl Tunnels {
                 .unwrap_or_else(|_| tunnel.protocol.format_handshake_initiation(true).map(Into::into));
             tunnel.send(due, &mut self.by_index, wire);
         }
+    }
+
+    /// Whether a handshake may have to be repeated after the tick at this time. All other timers of the protocol last 10 s or more.
+    pub(super) fn may_repeat_handshake(&self, ticked: Instant) -> bool {
+        let mut greetings = self.tunnels.values().filter_map(|tunnel| tunnel.greeted);
+        greetings.any(|greeted| ticked <= greeted + *HANDSHAKE_RETRY.end())
     }
 
     /// Sends an IP packet to the peer that has its destination.
@@ -170,12 +178,15 @@ impl Tunnels {
 
 impl Tunnel {
     fn send(
-        &self,
+        &mut self,
         messages: impl IntoIterator<Item = WgKind>,
         by_index: &mut HashMap<u32, PublicKey>,
         wire: &mut impl Wire,
     ) {
         for message in messages {
+            if matches!(message, WgKind::HandshakeInit(_)) {
+                self.greeted = Some(Instant::now());
+            }
             let new_index = match &message {
                 WgKind::HandshakeInit(first) => Some(first.sender_idx),
                 WgKind::HandshakeResp(answer) => Some(answer.sender_idx),

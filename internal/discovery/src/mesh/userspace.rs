@@ -20,6 +20,8 @@ use crate::interfaces::MESH;
 
 /// Time between two looks at the timers of the protocol.
 const TICK: Duration = Duration::from_millis(500);
+/// The same without traffic. A keepalive may be this late: a peer allows for 5 s, and so does a NAT that forgets after 30 s.
+const IDLE_TICK: Duration = Duration::from_secs(3);
 /// Reads in one direction before the other one is served.
 const READS_IN_A_ROW: usize = 16;
 /// Decrypted packets that are merged and written together.
@@ -113,9 +115,12 @@ impl Worker {
     }
 
     fn run(mut self, orders: &Receiver<Order>, wake: &OwnedFd) -> io::Result<()> {
-        let mut next_tick = Instant::now();
+        let mut ticked = Instant::now();
+        let mut pause = TICK;
+        self.tunnels.tick(&mut self.udp);
         loop {
-            let [from_host, from_peers, woken] = self.wait(wake, next_tick)?;
+            self.udp.flush();
+            let [from_host, from_peers, woken] = self.wait(wake, ticked + pause)?;
             if woken {
                 rustix::io::read(wake, &mut [0; 8])?;
                 loop {
@@ -126,9 +131,10 @@ impl Worker {
                     }
                 }
             }
-            if woken || Instant::now() >= next_tick {
+            // Before any packet, as the protocol dates packets by its last tick.
+            if woken || ticked.elapsed() >= TICK {
+                ticked = Instant::now();
                 self.tunnels.tick(&mut self.udp);
-                next_tick = Instant::now() + TICK;
             }
             if from_peers {
                 self.receive();
@@ -137,7 +143,8 @@ impl Worker {
             if from_host || from_peers {
                 self.send()?;
             }
-            self.udp.flush();
+            let is_busy = from_host || from_peers || self.tunnels.may_repeat_handshake(ticked);
+            pause = if is_busy { TICK } else { IDLE_TICK };
         }
     }
 

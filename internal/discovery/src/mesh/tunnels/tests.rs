@@ -91,3 +91,12 @@ fn a_peer_is_followed_through_a_nat_until_its_record_changes() {
     two.set_peers(Vec::new());
     assert_eq!(deliver(&mut two, 1, &encrypt(&mut one, &packet(1, 2))), Default::default());
 }
+
+#[test]
+fn a_greeting_needs_ticks_until_its_repetition_is_due_and_an_answer_needs_none() {
+    let before = Instant::now();
+    let (one, two, _) = connected();
+    assert!(one.may_repeat_handshake(before + *HANDSHAKE_RETRY.end()));
+    assert!(!one.may_repeat_handshake(Instant::now() + *HANDSHAKE_RETRY.end()));
+    assert!(!two.may_repeat_handshake(before));
+}
