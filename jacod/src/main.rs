@@ -210,7 +210,12 @@ fn load_config(arguments: &Arguments) -> anyhow::Result<Config> {
 
 fn run_daemon(config: Config) -> anyhow::Result<()> {
     allocator::limit_kept_memory();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        // The disks are measured every 10 s. By default, the thread for that would end just before it is needed again.
+        .thread_keep_alive(std::time::Duration::from_secs(15))
+        .thread_name("jacod")
+        .build()?;
     let logging = runtime.block_on(async { Logging::start(&config) })?;
     runtime.block_on(daemon::run(config, logging))
 }

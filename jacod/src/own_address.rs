@@ -3,10 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use jaco_discovery::InterfaceWatch;
+
 use crate::config::{Config, Earlier, Interface, candidates, choose_address, interfaces, is_stopgap};
 
 /// Time between two looks at the interfaces. An address must be gone at two of them: a renewal of a lease may drop it for a moment.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Longest wait for a change while the node has its address. A look without a change only repeats a note that could not be written.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Notes the address for the next start.
 pub(crate) fn keep(config: &Config) {
@@ -61,8 +65,11 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
     }
     let mut before = None;
     let mut had_own = true;
+    let mut awaited: Option<InterfaceWatch> = None;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        until_next_look(awaited.take().map(InterfaceWatch::changed)).await;
+        // It begins before the look, so that no change falls between the two.
+        let watch = InterfaceWatch::begin();
         let Ok(present) = interfaces() else { continue };
         let next = replacement(config, &present);
         if next == before
@@ -76,15 +83,35 @@ pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
         } else if !has_own && had_own {
             tracing::warn!(address = %own, "this machine no longer has the node's address; see cluster_addr in jacod.yaml");
         }
+        if has_own && next.is_none() {
+            awaited = watch.ok();
+        }
         before = next;
         had_own = has_own;
     }
+}
+
+/// Never ends right at a change. A new address may come a moment before the old one goes, and would be noted as one beside it.
+async fn until_next_look(change: Option<impl Future<Output = ()>>) {
+    if let Some(change) = change {
+        let _unchanged = tokio::time::timeout(IDLE_INTERVAL, change).await;
+    }
+    tokio::time::sleep(INTERVAL).await;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::Surroundings;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_look_leaves_a_change_time_to_finish() {
+        for (change_after, look_after) in [(None, 5), (Some(20), 25), (Some(3600), 65)] {
+            let begun = tokio::time::Instant::now();
+            until_next_look(change_after.map(Duration::from_secs).map(tokio::time::sleep)).await;
+            assert_eq!(begun.elapsed().as_secs(), look_after);
+        }
+    }
 
     #[test]
     fn a_node_moves_to_a_new_address_and_never_for_good_to_one_that_it_had_beside_its_own() {
