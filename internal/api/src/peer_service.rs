@@ -35,31 +35,37 @@ pub struct InternalParts {
 pub struct InternalApi {
     parts: Arc<InternalParts>,
     /// Absent where a store runs without a daemon, as in benchmarks.
-    daemon: Option<Daemon>,
-}
-
-/// The parts that serve all calls but those of consensus.
-#[derive(Clone)]
-struct Daemon {
-    api: Api,
-    sessions: SessionTable,
+    daemon: Option<Api>,
+    sessions: Option<SessionTable>,
 }
 
 impl InternalApi {
     /// Builds the service from its parts.
     pub fn new(parts: InternalParts) -> Self {
-        InternalApi { parts: Arc::new(parts), daemon: None }
+        InternalApi { parts: Arc::new(parts), daemon: None, sessions: None }
     }
 
-    /// The same service, which also serves sessions, and answers the questions of other nodes about this daemon.
+    /// The same service, which also serves sessions.
     #[must_use]
-    pub fn with_daemon(self, api: Api, sessions: SessionTable) -> Self {
-        InternalApi { daemon: Some(Daemon { api, sessions }), ..self }
+    pub fn with_sessions(self, sessions: SessionTable) -> Self {
+        InternalApi { sessions: Some(sessions), ..self }
     }
 
-    fn daemon(&self) -> Result<&Daemon, Status> {
-        self.daemon.as_ref().ok_or_else(|| {
-            to_status(&UserError::new(ErrorCode::NotSupportedYet, "this node has a store and nothing else"))
-        })
+    /// The same service, which also answers the questions of other nodes about this daemon.
+    #[must_use]
+    pub fn with_daemon(self, api: Api) -> Self {
+        InternalApi { daemon: Some(api), ..self }
     }
+
+    fn daemon(&self) -> Result<&Api, Status> {
+        self.daemon.as_ref().ok_or_else(only_a_store)
+    }
+
+    fn sessions(&self) -> Result<&SessionTable, Status> {
+        self.sessions.as_ref().ok_or_else(only_a_store)
+    }
+}
+
+fn only_a_store() -> Status {
+    to_status(&UserError::new(ErrorCode::NotSupportedYet, "this node has a store and nothing else"))
 }

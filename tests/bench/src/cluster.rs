@@ -5,6 +5,7 @@
 mod etcd;
 mod member;
 mod ours;
+mod sessions;
 mod trust;
 
 use std::time::Duration;

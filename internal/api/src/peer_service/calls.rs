@@ -17,12 +17,12 @@ use crate::questions::Answerable;
 
 impl InternalApi {
     fn backups(&self) -> Result<&jaco_repository::Backups, Status> {
-        self.daemon()?.api.parts().backups().map_err(|error| to_status(&error))
+        self.daemon()?.parts().backups().map_err(|error| to_status(&error))
     }
 
     async fn answer<Q: Answerable>(&self, request: Request<Q>) -> Answer<Q::Answer> {
         self.caller(&request)?;
-        answer(request.into_inner().answer(&self.daemon()?.api)).await
+        answer(request.into_inner().answer(self.daemon()?)).await
     }
 }
 
@@ -67,7 +67,7 @@ impl Internal for InternalApi {
 
     async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> Answer<Self::SessionStream> {
         let node = self.present_or_removed_node(request.extensions())?;
-        Ok(Response::new(Box::pin(self.daemon()?.sessions.serve(node, messages(request)).map(Ok))))
+        Ok(Response::new(Box::pin(self.sessions()?.serve(node, messages(request)).map(Ok))))
     }
 
     async fn relocate(&self, request: Request<v1::RelocateRequest>) -> Answer<v1::RelocateResponse> {
@@ -80,7 +80,7 @@ impl Internal for InternalApi {
 
     async fn sign_node_cert(&self, request: Request<v1::SignNodeCertRequest>) -> Answer<v1::SignNodeCertResponse> {
         let caller = self.caller(&request)?;
-        self.daemon()?.api.sign_node(caller, request.get_ref())
+        self.daemon()?.sign_node(caller, request.get_ref())
     }
 
     async fn confirm_node(&self, request: Request<v1::ConfirmNodeRequest>) -> Answer<v1::ConfirmNodeResponse> {
@@ -95,7 +95,7 @@ impl Internal for InternalApi {
 
     async fn logs(&self, request: Request<v1::NodeLogsRequest>) -> Answer<Self::LogsStream> {
         self.caller(&request)?;
-        Ok(streamed(self.daemon()?.api.parts().logs.read_engine(request.get_ref())))
+        Ok(streamed(self.daemon()?.parts().logs.read_engine(request.get_ref())))
     }
 
     type SearchLogsStream = AnswerStream<v1::LogsResponse>;
@@ -103,7 +103,7 @@ impl Internal for InternalApi {
     async fn search_logs(&self, request: Request<Streaming<v1::NodeLogSearch>>) -> Answer<Self::SearchLogsStream> {
         self.caller(&request)?;
         let search = request.into_inner().message().await?.unwrap_or_default();
-        Ok(streamed(self.daemon()?.api.parts().logs.search_node(search)))
+        Ok(streamed(self.daemon()?.parts().logs.search_node(search)))
     }
 
     async fn copy_logs(&self, request: Request<v1::CopyLogsRequest>) -> Answer<v1::LogCursor> {
@@ -144,14 +144,14 @@ impl Internal for InternalApi {
 
     async fn routes_applied(&self, request: Request<v1::RoutesAppliedRequest>) -> Answer<v1::RoutesAppliedResponse> {
         self.caller(&request)?;
-        self.daemon()?.api.parts().network.routes_applied(request.get_ref().index).await;
+        self.daemon()?.parts().network.routes_applied(request.get_ref().index).await;
         Ok(Response::new(v1::RoutesAppliedResponse {}))
     }
 
     async fn withdraw(&self, request: Request<v1::WithdrawRequest>) -> Answer<v1::WithdrawResponse> {
         self.caller(&request)?;
         let v1::WithdrawRequest { container_id, limit_ms } = request.into_inner();
-        self.daemon()?.api.parts().network.withdraw(container_id, Duration::from_millis(limit_ms.into())).await;
+        self.daemon()?.parts().network.withdraw(container_id, Duration::from_millis(limit_ms.into())).await;
         Ok(Response::new(v1::WithdrawResponse {}))
     }
 
@@ -165,7 +165,7 @@ impl Internal for InternalApi {
 
     async fn read_blob(&self, request: Request<v1::BlobPiece>) -> Answer<v1::BlobPiece> {
         self.caller(&request)?;
-        let parts = self.daemon()?.api.parts();
+        let parts = self.daemon()?.parts();
         let piece = request.into_inner();
         answer(async {
             Ok(v1::BlobPiece { data: parts.blobs()?.read(piece.blob.parse()?, piece.offset).await?, ..piece })
@@ -175,7 +175,7 @@ impl Internal for InternalApi {
 
     async fn fetch_blobs(&self, request: Request<v1::BlobList>) -> Answer<v1::ReplicateResponse> {
         let caller = self.caller(&request)?;
-        let parts = self.daemon()?.api.parts();
+        let parts = self.daemon()?.parts();
         answer(async {
             parts.blobs()?.fetch(&blob_ids(request.into_inner())?, Some(caller)).await?;
             Ok(v1::ReplicateResponse { done: true })
@@ -191,7 +191,7 @@ impl Internal for InternalApi {
     ) -> Answer<Self::ReadImageBlobStream> {
         self.caller(&request)?;
         let first = request.into_inner().message().await?;
-        answer(self.daemon()?.api.send_image_blob(first)).await
+        answer(self.daemon()?.send_image_blob(first)).await
     }
 
     async fn keep_image(&self, request: Request<v1::KeepImageRequest>) -> Answer<v1::KeepImageResponse> {
@@ -221,7 +221,7 @@ impl Internal for InternalApi {
         request: Request<Streaming<v1::NodeVolumeRequest>>,
     ) -> Answer<Self::CommandVolumeStream> {
         self.caller(&request)?;
-        answer(self.daemon()?.api.volume_command_for_node(request.into_inner())).await
+        answer(self.daemon()?.volume_command_for_node(request.into_inner())).await
     }
 
     type ReceiveVolumeStream = AnswerStream<v1::ReceiveVolumeResponse>;
@@ -231,7 +231,7 @@ impl Internal for InternalApi {
         request: Request<Streaming<v1::ReceiveVolumeRequest>>,
     ) -> Answer<Self::ReceiveVolumeStream> {
         self.caller(&request)?;
-        Ok(streamed(self.daemon()?.api.parts().volumes.receive(messages(request))))
+        Ok(streamed(self.daemon()?.parts().volumes.receive(messages(request))))
     }
 
     type RunBackupTaskStream = AnswerStream<v1::BackupEvent>;
@@ -274,13 +274,13 @@ impl Internal for InternalApi {
 
     async fn build(&self, request: Request<Streaming<v1::NodeBuildRequest>>) -> Answer<Self::BuildStream> {
         self.caller(&request)?;
-        answer(self.daemon()?.api.build_for_node(request.into_inner())).await
+        answer(self.daemon()?.build_for_node(request.into_inner())).await
     }
 
     type ExecStream = AnswerStream<v1::ExecResponse>;
 
     async fn exec(&self, request: Request<Streaming<v1::NodeExecRequest>>) -> Answer<Self::ExecStream> {
         self.caller(&request)?;
-        self.daemon()?.api.exec_for_node(request.into_inner()).await.map(Response::new)
+        self.daemon()?.exec_for_node(request.into_inner()).await.map(Response::new)
     }
 }

@@ -90,7 +90,7 @@ impl NodePort {
             known_nodes: KnownNodes::new(NodeId(1), store.store.clone(), client, Vec::new()),
         });
         let fake = Arc::new(FakeDaemon { store: Some(store.store.clone()), ..FakeDaemon::default() });
-        let api = api.with_daemon(Api::new(parts(&store.store, &fake, Limits::default())), sessions);
+        let api = api.with_daemon(Api::new(parts(&store.store, &fake, Limits::default()))).with_sessions(sessions);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();

@@ -108,7 +108,8 @@ fn spawn_node_port(Parts { base, control_plane, listeners, .. }: &Parts, cluster
             cluster.trust.record.nodes.clone(),
         ),
     })
-    .with_daemon(api.clone(), control_plane.sessions.clone());
+    .with_daemon(api.clone())
+    .with_sessions(control_plane.sessions.clone());
     let acceptor = cluster.trust.nodes_acceptor().map_err(|error| error.to_string());
     let listener = listeners.nodes.try_clone();
     base.supervisor.spawn_service(NODE_PORT, OnExit::StopNode, move |context| {

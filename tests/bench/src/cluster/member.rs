@@ -24,6 +24,7 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::sessions::Sessions;
 use super::trust::{HANDSHAKE_TIMEOUT, connector};
 
 /// Records in one transaction of [`Order::Fill`], and transactions at once.
@@ -49,6 +50,8 @@ pub(super) enum Order {
     Compact,
     /// Answer when this index is applied.
     Reach { index: u64 },
+    /// Keep a session with the leader from now on, and answer at its next lease.
+    Lease,
 }
 
 /// The condition of a member after an order.
@@ -82,11 +85,16 @@ async fn serve(folder: &Path) -> anyhow::Result<()> {
     options.incarnation = Some(INCARNATION);
     let listener = TcpListener::bind(&node.cluster_address).await?;
     let store = ReplicatedStore::open(options).await?;
+    let sessions = Arc::new(Sessions::new(&store, members.clone()));
+    // On a worker of the runtime, as in a daemon.
+    let mut tasks = JoinSet::new();
+    tasks.spawn(Arc::clone(&sessions).run());
     let api = InternalApi::new(InternalParts {
         store: Arc::new(store.clone()),
         peers: Arc::new(store.clone()),
         known_nodes: KnownNodes::new(node.id, Arc::new(store.clone()), members, Vec::new()),
-    });
+    })
+    .with_sessions(sessions.table.clone());
     let acceptor = Acceptor::nodes(ServerOptions {
         authorities: LiveAuthorities::new(&[authority])?,
         credential,
@@ -96,12 +104,12 @@ async fn serve(folder: &Path) -> anyhow::Result<()> {
     let (fatal, socket) = (store.fatal(), folder.join("control.sock"));
     tokio::select! {
         served = serve_nodes(api, listener, acceptor, PortLimits::default(), CancellationToken::new()) => Ok(served?),
-        obeyed = obey(&socket, &store) => obeyed,
+        obeyed = obey(&socket, &store, &sessions) => obeyed,
         fatal = fatal => anyhow::bail!("{}", fatal.reason),
     }
 }
 
-async fn obey(socket: &Path, store: &ReplicatedStore) -> anyhow::Result<()> {
+async fn obey(socket: &Path, store: &ReplicatedStore, sessions: &Arc<Sessions>) -> anyhow::Result<()> {
     // A killed process has left its socket behind.
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
@@ -109,19 +117,19 @@ async fn obey(socket: &Path, store: &ReplicatedStore) -> anyhow::Result<()> {
     loop {
         tokio::select! {
             accepted = listener.accept() => {
-                conversations.spawn(converse(accepted?.0, store.clone()));
+                conversations.spawn(converse(accepted?.0, store.clone(), Arc::clone(sessions)));
             }
             Some(_ended) = conversations.join_next() => {}
         }
     }
 }
 
-async fn converse(stream: UnixStream, store: ReplicatedStore) -> anyhow::Result<()> {
+async fn converse(stream: UnixStream, store: ReplicatedStore, sessions: Arc<Sessions>) -> anyhow::Result<()> {
     let (reader, mut writer) = stream.into_split();
     let mut lines = BufReader::new(reader).lines();
     while let Some(line) = lines.next_line().await? {
         let order: Order = serde_json::from_str(&line)?;
-        let carried_out = carry_out(&store, order).await.map_err(|error| format!("{error:#}"));
+        let carried_out = carry_out(&store, &sessions, order).await.map_err(|error| format!("{error:#}"));
         let answer = carried_out.map(|()| condition(&store));
         writer.write_all(format!("{}\n", serde_json::to_string(&answer)?).as_bytes()).await?;
     }
@@ -140,7 +148,7 @@ fn condition(store: &ReplicatedStore) -> Condition {
     }
 }
 
-async fn carry_out(store: &ReplicatedStore, order: Order) -> anyhow::Result<()> {
+async fn carry_out(store: &ReplicatedStore, sessions: &Sessions, order: Order) -> anyhow::Result<()> {
     match order {
         Order::Report => {}
         Order::Initialise { nodes } => {
@@ -157,6 +165,7 @@ async fn carry_out(store: &ReplicatedStore, order: Order) -> anyhow::Result<()> 
             store.change_voters(voters.into_iter().map(NodeId).collect()).await?;
         }
         Order::Fill { bytes } => fill(store, bytes).await?,
+        Order::Lease => sessions.next_lease().await?,
         Order::Compact => store.compact().await?,
         Order::Reach { index } => {
             store.reached(index).await?;

@@ -13,6 +13,7 @@ use jaco_client::NodeClient;
 use jaco_consensus::{PeerRequest, PeerResponse};
 use jaco_e2e::eventually;
 use jaco_identity::Connector;
+use jaco_lab::{Host, Lab};
 use jaco_state::{Command as StoreCommand, Transaction};
 use jaco_testkit::INCARNATION;
 use jaco_types::{NodeId, NodeState, NodeStatus};
@@ -27,6 +28,8 @@ use crate::process::Process;
 const ORDER_DEADLINE: Duration = Duration::from_secs(150);
 /// Node id of the client, which is a node of the cluster without a vote or a store.
 const CLIENT: u64 = 100;
+/// The port of a member on a host of the lab.
+const LAB_PORT: u16 = 7900;
 
 /// One member, with its process and addresses.
 struct Member {
@@ -107,13 +110,31 @@ impl Ours {
 
     /// The same with members that another build of `jaco-bench` runs.
     pub(crate) fn start_with(program: &Path) -> anyhow::Result<Ours> {
+        Ours::start_at(program, free_addresses()?.map(|address| (None, address)))
+    }
+
+    /// The same with each member in the network of one host. Such members take orders, but no writes and no restart.
+    pub(crate) fn start_in(lab: &Lab) -> anyhow::Result<Ours> {
+        let hosts = std::array::from_fn(|position| lab.host(position + 1));
+        Ours::start_at(&std::env::current_exe()?, hosts.map(|host| (Some(host), (host.address(), LAB_PORT).into())))
+    }
+
+    /// Has every member keep a session with the leader, and waits for the next lease of each.
+    pub(crate) fn lease(&self) -> anyhow::Result<()> {
+        self.members.iter().try_for_each(|member| member.order(&Order::Lease).map(drop))
+    }
+
+    fn start_at(program: &Path, places: [(Option<&Host>, SocketAddr); MEMBERS]) -> anyhow::Result<Ours> {
         let folder = tempfile::Builder::new().prefix("ours-").tempdir()?;
         let trust = Trust::new()?;
-        let addresses = free_addresses::<MEMBERS>()?;
         let (mut members, mut nodes) = (Vec::new(), Vec::new());
-        for (number, address) in (1..).zip(addresses) {
+        for (number, (host, address)) in (1..).zip(places) {
             let identity = trust.node(number, address)?;
-            members.push(Member::start_with(program, &trust, &identity, address, folder.path())?);
+            let start = || Member::start_with(program, &trust, &identity, address, folder.path());
+            members.push(match host {
+                Some(host) => host.inside(start)??,
+                None => start()?,
+            });
             nodes.push(identity.node);
         }
         let [first, others @ ..] = members.as_slice() else { bail!("no members") };

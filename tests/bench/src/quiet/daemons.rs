@@ -1,6 +1,6 @@
 //! Measures the processor time of an idle cluster of three real daemons, beside the engines of three idle managers of Swarm.
 //!
-//! The floor is three members that run only the store, and so do nothing but send and answer raft's heartbeats.
+//! The floor is three members that run only the store and the sessions, on the daemons' network. They send the same heartbeats and leases.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -24,10 +24,10 @@ const WINDOW: Duration = Duration::from_secs(5);
 const SETTLING: Duration = Duration::from_secs(22);
 const OURS: &str = "jaco";
 const PEER: &str = "Swarm's dockerd";
-const FLOOR: &str = "JACO's store alone";
+const FLOOR: &str = "JACO's store and sessions alone";
 const NOTE: &str = "three hosts of the lab without replicas, in windows of 5 s; a follower is the mean of both; jacod \
                     alone, while Swarm's figure has the whole idle engine in it; the switches of a thread that ends \
-                    within a window are not counted; the members of the floor use loopback";
+                    within a window are not counted";
 
 /// The counters of a process.
 struct Counters {
@@ -66,7 +66,7 @@ pub(super) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let Some(lab) = start_lab(TITLE, MEMBERS, report)? else { return Ok(()) };
     let jaco = Site::form(Side::Jaco, lab)?;
     let swarm = Site::start(Side::Swarm);
-    let store = Ours::start();
+    let store = Ours::start_in(jaco.lab()).and_then(|store| store.lease().map(|()| store));
     let ours = Watched::of_site(Side::Jaco, &jaco)?;
     let mut all = [
         Observation { cluster: Some(ours), series: Series { name: OURS, rounds: Vec::new() } },
@@ -94,6 +94,7 @@ pub(super) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let [.., floor] = all;
     if let (Ok(store), Some(before)) = (&store, floor.cluster) {
         ensure!(Watched::of_members(store)? == before, "the idle floor has changed its leader");
+        store.lease()?;
     }
     Ok(())
 }

@@ -1,0 +1,96 @@
+//! Keeps a member's session with the leader as a daemon does, with reports that have no measurements in them.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use jaco_client::NodeClient;
+use jaco_consensus::ReplicatedStore;
+use jaco_controlplane::{
+    BootClock, Lease, NodeSample, SessionClient, SessionEvents, SessionIdentity, SessionSource, SessionTable,
+    SessionTableOptions,
+};
+use jaco_scheduler::LeaseTerms;
+use jaco_task::TaskContext;
+use jaco_types::Amounts;
+use tokio::sync::Notify;
+
+use super::STARTED;
+
+/// Both sides of the sessions on one member.
+pub(super) struct Sessions {
+    pub(super) table: SessionTable,
+    client: SessionClient,
+    node: Arc<BareNode>,
+    wanted: Notify,
+}
+
+struct BareNode {
+    store: ReplicatedStore,
+    leased: Notify,
+}
+
+impl Sessions {
+    pub(super) fn new(store: &ReplicatedStore, members: NodeClient) -> Sessions {
+        let node = Arc::new(BareNode { store: store.clone(), leased: Notify::new() });
+        let (store, clock) = (Arc::new(store.clone()), Arc::new(BootClock));
+        let table = SessionTable::new(SessionTableOptions {
+            store: store.clone(),
+            predecessor: store.clone(),
+            own: store.node_id(),
+            clock: clock.clone(),
+            terms: LeaseTerms::default(),
+        });
+        let client = SessionClient::new(store, table.clone(), clock, Arc::new(members), node.clone(), node.clone());
+        Sessions { table, client, node, wanted: Notify::new() }
+    }
+
+    /// Answers the sessions of others, and keeps this member's own from the first [`Sessions::next_lease`] on. Never ends.
+    pub(super) async fn run(self: Arc<Self>) -> Result<(), Infallible> {
+        let context = TaskContext::standalone("sessions");
+        let own = async {
+            self.wanted.notified().await;
+            self.client.run(context.clone()).await
+        };
+        tokio::try_join!(self.table.confirm(context.clone()), own).map(drop)
+    }
+
+    pub(super) async fn next_lease(&self) -> anyhow::Result<()> {
+        let leased = self.node.leased.notified();
+        self.wanted.notify_one();
+        tokio::time::timeout(STARTED, leased).await.context("the leader gives no lease")
+    }
+}
+
+impl SessionSource for BareNode {
+    fn identity(&self) -> SessionIdentity {
+        SessionIdentity {
+            incarnation: self.store.incarnation(),
+            feature_level: self.store.feature_level(),
+            version: String::new(),
+            address: String::new(),
+            grpc_address: String::new(),
+            cluster_address: String::new(),
+            public_names: Vec::new(),
+            nano_cpus: 0,
+            memory_bytes: 0,
+            generic_resources: Amounts::new(),
+            pressure_interval: Duration::ZERO,
+            allowed_binds: BTreeSet::new(),
+        }
+    }
+
+    fn sample(&self) -> NodeSample {
+        NodeSample::default()
+    }
+}
+
+impl SessionEvents for BareNode {
+    fn lease(&self, _lease: Lease) {
+        self.leased.notify_waiters();
+    }
+
+    fn removed(&self) {}
+}
