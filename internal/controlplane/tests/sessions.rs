@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use jaco_scheduler::exclusive::{MayStart, may_start};
 use jaco_scheduler::{LeaseTerms, intent};
-use jaco_state::{Store, Transaction};
+use jaco_state::{Retry, Store, Transaction, View, update};
 use jaco_types::{ExclusiveSlot, Node, NodeId, NodeOperationKind, NodeState, NodeStatus, ReplicaId, Tombstone};
 use tokio::time::Instant;
 
@@ -203,18 +203,21 @@ async fn raft_follows_the_records_as_nodes_come_and_go() {
         lab.join(id).await;
     }
     lab.until("five voters", |lab| lab.status(1).voters.len() == 5).await;
-    let view = lab.store(1).view();
-    let remove = intent::operate(&view, &hostname_of(4), NodeOperationKind::Remove, false, 5, "local").unwrap();
-    lab.store(1).propose(remove).await.unwrap();
+    // As the command does it, since the leader may be writing the node's first report to its record.
+    let remove = async |id: u64| {
+        let plan = |view: &View| {
+            intent::operate(view, &hostname_of(id), NodeOperationKind::Remove, false, 5, "local").map(Some)
+        };
+        update(lab.store(1), Retry::seeded(1), plan).await.unwrap();
+    };
+    remove(4).await;
     lab.until("it is gone", |lab| lab.store(1).view().get::<Tombstone>(&NodeId(4).to_string()).is_some()).await;
     assert!(lab.status(1).members.iter().all(|member| member.node_id != NodeId(4)));
     lab.until("three voters of four", |lab| lab.status(1).voters.len() == 3).await;
     lab.until("the removed one is told", |lab| lab.was_removed(4)).await;
     // The leader is removed: it hands leadership over first, and the new leader finishes the operation.
-    let view = lab.store(1).view();
     let leader = lab.leader().unwrap();
-    let remove = intent::operate(&view, &hostname_of(leader), NodeOperationKind::Remove, false, 5, "local").unwrap();
-    lab.store(1).propose(remove).await.unwrap();
+    remove(leader).await;
     let rest = (1..=5).find(|id| *id != leader && *id != 4).unwrap();
     lab.until("the leader is gone", |lab| {
         lab.store(rest).view().get::<Tombstone>(&NodeId(leader).to_string()).is_some()
