@@ -89,8 +89,12 @@ async fn a_tcp_connection_closes_when_nothing_has_moved_for_too_long() {
 fn flows_to(replica: SocketAddr) -> usize {
     let SocketAddr::V4(replica) = replica else { panic!("{replica} is no IPv4 address") };
     let remote = format!("{:08X}:{:04X}", u32::from_ne_bytes(replica.ip().octets()), replica.port());
-    let sockets = std::fs::read_to_string("/proc/net/udp").unwrap();
-    sockets.lines().filter(|line| line.split_whitespace().nth(2) == Some(&remote)).count()
+    // The kernel resumes each read at a line number, so lines repeat or are left out when other sockets come and go in between.
+    // A large buffer needs few reads, and a repeated line has the same local address.
+    let mut sockets = String::with_capacity(1 << 20);
+    std::io::Read::read_to_string(&mut std::fs::File::open("/proc/net/udp").unwrap(), &mut sockets).unwrap();
+    let flows = sockets.lines().filter(|line| line.split_whitespace().nth(2) == Some(&remote));
+    std::collections::BTreeSet::from_iter(flows.map(|line| line.split_whitespace().nth(1))).len()
 }
 
 /// A UDP server that never answers.
