@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -137,6 +138,31 @@ where
     }
 }
 
+/// One run of a loop's body or of a service, with its error as text.
+type Run<'a> = BoxFuture<'a, Result<(), String>>;
+
+/// [`LoopBody`] as a trait object, so that the code around it is compiled once for all loops.
+pub(crate) trait DynLoopBody: Send {
+    fn period(&self) -> Option<Duration>;
+    fn run<'a>(&'a mut self, context: &'a TaskContext) -> Run<'a>;
+}
+
+impl<B: LoopBody> DynLoopBody for B {
+    fn period(&self) -> Option<Duration> {
+        LoopBody::period(self)
+    }
+
+    fn run<'a>(&'a mut self, context: &'a TaskContext) -> Run<'a> {
+        Box::pin(async { LoopBody::run(self, context).await.map_err(|error| error.to_string()) })
+    }
+}
+
+/// Starts one run of a service.
+pub(crate) type StartService = dyn FnMut(TaskContext) -> Run<'static> + Send;
+
+/// Starts the future that wakes a loop.
+pub(crate) type StartWaker = dyn FnMut(Wake) -> BoxFuture<'static, ()> + Send;
+
 /// The times at which the ticks of all loops come. An idle process spends its time on waking up, so they wake it together.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Beat {
@@ -157,10 +183,10 @@ impl Beat {
     }
 }
 
-pub(crate) async fn run_loop<B: LoopBody>(
+pub(crate) async fn run_loop(
     spec: LoopSpec,
     wake: Wake,
-    mut body: B,
+    mut body: Box<dyn DynLoopBody>,
     record: Arc<TaskRecord>,
     jitter: Jitter,
     beat: Beat,
@@ -169,7 +195,7 @@ pub(crate) async fn run_loop<B: LoopBody>(
     let context = TaskContext::new(&record);
     while !shutdown.is_cancelled() {
         record.begin_run();
-        let outcome = guarded(async { body.run(&context).await }).await;
+        let outcome = guarded(body.run(&context)).await;
         let next_run = context.take_next_run();
         let wait = match outcome {
             Ok(()) => {
@@ -196,15 +222,11 @@ pub(crate) async fn run_loop<B: LoopBody>(
 }
 
 /// Runs the future that wakes a loop. It is started again after a panic; until then the loop runs on its safety tick.
-pub(crate) async fn run_waker<S, R>(mut start: S, record: Arc<TaskRecord>)
-where
-    S: FnMut() -> R + Send,
-    R: Future<Output = ()> + Send,
-{
+pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Arc<TaskRecord>) {
     loop {
         let outcome = guarded(async {
-            start().await;
-            Ok::<(), std::convert::Infallible>(())
+            start(wake.clone()).await;
+            Ok(())
         });
         let Err(text) = outcome.await else { return std::future::pending().await };
         tracing::error!(task = %record.name, error = %text, "the task is not woken by changes for a moment");
@@ -226,17 +248,13 @@ async fn settle(spec: &LoopSpec, wake: &Wake, shutdown: &CancellationToken) {
     }
 }
 
-pub(crate) async fn run_service<S, R, E>(
+pub(crate) async fn run_service(
     on_exit: OnExit,
-    mut start: S,
+    mut start: Box<StartService>,
     record: Arc<TaskRecord>,
     jitter: Jitter,
     fatal: impl Fn(String) + Send,
-) where
-    S: FnMut(TaskContext) -> R + Send,
-    R: Future<Output = Result<(), E>> + Send,
-    E: Display,
-{
+) {
     let shutdown = record.shutdown.clone();
     let context = TaskContext::new(&record);
     while !shutdown.is_cancelled() {
@@ -269,11 +287,10 @@ pub(crate) async fn run_service<S, R, E>(
 }
 
 /// Runs a future to its end, and returns an error or a panic as text.
-async fn guarded<E: Display>(future: impl Future<Output = Result<(), E>>) -> Result<(), String> {
+async fn guarded(future: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     // It is safe to go on after a panic: the body's next run makes a full pass, so it also sees state that the panic left half-changed.
     match AssertUnwindSafe(future).catch_unwind().await {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) => Err(error.to_string()),
+        Ok(outcome) => outcome,
         Err(panic) => Err(format!("panic: {}", panic_text(panic.as_ref()))),
     }
 }

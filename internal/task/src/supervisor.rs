@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -77,10 +78,7 @@ impl Supervisor {
 
     /// Starts a loop: `body` runs at once, then on each `wake` and on the safety tick. Must be called inside a tokio runtime.
     pub fn spawn_loop<B: LoopBody>(&self, spec: LoopSpec, wake: Wake, body: B) {
-        let record = TaskRecord::new(spec.name.clone(), CancellationToken::new(), Some(wake.clone()));
-        let jitter = Arc::clone(&self.inner.jitter);
-        let beat = self.beat();
-        self.own(record, |record| run::run_loop(spec, wake, body, record, jitter, beat));
+        self.start_loop(spec, wake, Box::new(body), Box::new(|_| Box::pin(std::future::pending())));
     }
 
     /// Starts a loop together with the future that wakes it, for example by following the changes of a store. The future
@@ -91,13 +89,15 @@ impl Supervisor {
         S: Fn(Wake) -> R + Send + 'static,
         R: Future<Output = ()> + Send + 'static,
     {
-        let wake = Wake::new();
+        self.start_loop(spec, Wake::new(), Box::new(body), Box::new(move |wake| Box::pin(waker(wake))));
+    }
+
+    fn start_loop(&self, spec: LoopSpec, wake: Wake, body: Box<dyn run::DynLoopBody>, waker: Box<run::StartWaker>) {
         let record = TaskRecord::new(spec.name.clone(), CancellationToken::new(), Some(wake.clone()));
         let jitter = Arc::clone(&self.inner.jitter);
         let beat = self.beat();
         self.own(record, |record| async move {
-            let woken = wake.clone();
-            let waker = run::run_waker(move || waker(woken.clone()), Arc::clone(&record));
+            let waker = run::run_waker(waker, wake.clone(), Arc::clone(&record));
             tokio::select! {
                 // The waker subscribes before the first pass looks, so that no change falls between the two.
                 biased;
@@ -110,13 +110,18 @@ impl Supervisor {
     /// Starts a service. The future that `start` returns must run until its context's `shutdown` is cancelled. If it ends
     /// earlier, with or without an error, `on_exit` decides what happens. `start` is called again for each restart. Must
     /// be called inside a tokio runtime.
-    pub fn spawn_service<S, R, E>(&self, name: impl Into<String>, on_exit: OnExit, start: S)
+    pub fn spawn_service<S, R, E>(&self, name: impl Into<String>, on_exit: OnExit, mut start: S)
     where
         S: FnMut(TaskContext) -> R + Send + 'static,
         R: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + 'static,
     {
-        let record = TaskRecord::new(name.into(), CancellationToken::new(), None);
+        let start = move |context| start(context).map(|outcome| outcome.map_err(|error| error.to_string())).boxed();
+        self.start_service(name.into(), on_exit, Box::new(start));
+    }
+
+    fn start_service(&self, name: String, on_exit: OnExit, start: Box<run::StartService>) {
+        let record = TaskRecord::new(name, CancellationToken::new(), None);
         let jitter = Arc::clone(&self.inner.jitter);
         let (fatal, name) = (self.inner.fatal.clone(), record.name.clone());
         let report = move |reason: String| {
