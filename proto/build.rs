@@ -1,5 +1,8 @@
 //! Compiles the `.proto` files with a protobuf compiler written in Rust: no system package is needed.
 
+use heck::{ToShoutySnakeCase, ToSnakeCase};
+use prost_types::{MethodDescriptorProto, ServiceDescriptorProto};
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "jaco/v1/alerts.proto",
@@ -28,17 +31,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("cargo:rerun-if-changed={file}");
     }
     let descriptors = protox::compile(files, ["."])?;
-    let calls: Vec<(String, bool)> = descriptors
-        .file
+    let services: Vec<&ServiceDescriptorProto> = descriptors.file.iter().flat_map(|file| &file.service).collect();
+    let calls: Vec<(String, bool)> = services
         .iter()
-        .flat_map(|file| file.service.iter().map(move |service| (file.package(), service)))
-        .flat_map(|(package, service)| {
-            let path = move |method: &str| format!("/{package}.{}/{method}", service.name());
-            service.method.iter().map(move |method| (path(method.name()), method.server_streaming()))
-        })
+        .flat_map(|service| service.method.iter().map(|method| (path(service, method), method.server_streaming())))
         .collect();
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("calls.rs"), format!("&{calls:?}"))?;
+    std::fs::write(out.join("rpc.rs"), services.into_iter().map(rpc_module).collect::<String>())?;
     // BTreeMap: maps are printed in sorted key order.
     // Bytes: messages between members are passed on as they came, and records as the store holds them.
     let configured = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
@@ -60,4 +60,28 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let configured = configured.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").bytes(".jaco.v1.RepositoryBytes");
     configured.compile_fds(descriptors)?;
     Ok(())
+}
+
+fn path(service: &ServiceDescriptorProto, method: &MethodDescriptorProto) -> String {
+    format!("/jaco.v1.{}/{}", service.name(), method.name())
+}
+
+/// The source of a module with an `Rpc` constant for each method of the service.
+fn rpc_module(service: &ServiceDescriptorProto) -> String {
+    let message = |name: &str, is_stream: bool| {
+        let name = name.replace(".jaco.v1.", "crate::v1::");
+        if is_stream { format!("tonic::Streaming<{name}>") } else { name }
+    };
+    let constants = service.method.iter().map(|method| {
+        let (name, path) = (method.name().to_shouty_snake_case(), path(service, method));
+        let request = message(method.input_type(), method.client_streaming());
+        let response = message(method.output_type(), method.server_streaming());
+        format!("/// `{path}`\npub const {name}: super::Rpc<{request}, {response}> = super::Rpc::new({path:?});\n")
+    });
+    format!(
+        "/// `{}`\npub mod {} {{\n{}}}\n",
+        service.name(),
+        service.name().to_snake_case(),
+        constants.collect::<String>()
+    )
 }

@@ -6,6 +6,7 @@ mod context;
 mod convert;
 mod error;
 mod question;
+pub mod rpc;
 
 /// Generated code of package `jaco.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]

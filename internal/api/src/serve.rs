@@ -16,7 +16,6 @@ use jaco_proto::v1::certificates_server::CertificatesServer;
 use jaco_proto::v1::cluster_server::ClusterServer;
 use jaco_proto::v1::deploy_server::DeployServer;
 use jaco_proto::v1::images_server::ImagesServer;
-use jaco_proto::v1::internal_server::InternalServer;
 use jaco_proto::v1::monitoring_server::MonitoringServer;
 use jaco_proto::v1::networks_server::NetworksServer;
 use jaco_proto::v1::node_labels_server::NodeLabelsServer;
@@ -132,7 +131,7 @@ pub(crate) fn services(api: &Api) -> Routes {
         .add_service(NodeLabelsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(BackupsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(VolumesServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(InternalServer::new(Renewal(api.clone())).max_decoding_message_size(largest))
+        .add_service(Renewal(api.clone()))
         .add_service(NodeServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(CertificatesServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SettingsServer::new(api.clone()).max_decoding_message_size(largest))

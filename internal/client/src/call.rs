@@ -2,35 +2,98 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt, stream};
+use http::uri::PathAndQuery;
+use jaco_proto::MAX_MESSAGE_BYTES;
+use jaco_proto::rpc::Rpc;
 use jaco_types::{ErrorCode, UserError};
+use prost::Message;
 use tokio::time::Instant;
+use tonic::client::Grpc;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::codec::{Encoded, Messages};
 use crate::retry::{PATIENCE, Repeat, is_worth_repeating, pause};
 use crate::transport::Transport;
 use crate::{Client, Deadline};
 
+/// Makes the request stream of one attempt.
+type Requests = dyn Fn() -> BoxStream<'static, Bytes> + Send + Sync;
+
 impl Client {
+    pub(crate) async fn unary<Q: Message, A: Message + Default>(
+        &self,
+        rpc: &Rpc<Q, A>,
+        repeat: Repeat,
+        request: &Q,
+        deadline: Deadline,
+    ) -> Result<A, UserError> {
+        decode(self.unary_encoded(rpc.path, repeat, request.encode_to_vec().into(), deadline).await?)
+    }
+
+    pub(crate) async fn server_streaming<Q: Message, A: Message + Default>(
+        &self,
+        rpc: &Rpc<Q, Streaming<A>>,
+        request: &Q,
+        deadline: Deadline,
+    ) -> Result<Events<A>, UserError> {
+        let request = Bytes::from(request.encode_to_vec());
+        let requests = Box::new(move || stream::iter([request.clone()]).boxed());
+        Ok(Events::new(self.streaming_encoded(rpc.path, requests, deadline).await?, self))
+    }
+
+    // The futures of the next two are boxed so that this crate compiles them, and not each caller.
+    fn unary_encoded(
+        &self,
+        path: &'static str,
+        repeat: Repeat,
+        request: Bytes,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<Bytes, UserError>> {
+        let send = move |head: Request<()>| {
+            let request = head.map(|()| request.clone());
+            async move { self.ready().await?.unary(request, PathAndQuery::from_static(path), Encoded).await }
+        };
+        self.call(repeat, deadline, send).boxed()
+    }
+
+    pub(crate) fn streaming_encoded(
+        &self,
+        path: &'static str,
+        requests: Box<Requests>,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<Streaming<Bytes>, UserError>> {
+        let send = move |head: Request<()>| {
+            let request = head.map(|()| Messages(requests()));
+            async move { self.ready().await?.streaming(request, PathAndQuery::from_static(path), Encoded).await }
+        };
+        self.call(Repeat::Stream, deadline, send).boxed()
+    }
+
+    async fn ready(&self) -> Result<Grpc<Transport>, Status> {
+        // Requests have no limit here: the daemon refuses one that is too large, with an error code.
+        let mut client = Grpc::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+        client.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+        Ok(client)
+    }
+
     /// Sends a request until it is answered, refused for good, or out of time. Dropping the future abandons the call, but
     /// does not stop what the daemon has begun.
-    pub(crate) async fn call<Req, Resp, Send, Answer>(
+    async fn call<T, Attempt: Future<Output = Result<Response<T>, Status>>>(
         &self,
         repeat: Repeat,
-        request: Req,
         deadline: Deadline,
-        send: Send,
-    ) -> Result<Resp, UserError>
-    where
-        Req: Clone,
-        Send: Fn(Transport, Request<Req>) -> Answer,
-        Answer: Future<Output = Result<Response<Resp>, Status>>,
-    {
+        send: impl Fn(Request<()>) -> Attempt,
+    ) -> Result<T, UserError> {
         let patience = Instant::now() + PATIENCE;
         let mut last: Option<UserError> = None;
         // The error of an attempt that may have made the change. A later refusal for lack of a leader says nothing about that attempt.
         let mut in_doubt: Option<UserError> = None;
         for attempt in 0.. {
-            let mut message = Request::new(request.clone());
+            let mut message = Request::new(());
             if let Some(authorization) = &self.authorization {
                 message.metadata_mut().insert("authorization", authorization.clone());
             }
@@ -40,7 +103,7 @@ impl Client {
                 // The daemon's deadline is a little later, so that the client reports its own.
                 message.set_timeout(left + Duration::from_millis(500));
             }
-            let status = match deadline.limit(send(self.transport.clone(), message)).await {
+            let status = match deadline.limit(send(message)).await {
                 Some(Ok(answer)) => {
                     self.staleness.note(answer.metadata());
                     return Ok(answer.into_inner());
@@ -113,24 +176,33 @@ impl Client {
     }
 }
 
+fn decode<T: Message + Default>(message: Bytes) -> Result<T, UserError> {
+    T::decode(message).map_err(|error| UserError::internal("the daemon's response cannot be decoded", error))
+}
+
 /// The answers of a streaming call, one after the other.
 #[derive(Debug)]
 pub struct Events<T> {
-    stream: Streaming<T>,
+    stream: Streaming<Bytes>,
+    decode: fn(Bytes) -> Result<T, UserError>,
     client: Client,
 }
 
 impl<T> Events<T> {
-    pub(crate) fn new(stream: Streaming<T>, client: &Client) -> Self {
-        Events { stream, client: client.clone() }
+    pub(crate) fn new(stream: Streaming<Bytes>, client: &Client) -> Self
+    where
+        T: Message + Default,
+    {
+        Events { stream, decode, client: client.clone() }
     }
 
     /// The next message; `None` when the daemon has ended the stream. Cancelling loses no message.
     pub async fn next(&mut self) -> Result<Option<T>, UserError> {
-        self.stream.message().await.map_err(|status| {
+        let message = self.stream.message().await.map_err(|status| {
             let error = jaco_proto::from_status(&status);
             // An error with details comes from the daemon, whose `unreachable` is about another node.
             if status.details().is_empty() { self.client.final_error(Repeat::Read, error) } else { error }
-        })
+        })?;
+        message.map(self.decode).transpose()
     }
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use jaco_types::{ErrorCode, UserError};
 use tokio::net::UnixStream;
@@ -34,7 +35,12 @@ impl Client {
     ///
     /// Errors: `unreachable` if there is no socket, or no daemon listens or answers; `permission_denied` if the caller
     /// may not open the socket; over the network also `ca_fingerprint_mismatch`, and `usage` without a usable CA.
-    pub async fn connect(endpoint: Endpoint) -> Result<Client, UserError> {
+    pub fn connect(endpoint: Endpoint) -> BoxFuture<'static, Result<Client, UserError>> {
+        // Boxed so that this crate compiles HTTP/2 and TLS, and not each caller.
+        Box::pin(Client::open(endpoint))
+    }
+
+    async fn open(endpoint: Endpoint) -> Result<Client, UserError> {
         let (transport, authorization) = match &endpoint {
             Endpoint::Socket(path) => (Transport::Connection(connect_socket(path).await?), None),
             Endpoint::Remote(remote) => {

@@ -1,6 +1,6 @@
 //! Calls the API of JACO's daemons, for the `jaco` command and for the daemons themselves.
 //!
-//! [`Client`] adds to the generated stubs: the choice of the transport, a deadline on every call, errors as
+//! [`Client`] adds to gRPC: the choice of the transport, a deadline on every call, errors as
 //! [`jaco_types::UserError`], request ids that stay the same over all retries of a change, and retries while a leader is
 //! being elected. [`NodeClient`] has the connections between nodes.
 //!
@@ -12,9 +12,9 @@
 //! - The crate starts no tasks.
 
 mod activation;
-mod backups;
 mod call;
 mod closable;
+mod codec;
 mod connect;
 mod dashboard;
 mod deadline;
@@ -31,7 +31,6 @@ mod staleness;
 #[cfg(test)]
 mod testing;
 mod transport;
-mod volumes;
 
 pub use activation::FAILED_STATUS;
 pub use call::Events;

@@ -10,7 +10,6 @@ use std::collections::HashMap;
 use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +28,7 @@ use tonic::{Response, Status, Streaming};
 use v1::internal_client::InternalClient;
 
 use crate::closable::Closable;
+use crate::codec::Messages;
 
 /// Between nodes, a TCP connection is made at once or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -202,7 +202,7 @@ impl NodeClient {
         messages: Pin<Box<dyn Stream<Item = Bytes> + Send>>,
     ) -> Pin<Box<dyn Future<Output = Result<MessageStream, NodeCallError>> + Send>> {
         let connection = self.shared(node, &address, Purpose::Control);
-        let messages = Framed(messages);
+        let messages = Messages(messages.map(|message| v1::PeerMessage { message }).boxed());
         Box::pin(async move {
             let connection = connection?;
             let answers = match connection.client().peer_stream(messages).await {
@@ -309,28 +309,6 @@ fn holding<T: 'static>(held: impl Send + 'static, answers: Streaming<T>) -> Answ
         let _held_until_the_end = &held;
         answer
     }))
-}
-
-/// Outgoing raft messages, as the API frames them. Not a mapped stream, because the compiler cannot prove that one to be `Send`.
-struct Framed(Pin<Box<dyn Stream<Item = Bytes> + Send>>);
-
-impl Stream for Framed {
-    type Item = v1::PeerMessage;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<v1::PeerMessage>> {
-        self.0.as_mut().poll_next(context).map(|message| message.map(|message| v1::PeerMessage { message }))
-    }
-}
-
-/// Outgoing messages that need no framing. A type of its own for the same reason as [`Framed`].
-struct Messages<T>(Pin<Box<dyn Stream<Item = T> + Send>>);
-
-impl<T> Stream for Messages<T> {
-    type Item = T;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
-        self.0.as_mut().poll_next(context)
-    }
 }
 
 /// Why a connection to another node was not made.

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use jaco_proto::{MAX_MESSAGE_BYTES, Question, decode_answer, v1};
 use jaco_types::NodeId;
 use tokio_util::sync::CancellationToken;
 use tonic::client::Grpc;
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::{Flow, Messages, NodeCallError, NodeClient, Purpose, failure, within};
+use super::{Flow, NodeCallError, NodeClient, Purpose, failure, within};
+use crate::codec::{Encoded, Messages};
 
 impl NodeClient {
     /// Asks the node at this address. It may still act on the question after `deadline` has passed.
@@ -76,41 +76,4 @@ async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
         Grpc::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
     client.ready().await.map_err(|error| Status::from_error(error.into()))?;
     Ok(client)
-}
-
-/// Passes on messages that are encoded already.
-struct Encoded;
-
-impl Codec for Encoded {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Encoded;
-    type Decoder = Encoded;
-
-    fn encoder(&mut self) -> Encoded {
-        Encoded
-    }
-
-    fn decoder(&mut self) -> Encoded {
-        Encoded
-    }
-}
-
-impl Encoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, message: Bytes, output: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        output.put(message);
-        Ok(())
-    }
-}
-
-impl Decoder for Encoded {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, input: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(input.copy_to_bytes(input.remaining())))
-    }
 }
