@@ -48,8 +48,7 @@ pub async fn serve_nodes(
         .initial_connection_window_size(Some(4 << 20))
         .max_concurrent_streams(CALLS_PER_CONNECTION)
         .layer(gate)
-        .add_service(service)
-        .serve_with_incoming(incoming);
+        .serve_with_incoming(service, incoming);
     tokio::select! {
         result = run_together(server, accepting) => result,
         // Streams between nodes never end by themselves, and need no orderly end.

@@ -99,7 +99,8 @@ impl InternalApi {
         let checked = node.check(&self.parts.store.view());
         let Err(error) = checked else { return Ok(Sender { node, is_confirmed: false }) };
         let is_unknown = error.code == ErrorCode::NodeUnknown;
-        if is_unknown && self.parts.known_nodes.confirm(node.id, &node.public_key, node.address).await {
+        // Boxed, since the future of every call would otherwise include its size.
+        if is_unknown && Box::pin(self.parts.known_nodes.confirm(node.id, &node.public_key, node.address)).await {
             return Ok(Sender { node, is_confirmed: true });
         }
         Err(to_status(&error))
