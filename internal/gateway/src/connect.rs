@@ -93,16 +93,9 @@ impl Call {
         let parse = |bytes: &[u8]| serde_json::from_slice(bytes).map(Some).map_err(Refusal::invalid);
         loop {
             if self.is_stream
-                && let Some(&[flags, a, b, c, d]) = self.received.first_chunk()
+                && let Some(message) = take_message(&mut self.received)?
             {
-                let length = u32::from_be_bytes([a, b, c, d]) as usize;
-                if flags != 0 {
-                    return Err(Refusal::invalid("compressed messages are not supported"));
-                }
-                if self.received.len() - 5 >= length {
-                    self.received.advance(5);
-                    return parse(&self.received.split_to(length));
-                }
+                return parse(&message);
             }
             if self.received.len() > MOST_REQUEST_BYTES {
                 return Err(Refusal::invalid("a message has at most 4 MiB; send the rest in further ones"));
@@ -115,6 +108,20 @@ impl Call {
             }
         }
     }
+}
+
+/// Removes the first envelope from the buffer if it is complete, and returns its message.
+fn take_message(buffer: &mut BytesMut) -> Result<Option<BytesMut>, Refusal> {
+    let Some((&[flags, length @ ..], rest)) = buffer.split_first_chunk::<5>() else { return Ok(None) };
+    if flags != 0 {
+        return Err(Refusal::invalid("compressed messages are not supported"));
+    }
+    let length = u32::from_be_bytes(length) as usize;
+    if rest.len() < length {
+        return Ok(None);
+    }
+    buffer.advance(5);
+    Ok(Some(buffer.split_to(length)))
 }
 
 pub(crate) async fn answer<F>(request: Request<Incoming>, handle: impl FnOnce(Call) -> F) -> Response<Body>
@@ -217,4 +224,19 @@ pub(crate) fn further_items<T: Send + 'static>(
         Ok(Some((item(reply).ok_or_else(AgentError::unexpected)?, (link, agent, None))))
     };
     stream::try_unfold((link, agent, first), next).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fuzz_connect_envelope() {
+        jaco_fuzz::fuzz([b"\0\0\0\0\x02{}\0\0"], |data| {
+            let mut rest = BytesMut::from(data);
+            let message = take_message(&mut rest).ok().flatten();
+            let envelope = message.map(|message| [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
+            assert_eq!([envelope.unwrap_or_default(), rest.to_vec()].concat(), data);
+        });
+    }
 }

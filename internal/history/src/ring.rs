@@ -91,3 +91,20 @@ impl Row {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fuzz_history_row() {
+        jaco_fuzz::fuzz([[1; 12]], |data| {
+            // The fuzzer would not find the slot and the checksum.
+            let mut bytes = [&7_u32.to_le_bytes(), data].concat();
+            bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+            let encoded = Row::decode(&bytes, 7).map(|row| row.encode(7));
+            assert_eq!(encoded.as_ref() == Some(&bytes), bytes.len() == Row::bytes(data.len() / 8));
+            assert_eq!(Row::decode(&bytes, 8), None);
+        });
+    }
+}

@@ -81,3 +81,23 @@ pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     file.write_all_at(text.as_bytes(), 0)?;
     file.set_len(text.len() as u64)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fuzz_resolv_conf() {
+        jaco_fuzz::fuzz(
+            ["nameserver 192.0.2.1\nnameserver 127.0.0.11\nsearch a.test . b.test\n", "domain a.test"],
+            |data| {
+                let host = HostResolver::parse(&String::from_utf8_lossy(data));
+                assert!(!host.servers.contains(&OF_ENGINE.into()));
+                let gateway = Ipv4Addr::new(10, 0, 0, 1);
+                let container = HostResolver::parse(&text(gateway, &ContainerSpec::default(), &host));
+                assert_eq!(container.servers, [gateway]);
+                assert!(container.search.len() <= MAX_WORDS);
+            },
+        );
+    }
+}

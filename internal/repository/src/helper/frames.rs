@@ -58,3 +58,18 @@ pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<(Kind, Bytes)>> {
     buffer.advance(HEAD_BYTES);
     Ok(Some((kind, buffer.split_to(length).freeze())))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fuzz_helper_frames() {
+        jaco_fuzz::fuzz([encode(Kind::Output, b"text"), encode(Kind::TunnelEnd, b"")], |data| {
+            let mut rest = BytesMut::from(data);
+            let frame = take(&mut rest).ok().flatten().map(|(kind, content)| (kind, content.to_vec()));
+            assert_eq!(frame, read(&mut &*data).ok());
+            assert!(frame.is_none_or(|(kind, content)| [encode(kind, &content), rest.to_vec()].concat() == data));
+        });
+    }
+}
