@@ -12,7 +12,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 pub(crate) enum Repeat {
     /// It changes nothing.
     Read,
-    /// It changes nothing. The answer is a stream, and only its beginning has a deadline.
+    /// The response is a stream, and only its start has a deadline. The call may make changes.
     Stream,
     /// The call has a request id, so the change happens once.
     Deduplicated,

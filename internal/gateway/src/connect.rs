@@ -237,6 +237,8 @@ mod tests {
             let message = take_message(&mut rest).ok().flatten();
             let envelope = message.map(|message| [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
             assert_eq!([envelope.unwrap_or_default(), rest.to_vec()].concat(), data);
+            let mut complete = BytesMut::from_iter([&[0][..], &(data.len() as u32).to_be_bytes(), data].concat());
+            assert_eq!(take_message(&mut complete).ok().flatten().as_deref(), Some(data));
         });
     }
 }

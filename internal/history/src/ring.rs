@@ -105,6 +105,9 @@ mod tests {
             let encoded = Row::decode(&bytes, 7).map(|row| row.encode(7));
             assert_eq!(encoded.as_ref() == Some(&bytes), bytes.len() == Row::bytes(data.len() / 8));
             assert_eq!(Row::decode(&bytes, 8), None);
+            assert!(Row::decode(data, 7).is_none() || data.len() >= Row::bytes(0));
+            bytes[4 + data.len() / 2] ^= 1;
+            assert_eq!(Row::decode(&bytes, 7), None);
         });
     }
 }

@@ -57,5 +57,6 @@ fn a_release_needs_every_shard_on_its_own_clean_commit() {
     repository.expect(r#"touch edit; "$RUN" soak; rm edit; "$RUN" status"#, 1, &["c::long"]);
     repository.expect(r#"JACO_SOAK_FUZZ_SECONDS=1 "$RUN" soak"#, 2, &[]);
     repository.expect(r#""$RUN" soak; "$RUN" status"#, 0, &["c::long"]);
-    repository.expect(r#"git commit --allow-empty -m second; "$RUN" status"#, 1, &[]);
+    repository.expect(r#"git commit --allow-empty -m second; "$RUN" soak; "$RUN" status"#, 1, &["c::long"]);
+    repository.expect(r#"touch target/break-a::short; "$RUN" full || "$RUN" status"#, 1, &["a::short", "b::short"]);
 }
