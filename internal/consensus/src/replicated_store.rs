@@ -104,14 +104,16 @@ struct Inner<R: Runtime> {
     tasks: Mutex<JoinSet<()>>,
 }
 
+// The body of an `async fn` is compiled in the crate that awaits it. These return boxes, so that raft's tasks are compiled once, here, with
+// this crate's optimisation level (docs/adr/0022).
 impl ReplicatedStore {
     /// Opens the store of a data directory, or creates an empty one. On return the node takes part in its raft group; use
     /// [`ReplicatedStore::ready`] to wait until the view holds everything that was acknowledged before.
     ///
     /// # Errors
     /// Damaged, missing or newer data, each with the file. Nothing on disk was changed then.
-    pub async fn open(options: Options) -> Result<ReplicatedStore, OpenError> {
-        open::open(options).await
+    pub fn open(options: Options) -> BoxFuture<'static, Result<ReplicatedStore, OpenError>> {
+        Box::pin(open::open(options))
     }
 
     /// Opens the store of a node that belongs to a cluster, in the incarnation that its join record names. Removes a store from before the
@@ -120,8 +122,8 @@ impl ReplicatedStore {
     /// # Errors
     /// Those of [`ReplicatedStore::open`]; [`OpenError::OtherIncarnation`] when the directory holds a cluster of another incarnation. Nothing was
     /// changed then.
-    pub async fn open_joined(options: Options, record: &JoinRecord) -> Result<ReplicatedStore, OpenError> {
-        open_joined::open_joined(options, record).await
+    pub fn open_joined(options: Options, record: &JoinRecord) -> BoxFuture<'_, Result<ReplicatedStore, OpenError>> {
+        Box::pin(open_joined::open_joined(options, record))
     }
 }
 
