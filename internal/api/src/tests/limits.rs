@@ -182,7 +182,7 @@ async fn anonymous_callers_on_all_places_lock_out_neither_operators_nor_nodes() 
     assert!(is_closed(&mut anonymous[0]).await, "the oldest made room");
     status(&known).await.expect("somebody known has lost its place");
     status(&server.client(&token).await).await.expect("an operator does not come in");
-    let renewed = server.renew_expired().await.expect("a node cannot renew its certificate");
+    let renewed = server.renew_expired(&[]).await.expect("a node cannot renew its certificate");
     assert!(renewed.certificate.contains("BEGIN CERTIFICATE"));
     server.end().await;
 }

@@ -201,11 +201,14 @@ impl Secured {
         channel(self.tls().await).await
     }
 
-    /// Has another node, whose certificate expired ten days ago, ask for a new one.
-    pub(super) async fn renew_expired(&self) -> Result<v1::SignNodeCertResponse, jaco_client::NodeCallError> {
+    /// Has another node, whose certificate expired ten days ago, ask for a new one. `padding` follows its request.
+    pub(super) async fn renew_expired(
+        &self,
+        padding: &[u8],
+    ) -> Result<v1::SignNodeCertResponse, jaco_client::NodeCallError> {
         let (credential, csr) = node_credential(&self.authority, &self.store, (2, "node-b"), 100);
         let members = jaco_client::NodeClient::new(self.connector(Some(LiveCredential::new(credential))));
-        let request = v1::SignNodeCertRequest { certificate_request: csr.der().to_vec() };
+        let request = v1::SignNodeCertRequest { certificate_request: [csr.der(), padding].concat() };
         members.ask(NodeId(1), &self.address.to_string(), request, Duration::from_secs(5)).await
     }
 

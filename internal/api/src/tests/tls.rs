@@ -273,6 +273,9 @@ async fn a_request_that_is_too_large_is_refused_with_the_reason() {
     for bytes in [jaco_proto::MAX_MANIFEST_BYTES + 1, jaco_proto::MAX_MESSAGE_BYTES + 1] {
         assert_eq!(client.apply(request(bytes), soon()).await.unwrap_err().code, ErrorCode::RequestTooLarge, "{bytes}");
     }
+    let renewal = server.renew_expired(&vec![0; jaco_proto::MAX_REQUEST_BYTES]).await;
+    let Err(jaco_client::NodeCallError::Answered(error)) = renewal else { panic!("{renewal:?}") };
+    assert_eq!(error.code, ErrorCode::RequestTooLarge);
     status(&client).await.unwrap();
     server.end().await;
 }
