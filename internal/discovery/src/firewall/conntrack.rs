@@ -1,6 +1,7 @@
 //! Makes the kernel forget flows that it passes to the wrong container.
 //!
-//! A flow keeps its first translation while its client goes on sending.
+//! A flow keeps its first translation while its client goes on sending. Only UDP flows are deleted. A TCP handshake may complete between
+//! the listing and the deletion, and the connection would then hang or be reset.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -19,7 +20,6 @@ const GET_TOTALS: u16 = 0x105;
 const TOTAL_FLOWS: u16 = 1;
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
-const STATUS: u16 = 3;
 const ADDRESSES: u16 = 1;
 const TRANSPORT: u16 = 2;
 const SOURCE: u16 = 1;
@@ -28,16 +28,11 @@ const PROTOCOL: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
 
-/// The bit of a flow's status that says that its other end has answered.
-const SEEN_REPLY: u32 = 2;
-
-/// A TCP connection or a UDP flow that the kernel tracks.
+/// A UDP flow that the kernel tracks.
 pub(super) struct Flow {
-    pub(super) protocol: Protocol,
     /// Its destination before and after the translation.
     pub(super) asked: SocketAddrV4,
     pub(super) reached: SocketAddrV4,
-    pub(super) is_answered: bool,
 }
 
 impl Flow {
@@ -47,12 +42,10 @@ impl Flow {
             Some(SocketAddrV4::new(flow.get(direction).get(ADDRESSES).get(address).address()?, port))
         };
         let [number] = flow.get(ORIGINAL).get(TRANSPORT).get(PROTOCOL).array()?;
-        Some(Flow {
-            protocol: [Protocol::Tcp, Protocol::Udp].into_iter().find(|known| protocol_number(*known) == number)?,
-            asked: end(ORIGINAL, DESTINATION, DESTINATION_PORT)?,
-            reached: end(REPLY, SOURCE, SOURCE_PORT)?,
-            is_answered: u32::from_be_bytes(flow.get(STATUS).array()?) & SEEN_REPLY != 0,
-        })
+        if number != protocol_number(Protocol::Udp) {
+            return None;
+        }
+        Some(Flow { asked: end(ORIGINAL, DESTINATION, DESTINATION_PORT)?, reached: end(REPLY, SOURCE, SOURCE_PORT)? })
     }
 }
 
@@ -64,6 +57,12 @@ fn request(kind: u16, flags: u16, attributes: Vec<Attribute>) -> [Message; 1] {
 pub(super) fn count(socket: &Socket) -> Option<u32> {
     let answers = socket.call(&request(GET_TOTALS, 0, Vec::new())).ok()?;
     Received(answers.first()?).after(HEADER).get(TOTAL_FLOWS).array().map(u32::from_be_bytes)
+}
+
+/// Makes the kernel forget an unanswered SYN after a second, in the namespace of the calling thread. TCP waits at least that long before
+/// it retransmits the SYN (RFC 6298), so each retransmission is translated by the current rules.
+pub(super) fn expire_unanswered_syns() -> io::Result<()> {
+    std::fs::write("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent", "1")
 }
 
 pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
@@ -84,8 +83,7 @@ pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::R
     Ok(())
 }
 
-/// Forgets the UDP flows to replicas that no longer serve their published port. TCP connections are left alone, so that they can end in
-/// order. `before` is `None` when the earlier policy is not known.
+/// Forgets the UDP flows to replicas that no longer serve their published port. `before` is `None` when the earlier policy is not known.
 pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
     let had_no_udp_port = before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp));
     if had_no_udp_port {
@@ -95,12 +93,12 @@ pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy:
 }
 
 fn is_stale_udp_flow(flow: &Flow, policy: &Policy) -> bool {
-    let Flow { protocol, asked, reached, .. } = flow;
+    let Flow { asked, reached } = flow;
     let is_translated = asked.ip() != reached.ip();
     let leads_to_container = policy.inside.iter().any(|range| range.contains(reached.ip()));
     let mut ports = policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, asked.port()));
     let is_still_served = ports.any(|port| port.targets.contains(reached));
-    *protocol == Protocol::Udp && is_translated && leads_to_container && !is_still_served
+    is_translated && leads_to_container && !is_still_served
 }
 
 #[cfg(test)]
@@ -112,18 +110,16 @@ mod tests {
     fn only_a_udp_flow_to_a_replica_that_has_left_its_port_is_forgotten() {
         let port = KernelPort { protocol: Protocol::Udp, port: 9000, targets: vec!["10.244.0.2:80".parse().unwrap()] };
         let policy = Policy { inside: vec!["10.244.0.0/16".parse().unwrap()], ports: vec![port], ..Policy::default() };
-        for (protocol, asked, reached, is_stale) in [
-            (Protocol::Udp, "192.0.2.1:9000", "10.244.0.2:80", false),
-            (Protocol::Udp, "192.0.2.1:9000", "10.244.0.3:80", true),
-            (Protocol::Udp, "192.0.2.1:9001", "10.244.0.2:80", true),
-            (Protocol::Tcp, "192.0.2.1:9000", "10.244.0.3:80", false),
+        for (asked, reached, is_stale) in [
+            ("192.0.2.1:9000", "10.244.0.2:80", false),
+            ("192.0.2.1:9000", "10.244.0.3:80", true),
+            ("192.0.2.1:9001", "10.244.0.2:80", true),
             // A container that is not the cluster's, and a query to the resolver.
-            (Protocol::Udp, "192.0.2.1:9001", "172.17.0.2:80", false),
-            (Protocol::Udp, "10.244.0.1:53", "10.244.0.1:653", false),
+            ("192.0.2.1:9001", "172.17.0.2:80", false),
+            ("10.244.0.1:53", "10.244.0.1:653", false),
         ] {
-            let flow =
-                Flow { protocol, asked: asked.parse().unwrap(), reached: reached.parse().unwrap(), is_answered: true };
-            assert_eq!(is_stale_udp_flow(&flow, &policy), is_stale, "{protocol:?} {asked} {reached}");
+            let flow = Flow { asked: asked.parse().unwrap(), reached: reached.parse().unwrap() };
+            assert_eq!(is_stale_udp_flow(&flow, &policy), is_stale, "{asked} {reached}");
         }
     }
 }

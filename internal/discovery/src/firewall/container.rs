@@ -42,6 +42,9 @@ impl ContainerRules {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
             other => other?,
         }
+        if let Err(error) = conntrack::expire_unanswered_syns() {
+            tracing::warn!(%error, "cannot set the conntrack timeout: a pending connection will not follow a redirect");
+        }
         conntrack::forget(&firewall.socket, |flow| self.is_stale(flow))
     }
 
@@ -77,14 +80,11 @@ impl ContainerRules {
         Table { sets: Vec::new(), chains }
     }
 
-    /// Whether a flow goes elsewhere than a new one would. An open TCP connection stays, so that it can end in order.
+    /// Whether a UDP flow goes elsewhere than a new one would.
     fn is_stale(&self, flow: &Flow) -> bool {
         let asked = *flow.asked.ip();
         let reached = *flow.reached.ip();
         let is_inside = |address: Ipv4Addr| self.inside.iter().any(|range| range.contains(&address));
-        if flow.protocol == Protocol::Tcp && flow.is_answered {
-            return false;
-        }
         match self.redirects.get(&asked) {
             Some(redirect) => *redirect != Redirect::To(reached),
             None => {
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flow_is_stale_when_a_new_one_would_go_elsewhere_unless_it_is_an_open_connection() {
+    fn a_flow_is_stale_when_a_new_one_would_go_elsewhere() {
         let inside = |last| Ipv4Addr::new(10, 244, 0, last);
         let rules = ContainerRules {
             own: inside(2),
@@ -124,9 +124,7 @@ mod tests {
             (inside(6), Ipv4Addr::LOCALHOST, false),
         ] {
             let [asked, reached] = [asked, reached].map(|address| SocketAddrV4::new(address, 53));
-            let found = [(Protocol::Udp, true), (Protocol::Tcp, false), (Protocol::Tcp, true)]
-                .map(|(protocol, is_answered)| rules.is_stale(&Flow { protocol, asked, reached, is_answered }));
-            assert_eq!(found, [is_stale, is_stale, false], "{asked} {reached}");
+            assert_eq!(rules.is_stale(&Flow { asked, reached }), is_stale, "{asked} {reached}");
         }
     }
 }

@@ -1,4 +1,11 @@
+use std::io::{Read, Write};
+use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
+use std::time::Duration;
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType};
+
 use super::*;
+use crate::redirects::Redirect;
 use crate::testing::Namespace;
 
 fn policy(scopes: u32) -> Policy {
@@ -67,12 +74,6 @@ fn every_change_by_another_program_is_found_and_repaired() {
 /// The container has two networks, and the subnet of its held address has left the second.
 #[test]
 fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
-    use std::io::{Read, Write};
-    use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
-    use std::time::Duration;
-
-    use crate::redirects::Redirect;
-
     const TEST: &str = "the_rules_of_a_container_redirect_new_connections_and_running_flows";
     let Some(client) = Namespace::new(TEST) else { return };
     let others = Namespace::new(TEST).unwrap();
@@ -143,6 +144,56 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     assert!(!client.shell("nft list ruleset").contains("masquerade"));
 }
 
+/// The replicas ignore ARP requests, so a SYN waits in the client's neighbour queue until its replica sends a packet.
+#[test]
+fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
+    const TEST: &str = "a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response";
+    let Some(client) = Namespace::new(TEST) else { return };
+    let replicas = Namespace::new(TEST).unwrap();
+    let [gateway, own, dead, slow, successor] = [1, 2, 3, 4, 5].map(|last| Ipv4Addr::new(10, 0, 0, last));
+    client.shell(&format!(
+        "ip link add eth0 up type veth peer name eth0 address 02:00:00:00:00:01 netns {}
+        ip address add {own}/26 dev eth0
+        ip neighbour add {successor} lladdr 02:00:00:00:00:01 dev eth0
+        echo 600 >/proc/sys/net/ipv4/neigh/eth0/mcast_solicit",
+        replicas.path()
+    ));
+    replicas.shell(&format!(
+        "ip link set eth0 up; ip address add {slow}/26 dev eth0; ip address add {successor}/26 dev eth0
+        echo 8 >/proc/sys/net/ipv4/conf/eth0/arp_ignore"
+    ));
+    let listener = replicas.inside(|| TcpListener::bind("0.0.0.0:80")).unwrap();
+    let timeout = Some(Duration::from_secs(20));
+    rustix::net::sockopt::set_socket_timeout(&listener, rustix::net::sockopt::Timeout::Recv, timeout).unwrap();
+
+    let retire = |addresses: &[Ipv4Addr]| {
+        let redirects = addresses.iter().map(|address| (*address, Redirect::To(successor))).collect();
+        let rules = container::ContainerRules { own, gateway, has_one_address: true, redirects, inside: Vec::new() };
+        client.inside(|| rules.apply()).unwrap();
+    };
+    let send_syn = |to| {
+        let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+        let open = || rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, flags, None);
+        let socket = client.inside(open).unwrap();
+        assert_eq!(rustix::net::connect(&socket, &SocketAddrV4::new(to, 80)), Err(rustix::io::Errno::INPROGRESS));
+        socket
+    };
+    let accepted_at = || listener.accept().expect("the handshake has failed").0.local_addr().unwrap().ip();
+
+    retire(&[]);
+    let _to_dead = send_syn(dead);
+    retire(&[dead]);
+    assert_eq!(accepted_at(), successor);
+
+    // On a busy machine the next steps may take longer than a real handshake has.
+    client.shell("echo 600 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent");
+    let _to_slow = send_syn(slow);
+    retire(&[dead, slow]);
+    replicas.shell("ip neighbour flush dev eth0");
+    replicas.inside(|| UdpSocket::bind((slow, 0))).unwrap().send_to(b"?", (own, 9)).unwrap();
+    assert_eq!(accepted_at(), slow);
+}
+
 #[test]
 fn a_change_of_bridges_names_only_the_elements_that_differ_and_any_other_change_none() {
     let counts = |after: &Policy| {
@@ -176,7 +227,7 @@ fn flows_are_counted_and_forgotten_within_their_own_namespace() {
         Some((namespace, firewall.socket))
     };
     let (Some((busy, of_busy)), Some((_quiet, of_quiet))) = (tracking(), tracking()) else { return };
-    let sender = busy.inside(|| std::net::UdpSocket::bind("127.0.0.1:0")).unwrap();
+    let sender = busy.inside(|| UdpSocket::bind("127.0.0.1:0")).unwrap();
     sender.send_to(b"x", sender.local_addr().unwrap()).unwrap();
     sender.recv(&mut [0]).unwrap();
     assert_eq!([&of_busy, &of_quiet].map(conntrack::count), [Some(1), Some(0)]);
