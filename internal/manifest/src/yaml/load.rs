@@ -26,12 +26,17 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
     let mut text = Cow::Borrowed(decode(&file, text, budget).map_err(|diagnostic| vec![*diagnostic])?);
     let mut padding = Padding::new();
     let mut work_left = REPAIR_BYTES;
+    let mut last_repair = None;
     loop {
         let mut builder = Builder::new(Arc::clone(&file), budget);
         match read_events(&text, &mut builder, &padding) {
             Ok(()) => return builder.finish(),
             Err(Stop::Refused(diagnostic)) => return Err(vec![*diagnostic]),
             Err(Stop::Repairable { slip, index, line, diagnostic }) => {
+                // A repair that has not helped would be repeated, and its work beyond `index` is not counted.
+                if last_repair.replace((slip, index)) == Some((slip, index)) {
+                    return Err(vec![*diagnostic]);
+                }
                 // The cost: parsing again up to `index`, and copying the text, which is some thirty times as fast.
                 let Some(left) = work_left.checked_sub(index + text.len() / 32) else { return Err(vec![*diagnostic]) };
                 work_left = left;

@@ -42,6 +42,8 @@ impl Slip {
             }
             Slip::OutdentedInQuotes => {
                 let (quoted, after) = rest.split_at_checked(quoted_length(rest)?)?;
+                // YAML reads every kind of line break in a scalar as a line feed.
+                let quoted = quoted.replace("\r\n", "\n").replace('\r', "\n");
                 let pad = offset - line_start + 1;
                 let breaks = quoted.matches('\n').count();
                 // Anything else after the quote means that an earlier one was not closed.
@@ -92,6 +94,7 @@ mod tests {
             ("a:\n  b: 'it''s\n\n  so'\n", "a: {b: \"it's\\nso\"}"),
             ("ä: \"b\"# note\nc: [d]# too", "{ä: b, c: [d]}"),
             ("a:\t\tb", "a: b"),
+            ("a:\n  b: 'w\rx\r\ny\nz'", "a: {b: w x y z}"),
         ] {
             assert_eq!(read(slipped).unwrap(), read(right).unwrap(), "{slipped}");
         }
