@@ -19,6 +19,7 @@ mod tests;
 pub use budget::Budget;
 pub use emit::{emit, same};
 pub use load::load;
+pub(crate) use load::with_line_feeds;
 pub use node::{Entry, MergeTag, Node, Scalar, Value};
 pub use position::Position;
 pub use scalar::quote;

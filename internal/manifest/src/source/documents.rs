@@ -11,7 +11,7 @@ use super::{folder, paths};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::{Interpolator, Variables};
 use crate::merge;
-use crate::yaml::{Budget, Node, Position, Value, load, quote};
+use crate::yaml::{Budget, Node, Position, Value, load, quote, with_line_feeds};
 
 /// Maximum number of files of a project, files of variables included.
 const FILES: usize = 256;
@@ -230,7 +230,7 @@ impl<'a> ProjectReader<'a> {
 fn split_documents(text: &[u8]) -> Vec<Vec<u8>> {
     let mut parts = vec![Vec::new()];
     let mut has_content = false;
-    for (number, line) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
+    for (number, line) in with_line_feeds(text).split_inclusive(|byte| *byte == b'\n').enumerate() {
         let begins_one = line.strip_prefix(b"---").is_some_and(|rest| rest.first().is_none_or(u8::is_ascii_whitespace));
         if begins_one && has_content && parts.len() < DOCUMENTS && text.len() <= Budget::default().text_bytes {
             parts.push(vec![b'\n'; number]);

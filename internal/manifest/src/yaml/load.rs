@@ -23,7 +23,8 @@ use crate::diagnostic::{Diagnostic, Severity};
 /// duplicate key, unknown tag and wrong use of `<<`.
 pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnostic>> {
     let file: Arc<str> = Arc::from(file);
-    let mut text = Cow::Borrowed(decode(&file, text, budget).map_err(|diagnostic| vec![*diagnostic])?);
+    let text = with_line_feeds(text);
+    let mut text = Cow::Borrowed(decode(&file, &text, budget).map_err(|diagnostic| vec![*diagnostic])?);
     let mut padding = Padding::new();
     let mut work_left = REPAIR_BYTES;
     let mut last_repair = None;
@@ -47,6 +48,16 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
             }
         }
     }
+}
+
+/// Replaces each lone carriage return, which is a line break in YAML, so that every line ends with a line feed.
+pub(crate) fn with_line_feeds(text: &[u8]) -> Cow<'_, [u8]> {
+    if !text.contains(&b'\r') {
+        return Cow::Borrowed(text);
+    }
+    let replace =
+        |(index, &byte): (usize, &u8)| if byte == b'\r' && text.get(index + 1) != Some(&b'\n') { b'\n' } else { byte };
+    text.iter().enumerate().map(replace).collect()
 }
 
 /// Maximum number of bytes that are parsed again to accept the slips that other parsers accept.

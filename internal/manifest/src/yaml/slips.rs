@@ -32,7 +32,7 @@ impl Slip {
     pub(super) fn repair(self, text: &str, index: usize, line: usize, padding: &mut Padding) -> Option<String> {
         let offset = text.char_indices().nth(index).map_or(text.len(), |(offset, _)| offset);
         let (before, rest) = text.split_at_checked(offset)?;
-        let line_start = before.rfind(['\n', '\r']).map_or(0, |end| end + 1);
+        let line_start = before.rfind('\n').map_or(0, |end| end + 1);
         match self {
             Slip::OutdentedInBrackets => {
                 let pad = padding.get(&line).copied().unwrap_or_default().max(1);
@@ -42,8 +42,6 @@ impl Slip {
             }
             Slip::OutdentedInQuotes => {
                 let (quoted, after) = rest.split_at_checked(quoted_length(rest)?)?;
-                // YAML reads every kind of line break in a scalar as a line feed.
-                let quoted = quoted.replace("\r\n", "\n").replace('\r', "\n");
                 let pad = offset - line_start + 1;
                 let breaks = quoted.matches('\n').count();
                 // Anything else after the quote means that an earlier one was not closed.

@@ -124,7 +124,8 @@ fn lines_inside_brackets_may_be_indented_less_than_yaml_requires() {
 
 #[test]
 fn refusals_name_the_position() {
-    let table: [(&[u8], ErrorCode, &str); 20] = [
+    let table: [(&[u8], ErrorCode, &str); 21] = [
+        (b"a: 1\rb: \0", ErrorCode::ParseFailed, "compose.yml:2:4"),
         (b"a: 1\na: 2", ErrorCode::ValidationFailed, "compose.yml:2:1: a: the key `a` is already there, at 1:1"),
         (
             b"a:\n  b: 1\n  b: 2",

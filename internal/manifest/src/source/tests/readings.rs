@@ -78,6 +78,8 @@ fn a_job_may_name_a_service_whose_profile_is_off() {
 fn the_documents_of_one_file_are_merged() {
     Case::new(&[("compose.yaml", "# a\n---\nservices: {web: {image: a}}\n--- # b\nservices: {web: {user: b}}\n---\n")])
         .becomes("services: {web: {image: a, user: b}}");
+    Case::new(&[("compose.yaml", "services: {web: {image: a}}\r---\rservices: {web: {user: b}}\r")])
+        .becomes("services: {web: {image: a, user: b}}");
 }
 
 #[test]
