@@ -30,6 +30,7 @@ jaco scale front/app=1 --wait
 says 1 containers_behind / $rounds
 # Its three addresses now lead to one replica, which must see one clock in their connections.
 says 2 jaco exec front/proxy cat /proc/sys/net/ipv4/tcp_timestamps
+prints 1 jaco exec front/proxy cat /proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent
 touch enough
 wait
 lacks curl cat failures

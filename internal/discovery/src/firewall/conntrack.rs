@@ -62,7 +62,10 @@ pub(super) fn count(socket: &Socket) -> Option<u32> {
 /// Makes the kernel forget an unanswered SYN after a second, in the namespace of the calling thread. TCP waits at least that long before
 /// it retransmits the SYN (RFC 6298), so each retransmission is translated by the current rules.
 pub(super) fn expire_unanswered_syns() -> io::Result<()> {
-    std::fs::write("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent", "1")
+    let timeout = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent";
+    // Any other value is ours, or comes from the service's `sysctls`.
+    let is_kernel_default = std::fs::read_to_string(timeout)?.trim() == "120";
+    if is_kernel_default { std::fs::write(timeout, "1") } else { Ok(()) }
 }
 
 pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {

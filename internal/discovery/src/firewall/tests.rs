@@ -144,7 +144,7 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     assert!(!client.shell("nft list ruleset").contains("masquerade"));
 }
 
-/// The replicas ignore ARP requests, so a SYN waits in the client's neighbour queue until its replica sends a packet.
+/// The slow replica ignores ARP requests, so a SYN waits in the client's neighbour queue until that replica sends a packet.
 #[test]
 fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
     const TEST: &str = "a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response";
@@ -155,6 +155,7 @@ fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
         "ip link add eth0 up type veth peer name eth0 address 02:00:00:00:00:01 netns {}
         ip address add {own}/26 dev eth0
         ip neighbour add {successor} lladdr 02:00:00:00:00:01 dev eth0
+        ip neighbour add {dead} lladdr 02:00:00:00:00:02 dev eth0
         echo 600 >/proc/sys/net/ipv4/neigh/eth0/mcast_solicit",
         replicas.path()
     ));
@@ -178,20 +179,22 @@ fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
         assert_eq!(rustix::net::connect(&socket, &SocketAddrV4::new(to, 80)), Err(rustix::io::Errno::INPROGRESS));
         socket
     };
-    let accepted_at = || listener.accept().expect("the handshake has failed").0.local_addr().unwrap().ip();
+    let accepted_at = || listener.accept().ok().map(|(stream, _)| stream.local_addr().unwrap().ip());
 
     retire(&[]);
     let _to_dead = send_syn(dead);
     retire(&[dead]);
-    assert_eq!(accepted_at(), successor);
+    assert_eq!(accepted_at(), Some(successor.into()));
 
-    // On a busy machine the next steps may take longer than a real handshake has.
-    client.shell("echo 600 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent");
+    // On a busy machine the next steps may take longer than the one-second timeout.
+    let setting = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent";
+    client.shell(&format!("echo 600 >{setting}"));
     let _to_slow = send_syn(slow);
     retire(&[dead, slow]);
     replicas.shell("ip neighbour flush dev eth0");
     replicas.inside(|| UdpSocket::bind((slow, 0))).unwrap().send_to(b"?", (own, 9)).unwrap();
-    assert_eq!(accepted_at(), slow);
+    assert_eq!(accepted_at(), Some(slow.into()));
+    assert_eq!(client.inside(|| std::fs::read_to_string(setting)).unwrap(), "600\n", "a service's own value is kept");
 }
 
 #[test]
