@@ -93,7 +93,7 @@ impl Api {
         check_level(&view)?;
         let (jaco_yaml, compose_yaml) = (start.jaco_yaml.clone(), start.compose_yaml.clone());
         let spec =
-            manifest::resolve(self.parts(), &v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() })?.spec;
+            manifest::resolve(self, v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() }).await?.spec;
         let unknown = || {
             let text = "the texts have no such deployment, or no such service with `build`";
             UserError::new(ErrorCode::UnknownService, text)

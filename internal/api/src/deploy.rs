@@ -39,8 +39,13 @@ impl Deploy for Api {
         let id = request_id(request.request_id)?;
         let deployments = &self.parts().deployments;
         let by = caller.requester();
+        let planned = {
+            let (view, name, by) = (view.clone(), request.deployment.clone(), by.clone());
+            self.offload(move |api| Ok(api.parts().deployments.rehearse_rollback(&view, &name, request.to, &by)))
+        };
+        let planned = planned.await.map_err(|error| to_status(&error))?;
         // The rollback reports its own refusals.
-        if let Ok(planned) = deployments.rehearse_rollback(&view, &request.deployment, request.to, &by) {
+        if let Ok(planned) = &planned {
             // A repeated request gets its first answer, whichever revision a further rollback would lead to.
             let is_repeated = id.is_some_and(|id| view.commit_of(&id).is_some());
             if !is_repeated {
@@ -52,7 +57,7 @@ impl Deploy for Api {
             }
         }
         let applied: Applied = if request.dry_run {
-            deployments.rehearse_rollback(&view, &request.deployment, request.to, &by)
+            planned
         } else {
             deployments.rollback(&request.deployment, request.to, &by, id).await
         }
@@ -62,7 +67,7 @@ impl Deploy for Api {
             deployment: applied.after.name.to_string(),
             revision: applied.revision,
             previous_revision: applied.previous_revision,
-            diff: Some(manifest::diff(&view, &applied)),
+            diff: Some(manifest::diff(self, &view, &applied).await.map_err(|error| to_status(&error))?),
             index: applied.index,
             attempt: applied.attempt,
             remarks: [render::certificate_remarks, render::left_data_remarks, render::unmounted_data_remarks]
@@ -94,7 +99,7 @@ impl Deploy for Api {
         refuse_scale_to_taken_names(&view, &command).map_err(|error| to_status(&caller.without_owner(error)))?;
         let changed = self.parts().deployments.change_services(&command).await;
         let changed = changed.map_err(|error| to_status(&caller.without_owner(error)))?;
-        Ok(Response::new(applied(&view, &changed, remarks)))
+        applied(self, &view, &changed, remarks).await.map(Response::new)
     }
 
     async fn delete(&self, request: Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
@@ -144,7 +149,8 @@ impl Deploy for Api {
         request: Request<v1::GetDeploymentRequest>,
     ) -> Result<Response<v1::GetDeploymentResponse>, Status> {
         let caller = operator(&request)?;
-        self.read_deployment(&request.into_inner(), &caller).map(Response::new)
+        let read = self.offload(move |api| Ok(api.read_deployment(request.get_ref(), &caller))).await;
+        read.map_err(|error| to_status(&error))?.map(Response::new)
     }
 
     async fn get_replicas(
@@ -198,7 +204,7 @@ impl Deploy for Api {
 
 impl Api {
     /// Reads the texts of an apply, confines a preview, and checks that the caller may reach all that the spec names.
-    fn permit_apply(
+    async fn permit_apply(
         &self,
         view: &View,
         caller: &Identity,
@@ -208,7 +214,7 @@ impl Api {
             let text = "a node does not know --pull: upgrade every node first, or use `jaco restart`";
             return Err(UserError::new(ErrorCode::VersionIncompatible, text));
         }
-        let mut resolved = manifest::resolve(self.parts(), request)?;
+        let mut resolved = manifest::resolve(self, request.clone()).await?;
         if request.is_preview {
             caller.deployments.check(&caller.name, resolved.spec.name.as_str())?;
             let losses = confine_preview(view, &mut resolved.spec, request.ttl_ms)?;
@@ -226,7 +232,7 @@ impl Api {
 
     async fn apply_manifest(&self, caller: &Identity, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
         let view = self.current_view().await?;
-        let mut resolved = self.permit_apply(&view, caller, &request).map_err(|error| to_status(&error))?;
+        let mut resolved = self.permit_apply(&view, caller, &request).await.map_err(|error| to_status(&error))?;
         let by = caller.requester();
         let known = view.limited_to(&caller.deployments);
         let of_paths =
@@ -270,18 +276,18 @@ impl Api {
             request_id: request_id(request.request_id)?,
             nodes_without_data,
         };
-        let deployments = &self.parts().deployments;
         let applied = if request.dry_run {
-            deployments.rehearse_apply(of_compose.after_copies.as_ref().unwrap_or(&view), &command)
+            let view = of_compose.after_copies.unwrap_or_else(|| view.clone());
+            self.offload(move |api| api.parts().deployments.rehearse_apply(&view, &command)).await
         } else {
-            deployments.apply(command).await
+            self.parts().deployments.apply(command).await
         };
         let applied = applied.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(v1::ApplyResponse {
             compose_volumes: of_compose.volumes,
             needed_builds,
             preview: render::preview(&self.parts().store.view(), &applied.after, self.now_ms()),
-            ..self::applied(&view, &applied, remarks)
+            ..self::applied(self, &view, &applied, remarks).await?
         })
     }
 }
@@ -310,9 +316,14 @@ fn refuse_scale_to_taken_names(view: &View, command: &ServicesCommand) -> Result
     refuse_taken_names(view, &scaled)
 }
 
-fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {
-    let diff = manifest::diff(view, applied);
-    v1::ApplyResponse {
+async fn applied(
+    api: &Api,
+    view: &View,
+    applied: &Applied,
+    remarks: Vec<v1::Remark>,
+) -> Result<v1::ApplyResponse, Status> {
+    let diff = manifest::diff(api, view, applied).await.map_err(|error| to_status(&error))?;
+    Ok(v1::ApplyResponse {
         deployment: applied.after.name.to_string(),
         applied_revision: applied.revision,
         previous_revision: applied.previous_revision,
@@ -326,7 +337,7 @@ fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::Appl
         needed_builds: Vec::new(),
         knows_builds: true,
         preview: None,
-    }
+    })
 }
 
 /// The change of services that a request asks for.

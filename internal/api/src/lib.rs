@@ -36,6 +36,7 @@ mod monitoring;
 mod networks;
 mod node;
 mod node_progress;
+mod offload;
 mod other_deployments;
 mod peer_port;
 mod peer_service;
@@ -182,6 +183,8 @@ struct Inner {
     log_streams: Arc<tokio::sync::Semaphore>,
     execs: Arc<tokio::sync::Semaphore>,
     backups: Arc<tokio::sync::Semaphore>,
+    /// One permit for each CPU, for [`Api::offload`].
+    cpus: Arc<tokio::sync::Semaphore>,
     /// The tasks of backups and builds. Each ends when its client goes away.
     tasks: TaskTracker,
     reports: KeptReports,
@@ -203,6 +206,7 @@ impl Api {
                 log_streams,
                 execs,
                 backups,
+                cpus: permits(std::thread::available_parallelism().map_or(1, usize::from)),
                 tasks: TaskTracker::new(),
                 reports: KeptReports::default(),
                 history_turn: Arc::default(),

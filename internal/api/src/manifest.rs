@@ -9,7 +9,7 @@ use jaco_state::View;
 use jaco_types::secret::HIDDEN;
 use jaco_types::{DeploymentRevision, DeploymentSpec, ErrorCode, ReplicaDesired, ServiceSpec, UserError};
 
-use crate::Parts;
+use crate::{Api, Parts};
 
 /// A manifest that was accepted.
 pub(crate) struct Resolved {
@@ -18,7 +18,11 @@ pub(crate) struct Resolved {
 }
 
 /// Turns the two final texts into a spec. The error is the first problem; its details list all of them.
-pub(crate) fn resolve(parts: &Parts, request: &v1::ApplyRequest) -> Result<Resolved, UserError> {
+pub(crate) async fn resolve(api: &Api, request: v1::ApplyRequest) -> Result<Resolved, UserError> {
+    api.offload(move |api| resolve_blocking(api.parts(), &request)).await
+}
+
+fn resolve_blocking(parts: &Parts, request: &v1::ApplyRequest) -> Result<Resolved, UserError> {
     for (name, text) in [("jaco.yaml", &request.jaco_yaml), ("compose.yaml", &request.compose_yaml)] {
         check_size(name, text.len(), parts.limits.manifest_bytes)?;
     }
@@ -99,7 +103,12 @@ fn remark(diagnostic: &Diagnostic) -> Option<v1::Remark> {
 }
 
 /// The difference that an apply or rollback makes, and the replicas whose containers it replaces.
-pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
+pub(crate) async fn diff(api: &Api, view: &View, applied: &Applied) -> Result<v1::Diff, UserError> {
+    let (view, applied) = (view.clone(), applied.clone());
+    api.offload(move |_| Ok(diff_blocking(&view, &applied))).await
+}
+
+fn diff_blocking(view: &View, applied: &Applied) -> v1::Diff {
     let before = applied.before.as_deref().map(|spec| Side { spec, compose_yaml: &applied.compose_before });
     let diff = spec_diff::diff(before, Side { spec: &applied.after, compose_yaml: &applied.compose_after });
     let after = &applied.after.name;

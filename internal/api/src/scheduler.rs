@@ -89,14 +89,14 @@ impl Scheduler for Api {
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
         let caller = operator(&request)?;
         let view = self.view()?;
-        let target = &request.get_ref().target;
-        answer(async {
+        answer(self.offload(move |_| {
+            let target = &request.get_ref().target;
             // The replica must be the caller's, but the room on the nodes depends on all deployments.
             if caller.deployments.is_limited() {
                 explain(&view.limited_to(&caller.deployments), target)?;
             }
             explain(&view, target).map(|explanation| crate::render::explanation(&view, explanation))
-        })
+        }))
         .await
     }
 }

@@ -144,7 +144,8 @@ impl Api {
         existing: &Existing<'_>,
         found: &mut BTreeMap<String, Found>,
     ) -> Result<Vec<v1::Remark>, UserError> {
-        let for_good = jaco_manifest::seed_choices(&request.jaco_yaml);
+        let jaco_yaml = request.jaco_yaml.clone();
+        let for_good = self.offload(move |_| Ok(jaco_manifest::seed_choices(&jaco_yaml))).await?;
         let unknown = for_good.keys().filter(|path| !found.contains_key(*path));
         let mut remarks =
             Vec::from_iter(unknown.map(|path| warning(path, format!("`seeds` names {path}, which no service mounts"))));

@@ -38,6 +38,7 @@ mod marks;
 mod monitoring;
 mod node_gate;
 mod nodes;
+mod offload;
 mod read;
 mod sandboxes;
 mod secured;

@@ -1,0 +1,48 @@
+//! Tests that CPU-bound work leaves the runtime's threads to raft.
+
+use jaco_types::ClusterMeta;
+use tokio::sync::oneshot;
+
+use super::*;
+
+#[tokio::test]
+async fn offloaded_work_does_not_block_the_runtime_and_counts_until_it_ends() {
+    let server = Server::cluster().await;
+    let cpus = &server.api.inner.cpus;
+    let all = cpus.available_permits();
+    let (start, started) = oneshot::channel();
+    let (finish, finished) = std::sync::mpsc::channel();
+    let work = server.api.offload(move |_| {
+        start.send(()).unwrap();
+        Ok(finished.recv_timeout(Duration::from_secs(10)))
+    });
+    tokio::select! {
+        _ = work => panic!("the work blocked the only thread of the runtime"),
+        _ = started => {}
+    }
+    assert_eq!(cpus.available_permits(), all - 1);
+    finish.send(()).unwrap();
+    drop(tokio::time::timeout(Duration::from_secs(10), cpus.acquire_many(all as u32)).await.unwrap());
+    server.end().await;
+}
+
+#[tokio::test]
+async fn manifests_are_parsed_compared_and_redacted_only_by_offloaded_work() {
+    let server = Server::cluster().await;
+    let meta = server.store.view().cluster().unwrap().clone();
+    server.write(|transaction| _ = transaction.put(ClusterMeta { feature_level: 7, ..meta }));
+    server.apply(JACO, COMPOSE).await.unwrap();
+    // From here on, offloaded work fails with `internal`.
+    server.api.inner.cpus.close();
+
+    assert_eq!(server.apply("nonsense: [", COMPOSE).await.unwrap_err().code, ErrorCode::Internal);
+    let get = v1::GetDeploymentRequest { name: "shop".into(), ..Default::default() };
+    assert_eq!(code(server.deploy().get_deployment(get).await), ErrorCode::Internal);
+
+    let before = server.store.view().index();
+    let change = v1::ServiceChange::Stop.into();
+    let stop = v1::ChangeServicesRequest { deployment: "shop".into(), change, ..Default::default() };
+    assert_eq!(code(server.deploy().change_services(stop).await), ErrorCode::Internal);
+    assert!(server.store.view().index() > before, "a proposal must not wait for a CPU, or it delays all others");
+    server.end().await;
+}
