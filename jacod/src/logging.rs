@@ -52,14 +52,7 @@ impl Logging {
         let has_traces = traces.is_some();
         let recent = Recent::default();
         let kept = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(recent.clone());
-        let output = match target(stderr_is_the_journal(), std::io::stderr().is_terminal()) {
-            Target::Journal => Journal::open()?.boxed(),
-            Target::Json => {
-                tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed()
-            }
-            Target::Text => tracing_subscriber::fmt::layer().with_writer(std::io::stderr).boxed(),
-        };
-        let outputs = Repeats::default().and_then(kept).and_then(traces).and_then(output);
+        let outputs = Repeats::default().and_then(kept).and_then(traces).and_then(output()?);
         let (subscriber, handle) = filtered(outputs.boxed(), filter(level, has_traces));
         subscriber.try_init()?;
         Ok(Logging { level: Arc::new(Mutex::new(level)), filter: handle, recent, has_traces })
@@ -69,6 +62,22 @@ impl Logging {
     pub(crate) fn recent(&self) -> &Recent {
         &self.recent
     }
+}
+
+/// Starts the log of a helper process, which exports no traces.
+pub(crate) fn start_for_helper(config: &Config) -> Result<(), anyhow::Error> {
+    let (subscriber, _) = filtered(output()?, filter(config.log_level, false));
+    Ok(subscriber.try_init()?)
+}
+
+fn output() -> std::io::Result<Box<dyn Layer<Registry> + Send + Sync>> {
+    Ok(match target(stderr_is_the_journal(), std::io::stderr().is_terminal()) {
+        Target::Journal => Journal::open()?.boxed(),
+        Target::Json => {
+            tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed()
+        }
+        Target::Text => tracing_subscriber::fmt::layer().with_writer(std::io::stderr).boxed(),
+    })
 }
 
 /// The filter is the outermost layer. Only there is its refusal of a place in the code final, if an output has a filter of its own.

@@ -12,7 +12,7 @@ use crate::sockets::Inherited;
 const IDLE: Duration = Duration::from_secs(120);
 
 pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
-    tracing_subscriber::fmt().with_ansi(false).without_time().with_writer(std::io::stderr).init();
+    crate::logging::start_for_helper(config)?;
     let (listener, idle) = match Inherited::take()?.helper() {
         Some(listener) => (listener, IDLE),
         None => (crate::sockets::bind_control(&config.helper_socket())?, Duration::MAX),
