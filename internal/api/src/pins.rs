@@ -35,9 +35,18 @@ impl Api {
         spec: &mut DeploymentSpec,
         pinning: Pinning,
     ) -> Result<(Lookups, Vec<v1::Remark>), UserError> {
-        let lookups = self.look_up_tags(pinning.tags(view, spec), LOOKUPS_LIMIT).await;
-        let warnings = pinning.pin(view, spec, &lookups)?.into_iter();
-        Ok((lookups, warnings.map(|text| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, text)).collect()))
+        // Both steps hash every service.
+        let (view, mut pinned) = (view.clone(), spec.clone());
+        let tags = {
+            let (view, spec) = (view.clone(), spec.clone());
+            self.offload(move |_| Ok(pinning.tags(&view, &spec)))
+        };
+        let lookups = self.look_up_tags(tags.await?, LOOKUPS_LIMIT).await;
+        let pin = self.offload(move |_| Ok((pinning.pin(&view, &mut pinned, &lookups)?, pinned, lookups)));
+        let (warnings, pinned, lookups) = pin.await?;
+        *spec = pinned;
+        let remark = |warning| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning);
+        Ok((lookups, warnings.into_iter().map(remark).collect()))
     }
 
     /// The same for the services that a change restarts. The change itself reports what is wrong with it.
