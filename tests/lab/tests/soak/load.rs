@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, pause, setting};
+use jaco_e2e::{Project, announce, pause, seed, setting};
 use jaco_lab::{Host, JacodOptions};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
 use super::{MEMBERS, Rig};
@@ -120,12 +122,14 @@ fn client(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<W
     let jaco = format!("deployment: load-{number}\nservices:\n  - name: none\n    replicas: 0\n");
     let project = Project::new(&jaco, "")?;
     let mut written = Written::default();
+    let mut random = StdRng::seed_from_u64(seed() + number as u64);
     for count in 0_u64.. {
         if stop.load(Ordering::Acquire) {
             break;
         }
         let size = if count % LARGE_EVERY == 0 { LARGE } else { 16 };
-        let filler: String = format!("{count} ").chars().cycle().take(size).collect();
+        // Revisions are compressed, so a repeated word would hardly make the log grow.
+        let filler: String = (0..size / 5).map(|_| format!("{:04x} ", random.next_u32() >> 16)).collect();
         let compose =
             format!("services:\n  none:\n    image: jaco.test/web:1\n    environment:\n      FILLER: \"{filler}\"\n");
         project.write("compose.yml", &compose)?;
