@@ -103,13 +103,14 @@ impl Api {
         let active = view
             .get::<Deployment>(spec.name.as_str())
             .and_then(|deployment| revision(view, &spec.name, deployment.active_revision));
-        let active = active.map(|active| self.parts().deployments.open(view, active)).transpose()?;
-        fill_secrets(
-            view,
-            spec,
-            &request.secrets.clone().unwrap_or_default().values,
-            active.as_ref().map(|active| &*active.spec),
-        )?;
+        let active = match active.cloned() {
+            Some(sealed) => {
+                let view = view.clone();
+                Some(self.offload(move |api| Ok(api.parts().deployments.open(&view, &sealed)?.spec.clone())).await?)
+            }
+            None => None,
+        };
+        fill_secrets(view, spec, &request.secrets.clone().unwrap_or_default().values, active.as_deref())?;
         let blobs: Vec<BlobId> = spec.blobs().into_iter().cloned().collect();
         if !request.dry_run && !blobs.is_empty() {
             self.parts().blobs()?.replicate(&blobs).await?;

@@ -37,7 +37,6 @@ impl Deploy for Api {
         caller.check_deployment(&request.deployment)?;
         let view = self.current_view().await?;
         let id = request_id(request.request_id)?;
-        let deployments = &self.parts().deployments;
         let by = caller.requester();
         let planned = {
             let (view, name, by) = (view.clone(), request.deployment.clone(), by.clone());
@@ -59,7 +58,10 @@ impl Deploy for Api {
         let applied: Applied = if request.dry_run {
             planned
         } else {
-            deployments.rollback(&request.deployment, request.to, &by, id).await
+            self.offload_change(async move |deployments| {
+                deployments.rollback(&request.deployment, request.to, &by, id).await
+            })
+            .await
         }
         .map_err(|error| to_status(&caller.without_owner(error)))?;
         let view = view.limited_to(&caller.deployments);
@@ -97,7 +99,7 @@ impl Deploy for Api {
             request_id: request_id(request.request_id)?,
         };
         refuse_scale_to_taken_names(&view, &command).map_err(|error| to_status(&caller.without_owner(error)))?;
-        let changed = self.parts().deployments.change_services(&command).await;
+        let changed = self.offload_change(async move |deployments| deployments.change_services(&command).await).await;
         let changed = changed.map_err(|error| to_status(&caller.without_owner(error)))?;
         applied(self, &view, &changed, remarks).await.map(Response::new)
     }
@@ -280,7 +282,7 @@ impl Api {
             let view = of_compose.after_copies.unwrap_or_else(|| view.clone());
             self.offload(move |api| api.parts().deployments.rehearse_apply(&view, &command)).await
         } else {
-            self.parts().deployments.apply(command).await
+            self.offload_change(async move |deployments| deployments.apply(command).await).await
         };
         let applied = applied.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(v1::ApplyResponse {

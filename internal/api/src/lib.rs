@@ -185,6 +185,8 @@ struct Inner {
     backups: Arc<tokio::sync::Semaphore>,
     /// One permit for each CPU, for [`Api::offload`].
     cpus: Arc<tokio::sync::Semaphore>,
+    /// For [`Api::offload_change`].
+    changes: Arc<tokio::sync::Semaphore>,
     /// The tasks of backups and builds. Each ends when its client goes away.
     tasks: TaskTracker,
     reports: KeptReports,
@@ -207,6 +209,7 @@ impl Api {
                 execs,
                 backups,
                 cpus: permits(std::thread::available_parallelism().map_or(1, usize::from)),
+                changes: permits(offload::MAX_CHANGES),
                 tasks: TaskTracker::new(),
                 reports: KeptReports::default(),
                 history_turn: Arc::default(),

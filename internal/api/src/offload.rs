@@ -1,14 +1,22 @@
 //! Runs CPU-bound work on the blocking pool.
 //!
-//! Parsing, comparing or redacting a large manifest can take longer than the leader's lease. On the runtime's own threads, that would
-//! delay raft's heartbeats and cause an election.
+//! Parsing, comparing, sealing or redacting a large manifest can take longer than the leader's lease. On the runtime's own threads, that
+//! would delay raft's heartbeats and cause an election.
 //!
 //! `block_in_place` is no alternative: it lets a worker thread exit, which sends the parent-death signal to the builds that it started.
 
-use jaco_types::UserError;
+use std::sync::Arc;
+
+use jaco_controlplane::Deployments;
+use jaco_types::{ErrorCode, UserError};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use crate::Api;
 
+/// Changes of deployments that run at once. Each occupies a thread of the blocking pool, which raft's log needs too.
+pub(crate) const MAX_CHANGES: usize = 64;
 const FAILED: &str = "the request could not be processed";
 
 impl Api {
@@ -17,15 +25,39 @@ impl Api {
         &self,
         work: impl FnOnce(&Api) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
-        let permit = self.inner.cpus.clone().acquire_owned().await;
-        let permit = permit.map_err(|error| UserError::internal(FAILED, error))?;
         let api = self.clone();
-        let task = tokio::task::spawn_blocking(move || {
-            // The work continues when its call is cancelled, and must count until it ends.
-            let _permit = permit;
-            work(&api)
-        });
-        // The text of a panic may quote the manifest, with its secrets.
-        task.await.map_err(|_panic| UserError::internal(FAILED, "its task panicked"))?
+        run_blocking(&self.inner.cpus, move || work(&api)).await
     }
+
+    /// Runs a change that seals or opens revisions, until it ends or its call is cancelled.
+    ///
+    /// It does not count as a CPU, because it also waits for raft: without a quorum, changes would block all other offloaded work.
+    pub(crate) async fn offload_change<T: Send + 'static>(
+        &self,
+        change: impl AsyncFnOnce(&Deployments) -> Result<T, UserError> + Send + 'static,
+    ) -> Result<T, UserError> {
+        let deployments = self.parts().deployments.clone();
+        let call = CancellationToken::new();
+        let _cancel_on_drop = call.clone().drop_guard();
+        run_blocking(&self.inner.changes, move || {
+            let outcome = Handle::current().block_on(call.run_until_cancelled(change(&deployments)));
+            outcome.unwrap_or_else(|| Err(UserError::new(ErrorCode::Internal, "the call was cancelled")))
+        })
+        .await
+    }
+}
+
+async fn run_blocking<T: Send + 'static>(
+    limit: &Arc<Semaphore>,
+    work: impl FnOnce() -> Result<T, UserError> + Send + 'static,
+) -> Result<T, UserError> {
+    let permit = limit.clone().acquire_owned().await.map_err(|error| UserError::internal(FAILED, error))?;
+    let span = tracing::Span::current();
+    let task = tokio::task::spawn_blocking(move || {
+        // The work may continue when its call is cancelled, and must count until it ends.
+        let _permit = permit;
+        span.in_scope(work)
+    });
+    // The text of a panic may quote the manifest, with its secrets.
+    task.await.map_err(|_panic| UserError::internal(FAILED, "its task panicked"))?
 }

@@ -50,9 +50,10 @@ impl Secrets for Api {
                 must_exist: request.must_exist,
             };
             self.change_record(change, &caller, request.request_id).await?;
-            Ok(v1::SetSecretResponse {
-                restarted: self.parts().deployments.restart_for_secret(&name, &caller.requester()).await?,
-            })
+            let by = caller.requester();
+            let restart =
+                self.offload_change(async move |deployments| deployments.restart_for_secret(&name, &by).await);
+            Ok(v1::SetSecretResponse { restarted: restart.await? })
         })
         .await
     }

@@ -27,6 +27,41 @@ async fn offloaded_work_does_not_block_the_runtime_and_counts_until_it_ends() {
 }
 
 #[tokio::test]
+async fn a_change_has_its_own_thread_takes_no_cpu_permit_and_ends_with_its_call() {
+    let server = Server::cluster().await;
+    server.api.inner.cpus.close();
+    let (start, started) = oneshot::channel();
+    let (mut finish, finished) = oneshot::channel::<()>();
+    let change = server.api.offload_change(async move |_| {
+        start.send(std::thread::current().id()).unwrap();
+        Ok(finished.await)
+    });
+    tokio::select! {
+        outcome = change => panic!("{outcome:?}"),
+        thread = started => assert_ne!(thread.unwrap(), std::thread::current().id()),
+    }
+    tokio::time::timeout(Duration::from_secs(10), finish.closed()).await.unwrap();
+    server.end().await;
+}
+
+#[tokio::test]
+async fn revisions_are_committed_only_by_offloaded_changes() {
+    let server = Server::cluster().await;
+    server.apply(JACO, COMPOSE).await.unwrap();
+    let before = server.store.view().index();
+    server.api.inner.changes.close();
+
+    assert_eq!(server.apply(JACO, COMPOSE).await.unwrap_err().code, ErrorCode::Internal);
+    let rollback = v1::RollbackRequest { deployment: "shop".into(), ..Default::default() };
+    assert_eq!(code(server.deploy().rollback(rollback).await), ErrorCode::Internal);
+    let change = v1::ServiceChange::Stop.into();
+    let stop = v1::ChangeServicesRequest { deployment: "shop".into(), change, ..Default::default() };
+    assert_eq!(code(server.deploy().change_services(stop).await), ErrorCode::Internal);
+    assert_eq!(server.store.view().index(), before);
+    server.end().await;
+}
+
+#[tokio::test]
 async fn manifests_are_parsed_compared_and_redacted_only_by_offloaded_work() {
     let server = Server::cluster().await;
     let meta = server.store.view().cluster().unwrap().clone();
