@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use jaco_controlplane::{
-    Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand, confine_preview, drop_unsupported_restarts,
-    judge_image_names, judge_reach, judge_unpinned_images, spare_used_paths,
+    Applied, ApplyCommand, Deployments, Pinning, ServiceChange, ServicesCommand, confine_preview,
+    drop_unsupported_restarts, judge_image_names, judge_reach, judge_unpinned_images, spare_used_paths,
 };
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
@@ -55,21 +55,21 @@ impl Deploy for Api {
                 self.replicate_images(&view, &planned.after).await.map_err(|error| to_status(&error))?;
             }
         }
-        let applied: Applied = if request.dry_run {
-            planned
+        let view = view.limited_to(&caller.deployments);
+        let outcome = if request.dry_run {
+            self.dry_run(&view, |_| planned).await
         } else {
-            self.offload_change(async move |deployments| {
+            self.commit_revision(&view, async move |deployments| {
                 deployments.rollback(&request.deployment, request.to, &by, id).await
             })
             .await
-        }
-        .map_err(|error| to_status(&caller.without_owner(error)))?;
-        let view = view.limited_to(&caller.deployments);
+        };
+        let (applied, diff) = outcome.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(Response::new(v1::RollbackResponse {
             deployment: applied.after.name.to_string(),
             revision: applied.revision,
             previous_revision: applied.previous_revision,
-            diff: Some(manifest::diff(self, &view, &applied).await.map_err(|error| to_status(&error))?),
+            diff: Some(diff),
             index: applied.index,
             attempt: applied.attempt,
             remarks: [render::certificate_remarks, render::left_data_remarks, render::unmounted_data_remarks]
@@ -99,9 +99,9 @@ impl Deploy for Api {
             request_id: request_id(request.request_id)?,
         };
         refuse_scale_to_taken_names(&view, &command).map_err(|error| to_status(&caller.without_owner(error)))?;
-        let changed = self.offload_change(async move |deployments| deployments.change_services(&command).await).await;
-        let changed = changed.map_err(|error| to_status(&caller.without_owner(error)))?;
-        applied(self, &view, &changed, remarks).await.map(Response::new)
+        let change = self.commit_revision(&view, async move |deployments| deployments.change_services(&command).await);
+        let (changed, diff) = change.await.map_err(|error| to_status(&caller.without_owner(error)))?;
+        Ok(Response::new(apply_response(&changed, diff, remarks)))
     }
 
     async fn delete(&self, request: Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
@@ -278,19 +278,38 @@ impl Api {
             request_id: request_id(request.request_id)?,
             nodes_without_data,
         };
-        let applied = if request.dry_run {
-            let view = of_compose.after_copies.unwrap_or_else(|| view.clone());
-            self.offload(move |api| api.parts().deployments.rehearse_apply(&view, &command)).await
+        let outcome = if request.dry_run {
+            let after_copies = of_compose.after_copies.unwrap_or_else(|| view.clone());
+            self.dry_run(&view, move |deployments| deployments.rehearse_apply(&after_copies, &command)).await
         } else {
-            self.offload_change(async move |deployments| deployments.apply(command).await).await
+            self.commit_revision(&view, async move |deployments| deployments.apply(command).await).await
         };
-        let applied = applied.map_err(|error| to_status(&caller.without_owner(error)))?;
+        let (applied, diff) = outcome.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(v1::ApplyResponse {
             compose_volumes: of_compose.volumes,
             needed_builds,
             preview: render::preview(&self.parts().store.view(), &applied.after, self.now_ms()),
-            ..self::applied(self, &view, &applied, remarks).await?
+            ..apply_response(&applied, diff, remarks)
         })
+    }
+
+    /// Commits a change, and computes its diff on the same thread: a committed change must not time out in a queue.
+    async fn commit_revision(
+        &self,
+        view: &View,
+        change: impl AsyncFnOnce(&Deployments) -> Result<Applied, UserError> + Send + 'static,
+    ) -> Result<(Applied, v1::Diff), UserError> {
+        let view = view.clone();
+        self.offload_change(async move |deployments| Ok(with_diff(&view, change(deployments).await?))).await
+    }
+
+    async fn dry_run(
+        &self,
+        view: &View,
+        plan: impl FnOnce(&Deployments) -> Result<Applied, UserError> + Send + 'static,
+    ) -> Result<(Applied, v1::Diff), UserError> {
+        let view = view.clone();
+        self.offload(move |api| Ok(with_diff(&view, plan(&api.parts().deployments)?))).await
     }
 }
 
@@ -318,14 +337,13 @@ fn refuse_scale_to_taken_names(view: &View, command: &ServicesCommand) -> Result
     refuse_taken_names(view, &scaled)
 }
 
-async fn applied(
-    api: &Api,
-    view: &View,
-    applied: &Applied,
-    remarks: Vec<v1::Remark>,
-) -> Result<v1::ApplyResponse, Status> {
-    let diff = manifest::diff(api, view, applied).await.map_err(|error| to_status(&error))?;
-    Ok(v1::ApplyResponse {
+fn with_diff(view: &View, applied: Applied) -> (Applied, v1::Diff) {
+    let diff = manifest::diff(view, &applied);
+    (applied, diff)
+}
+
+fn apply_response(applied: &Applied, diff: v1::Diff, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {
+    v1::ApplyResponse {
         deployment: applied.after.name.to_string(),
         applied_revision: applied.revision,
         previous_revision: applied.previous_revision,
@@ -339,7 +357,7 @@ async fn applied(
         needed_builds: Vec::new(),
         knows_builds: true,
         preview: None,
-    })
+    }
 }
 
 /// The change of services that a request asks for.

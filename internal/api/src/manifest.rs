@@ -103,12 +103,7 @@ fn remark(diagnostic: &Diagnostic) -> Option<v1::Remark> {
 }
 
 /// The difference that an apply or rollback makes, and the replicas whose containers it replaces.
-pub(crate) async fn diff(api: &Api, view: &View, applied: &Applied) -> Result<v1::Diff, UserError> {
-    let (view, applied) = (view.clone(), applied.clone());
-    api.offload(move |_| Ok(diff_blocking(&view, &applied))).await
-}
-
-fn diff_blocking(view: &View, applied: &Applied) -> v1::Diff {
+pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
     let before = applied.before.as_deref().map(|spec| Side { spec, compose_yaml: &applied.compose_before });
     let diff = spec_diff::diff(before, Side { spec: &applied.after, compose_yaml: &applied.compose_after });
     let after = &applied.after.name;

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Api;
 
-/// Changes of deployments that run at once. Each occupies a thread of the blocking pool, which raft's log needs too.
-pub(crate) const MAX_CHANGES: usize = 64;
+/// Changes of deployments that run at once. Each has a thread, which competes with raft for the CPUs.
+pub(crate) const MAX_CHANGES: usize = 8;
 const FAILED: &str = "the request could not be processed";
 
 impl Api {
@@ -40,8 +40,14 @@ impl Api {
         let call = CancellationToken::new();
         let _cancel_on_drop = call.clone().drop_guard();
         run_blocking(&self.inner.changes, move || {
-            let outcome = Handle::current().block_on(call.run_until_cancelled(change(&deployments)));
-            outcome.unwrap_or_else(|| Err(UserError::new(ErrorCode::Internal, "the call was cancelled")))
+            Handle::current().block_on(async {
+                tokio::select! {
+                    // First, because a timer panics if it is polled after the runtime has shut down.
+                    biased;
+                    () = call.cancelled() => Err(UserError::new(ErrorCode::Internal, "the call was cancelled")),
+                    outcome = change(&deployments) => outcome,
+                }
+            })
         })
         .await
     }
@@ -59,5 +65,5 @@ async fn run_blocking<T: Send + 'static>(
         span.in_scope(work)
     });
     // The text of a panic may quote the manifest, with its secrets.
-    task.await.map_err(|_panic| UserError::internal(FAILED, "its task panicked"))?
+    task.await.map_err(|_panic| UserError::internal(FAILED, "its task panicked or was cancelled"))?
 }

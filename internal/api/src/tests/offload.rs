@@ -62,7 +62,7 @@ async fn revisions_are_committed_only_by_offloaded_changes() {
 }
 
 #[tokio::test]
-async fn manifests_are_parsed_compared_and_redacted_only_by_offloaded_work() {
+async fn parsing_redaction_and_pinning_wait_for_a_cpu_but_a_commit_does_not() {
     let server = Server::cluster().await;
     let meta = server.store.view().cluster().unwrap().clone();
     server.write(|transaction| _ = transaction.put(ClusterMeta { feature_level: 7, ..meta }));
@@ -74,10 +74,15 @@ async fn manifests_are_parsed_compared_and_redacted_only_by_offloaded_work() {
     let get = v1::GetDeploymentRequest { name: "shop".into(), ..Default::default() };
     assert_eq!(code(server.deploy().get_deployment(get).await), ErrorCode::Internal);
 
-    let before = server.store.view().index();
-    let change = v1::ServiceChange::Stop.into();
-    let stop = v1::ChangeServicesRequest { deployment: "shop".into(), change, ..Default::default() };
-    assert_eq!(code(server.deploy().change_services(stop).await), ErrorCode::Internal);
-    assert!(server.store.view().index() > before, "a proposal must not wait for a CPU, or it delays all others");
+    let rollback = v1::RollbackRequest { deployment: "shop".into(), ..Default::default() };
+    assert_eq!(code(server.deploy().rollback(rollback).await), ErrorCode::Internal);
+    let request = |change: v1::ServiceChange| v1::ChangeServicesRequest {
+        deployment: "shop".into(),
+        change: change.into(),
+        ..Default::default()
+    };
+    assert_eq!(code(server.deploy().change_services(request(v1::ServiceChange::Restart)).await), ErrorCode::Internal);
+
+    assert!(server.deploy().change_services(request(v1::ServiceChange::Stop)).await.unwrap().into_inner().changed);
     server.end().await;
 }
