@@ -108,21 +108,11 @@ fn target(journal: bool, terminal: bool) -> Target {
 
 /// Our own crates log at this level, and libraries at `warn` at most: their debug output would drown ours.
 fn filter(level: LogLevel, has_traces: bool) -> EnvFilter {
-    let own = [
-        "jacod",
-        "jaco_api",
-        "jaco_consensus",
-        "jaco_controlplane",
-        "jaco_ingress",
-        "jaco_runtime",
-        "jaco_scheduler",
-        "jaco_state",
-        "jaco_task",
-    ];
     let level = level.as_str();
     let outside = if level == "error" { "error" } else { "warn" };
-    let directives = own.iter().fold(outside.to_owned(), |text, name| format!("{text},{name}={level}"));
-    EnvFilter::new(if has_traces { format!("{directives},{TRACE_TARGET}=info") } else { directives })
+    let traces = if has_traces { "info" } else { outside };
+    // A directive applies to all targets that begin with its name.
+    EnvFilter::new(format!("{outside},jaco={level},{TRACE_TARGET}={traces}"))
 }
 
 impl Logging {
@@ -148,6 +138,8 @@ impl Logging {
 
 #[cfg(test)]
 mod tests {
+    use tracing::Level;
+
     use super::*;
 
     #[test]
@@ -170,8 +162,16 @@ mod tests {
 
     #[test]
     fn libraries_are_quieter_than_our_own_crates() {
-        let text = filter(LogLevel::Debug, false).to_string();
-        assert!(text.contains("jacod=debug") && text.contains("warn"), "{text}");
-        assert!(!text.contains("h2=debug"), "{text}");
+        let subscriber = |level| tracing_subscriber::registry().with(filter(level, false));
+        tracing::subscriber::with_default(subscriber(LogLevel::Debug), || {
+            assert!(tracing::enabled!(target: "jacod::daemon", Level::DEBUG));
+            assert!(tracing::enabled!(target: "jaco_certificates::work", Level::DEBUG));
+            assert!(!tracing::enabled!(target: TRACE_TARGET, Level::INFO));
+            assert!(!tracing::enabled!(target: "h2", Level::INFO));
+            assert!(tracing::enabled!(target: "h2", Level::WARN));
+        });
+        tracing::subscriber::with_default(subscriber(LogLevel::Error), || {
+            assert!(!tracing::enabled!(target: "h2", Level::WARN));
+        });
     }
 }
