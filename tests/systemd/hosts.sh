@@ -59,3 +59,6 @@ stop_all() {
     ip netns list | grep -oE "^$switch(-[0-9])?\\b" | xargs --no-run-if-empty -n 1 ip netns delete
     find "$(cgroups)" -depth -type d -delete 2>/dev/null || true
 }
+
+# Programs that were built on Debian 13 need a newer glibc than Debian 12 has.
+oldest_debian() { if grep -q '^12\.' /etc/debian_version; then echo bookworm; else echo trixie; fi; }

@@ -45,7 +45,7 @@ a_bad_signature_or_digest_installs_nothing() {
 # As after `cargo install`: the two programs, and nothing else.
 bare_programs_run_a_project_and_doctor_names_what_they_lack() {
     local daemon
-    new_host 4 bookworm
+    new_host 4 "$(oldest_debian)"
     on 4 sh -ec 'mkdir -p /root/.cargo/bin; cp /shared/built/jaco /shared/built/jacod /root/.cargo/bin'
     says 'service*WARNING*lacks*jaco.service*the user jaco*make install' on 4 /root/.cargo/bin/jaco doctor
     on 4 /root/.cargo/bin/jacod >"$work/bare.log" 2>&1 &

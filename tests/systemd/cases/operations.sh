@@ -56,7 +56,7 @@ make_repository() {
 # The fresh host is a trial beside the living cluster, and has a copy of its repository.
 one_command_restores_the_cluster_on_a_fresh_host() {
     local restore=(jaco restore --repository /var/lib/backups --recovery-key-file /shared/recovery.key --yes)
-    new_host 6 bookworm
+    new_host 6 "$(oldest_debian)"
     install_on 6 "$installed" >/dev/null
     exits 9 'restic is not installed' on 6 "${restore[@]}"
     make_repository

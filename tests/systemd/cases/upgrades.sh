@@ -129,7 +129,7 @@ the_last_release_is_upgraded_and_comes_back() {
     release this-short-lived "$VERSION" "$FEATURE_LEVEL" tar '(sleep 4; kill -9 $$) & :'
     for host in 1 2 3; do power_cut $host && rm -rf "$work/node$host"; done
     for host in 1 2 3; do
-        new_host $host "$([ $host = 1 ] && echo bookworm || echo trixie)"
+        new_host $host "$([ $host = 1 ] && oldest_debian || echo trixie)"
         tar -C "$programs/root" -c . | on $host tar -C / -x --no-overwrite-dir
         on $host sh -ec 'systemd-sysusers 2>/dev/null; systemctl daemon-reload; systemctl start jaco'
         give_key $host
