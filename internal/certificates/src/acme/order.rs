@@ -54,11 +54,23 @@ impl OpenAccount<'_> {
     }
 
     async fn complete_order(&self, is_last_try: bool) -> Result<WebCertificate, OrderError> {
-        let domain = &self.job.domain;
-        let (mut order, key) = match self.resume_order().await? {
-            Some(resumed) => resumed,
-            None => self.new_order(is_last_try).await?,
+        let Some((order, key)) = self.resume_order().await? else {
+            let (order, key) = self.new_order(is_last_try).await?;
+            return self.advance(order, key).await;
         };
+        match self.advance(order, key).await {
+            // An earlier leader or try may have requested the same step. If the CA has completed it since the order was read, it refuses
+            // the second request. The next try reads the order again.
+            Err(OrderError::Failed(failure)) if failure.class == FailureClass::Protocol && failure.is_refusal() => {
+                Err(Failure { remedy: Remedy::TryAgain, ..failure }.into())
+            }
+            result => result,
+        }
+    }
+
+    /// Takes the steps that are left of an order.
+    async fn advance(&self, mut order: Order, key: SecretText) -> Result<WebCertificate, OrderError> {
+        let domain = &self.job.domain;
         if order.state().status == OrderStatus::Pending {
             Box::pin(self.validate(&mut order)).await?;
         }

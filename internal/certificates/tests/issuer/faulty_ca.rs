@@ -96,3 +96,35 @@ async fn a_retry_of_the_operator_drops_the_stored_order() {
     leader.change(Change::Retry(domain(NAME))).await.unwrap();
     assert!(after_failures(&leader, 2).await.order.unwrap().url.ends_with("/order/2"), "{:?}", ca.asked());
 }
+
+/// Interrupts the first try, and refuses the resumed order's next step because an earlier request has just completed it.
+fn overtaking(asked: &Asked<'_>, status: &str) -> Answer {
+    let url = |path: &str| format!("{}/{path}", asked.base);
+    let order = |status: &str| json!({"status": status, "authorizations": [url("authz")], "finalize": url("step"), "certificate": url("chain")});
+    let body = match (asked.path, asked.number) {
+        ("/account", _) => return new_account(asked),
+        ("/order", _) | ("/order/1", 1) => order(status),
+        ("/order/1", _) => order("valid"),
+        ("/authz", _) => {
+            let challenge = json!({"type": "http-01", "url": url("step"), "token": "t", "status": "pending"});
+            json!({"identifier": {"type": "dns", "value": NAME}, "status": "pending", "challenges": [challenge]})
+        }
+        ("/step", 1) => return Answer::problem("serverInternal", ""),
+        ("/step", _) => return Answer::problem(if status == "ready" { "orderNotReady" } else { "malformed" }, ""),
+        _ => json!("this CA signs nothing"),
+    };
+    Answer::created(&url("order/1"), body)
+}
+
+#[tokio::test]
+async fn a_resumed_order_continues_when_the_ca_has_just_validated_or_finalized_it() {
+    let scripts: [fn(&Asked<'_>) -> Answer; 2] =
+        [|asked| overtaking(asked, "pending"), |asked| overtaking(asked, "ready")];
+    for script in scripts {
+        let (leader, ca) = start(script).await;
+        after_failures(&leader, 1).await;
+        let asked = ca.asked();
+        assert_eq!(asked.last().unwrap(), "/chain", "{asked:?}");
+        assert_eq!(asked.iter().filter(|path| *path == "/order").count(), 1);
+    }
+}

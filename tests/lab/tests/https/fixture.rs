@@ -66,7 +66,13 @@ impl Shared for Fixture {
     }
 
     fn evidence(&self) -> String {
-        self.nodes().map(|host| host.jacod().log_tail(8) + "\n").concat()
+        let of_node = |host: &Host| {
+            let log = host.jacod().logs();
+            // Failed handshakes push these lines out of the tail.
+            let issuer = Vec::from_iter(log.lines().filter(|line| line.contains("jaco_certificates"))).join("\n");
+            format!("{}\nIts issuer logged:\n{issuer}\n", host.jacod().log_tail(8))
+        };
+        self.nodes().map(of_node).concat()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {

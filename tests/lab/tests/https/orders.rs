@@ -7,6 +7,8 @@ use crate::support::cluster::refused;
 use crate::support::hosts::{shell, within};
 
 const ORDER: &str = "Added order";
+const AUTHORIZATION_READ: &str = "POST /authZ/";
+const VALIDATED: &str = "set VALID";
 
 pub(crate) fn every_node_serves_one_certificate_and_resumes_the_sessions_of_the_others(
     fixture: &mut Fixture,
@@ -37,8 +39,16 @@ pub(crate) fn the_next_leader_finishes_the_order_of_a_killed_one(fixture: &mut F
     fixture.rotate(&[])?;
     fixture.jaco(&["apply", &Fixture::site("killed", "domain: killed.test")?.jaco()])?;
     within(30, "the CA validates", || (fixture.logged("http://killed.test") > 0).then_some(()).context("not yet"))?;
+    // The next leader reads the pending challenge, and waits for the silent node. The CA finishes its validation meanwhile.
+    let (reads, validations) = (fixture.logged(AUTHORIZATION_READ), fixture.logged(VALIDATED));
+    fixture.lab.host(leader).jacod().pause()?;
+    let logs_more =
+        |text, count| within(30, text, || (fixture.logged(text) > count).then_some(()).context("not logged"));
+    let validated = logs_more(AUTHORIZATION_READ, reads)
+        .and_then(|()| fixture.rotate(&others))
+        .and_then(|()| logs_more(VALIDATED, validations));
     fixture.lab.host(leader).jacod().kill9()?;
-    fixture.rotate(&others)?;
+    validated?;
     fixture.serve(&others, "killed.test")?;
     ensure!(fixture.logged(ORDER) == before + 1, "there was a second order");
     Ok(())
