@@ -1,14 +1,15 @@
 //! Tests orders, renewals and their failures.
 
 use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use jaco_certificates::{Change, DnsHook, Staging};
 use jaco_identity::{SystemWallClock, WallClock};
-use jaco_state::{Store, Transaction};
-use jaco_testkit::has_programs;
-use jaco_types::{AcmeAccount, ErrorCode, ManagedCertificate, RouteTls::Auto};
+use jaco_state::{BoxFuture, Commit, MemoryStore, ProposeError, Store, Transaction, Write};
+use jaco_testkit::{AsStore, StoreWrapper, has_programs};
+use jaco_types::{AcmeAccount, Entity, ErrorCode, ManagedCertificate, RouteTls::Auto};
 use serde_json::{Value, json};
 
 use crate::ca::{INSTALLED, Pebble, ScriptedCa, newest, post};
@@ -24,6 +25,24 @@ async fn start(programs: &str, config: Value) -> (Leader, Pebble) {
     (leader, pebble)
 }
 
+/// Drops the renewal times that the CA suggests. Pebble supports ARI from 2.6 on, and has no setting to disable it.
+struct WithoutAri(Arc<MemoryStore>);
+
+impl StoreWrapper for WithoutAri {
+    fn inner(&self) -> &dyn Store {
+        &*self.0
+    }
+
+    fn propose(&self, mut transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
+        for write in &mut transaction.writes {
+            if let Write::Put(Entity::ManagedCertificate(record)) = write {
+                record.suggested_renewal_ms = None;
+            }
+        }
+        self.0.propose(transaction)
+    }
+}
+
 /// Pebble dates by the machine's clock. So ours goes back to that after each renewal, and the new certificate gets its whole life.
 #[tokio::test]
 async fn lives_of_six_days_and_of_ten_minutes_are_renewed_in_time_twice() {
@@ -31,7 +50,9 @@ async fn lives_of_six_days_and_of_ten_minutes_are_renewed_in_time_twice() {
         return;
     }
     for seconds in [6 * 86_400, 600] {
-        let (leader, pebble) = start(INSTALLED, json!({"certificateValidityPeriod": seconds})).await;
+        let (mut leader, pebble) = start(INSTALLED, json!({"certificateValidityPeriod": seconds})).await;
+        let store = Arc::new(AsStore(WithoutAri(leader.store.clone())));
+        leader.lead(&pebble.directory, |issuer| issuer.store = store).await;
         leader.route(NAME, Auto);
         let mut issued = leader.issued(NAME, "").await;
         for (orders, percent) in [(1, 68), (2, 80)] {
