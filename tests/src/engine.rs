@@ -42,8 +42,11 @@ impl Engine {
     /// Starts the engine again after [`Engine::stop`] or [`Engine::kill`].
     pub fn boot(&mut self) -> anyhow::Result<()> {
         let log = std::fs::OpenOptions::new().create(true).append(true).open(self.path("dockerd.log"))?;
+        // Otherwise dockerd reads the machine's file, whose keys may conflict with the flags.
+        std::fs::write(self.path("daemon.json"), "{}")?;
         let mut command = Command::new("dockerd");
         command
+            .arg(format!("--config-file={}", self.path("daemon.json").display()))
             .arg(format!("--host=unix://{}", self.socket().display()))
             .arg(format!("--data-root={}", self.path("data").display()))
             .arg(format!("--exec-root={}", self.path("exec").display()))
