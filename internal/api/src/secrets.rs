@@ -49,10 +49,12 @@ impl Secrets for Api {
                 value: SecretText::encode(&request.value),
                 must_exist: request.must_exist,
             };
-            self.change_record(change, &caller, request.request_id).await?;
-            let by = caller.requester();
-            let restart =
-                self.offload_change(async move |deployments| deployments.restart_for_secret(&name, &by).await);
+            let api = self.clone();
+            // The value is committed within the slot, so that a call which times out in the queue changes nothing.
+            let restart = self.offload_change(async move |deployments| {
+                api.change_record(change, &caller, request.request_id).await?;
+                deployments.restart_for_secret(&name, &caller.requester()).await
+            });
             Ok(v1::SetSecretResponse { restarted: restart.await? })
         })
         .await

@@ -62,6 +62,24 @@ async fn revisions_are_committed_only_by_offloaded_changes() {
 }
 
 #[tokio::test]
+async fn a_secret_is_not_changed_without_a_slot_to_restart_its_users() {
+    let server = Server::cluster().await;
+    let meta = server.store.view().cluster().unwrap().clone();
+    server.write(|transaction| _ = transaction.put(ClusterMeta { feature_level: 7, ..meta }));
+    let set = async |value: &str| {
+        let request = v1::SetSecretRequest { name: "password".into(), value: value.into(), ..Default::default() };
+        v1::secrets_client::SecretsClient::new(server.channel.clone()).set(request).await
+    };
+    set("first").await.unwrap();
+    let before = server.store.view().index();
+    server.api.inner.changes.close();
+
+    assert_eq!(code(set("second").await), ErrorCode::Internal);
+    assert_eq!(server.store.view().index(), before);
+    server.end().await;
+}
+
+#[tokio::test]
 async fn parsing_redaction_and_pinning_wait_for_a_cpu_but_a_commit_does_not() {
     let server = Server::cluster().await;
     let meta = server.store.view().cluster().unwrap().clone();
