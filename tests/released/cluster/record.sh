@@ -61,7 +61,7 @@ stored_lines() { shifted jaco logs blog --grep stärts -o json | jq -c '{ts, hos
 # Since version 1.7, jq prints 1.0 as 1 only after arithmetic.
 stored_usage() {
     shifted jaco top --since "$(cat usage.since)" --until "$(cat usage.until)" -o json |
-        jq -c '.curves[] | {kind, name, quantity, means: (.means - [null] | map(. + 0)), peak: (.peak + 0)}'
+        jq -c '.curves[] | {kind, name, quantity, means: (.means - [null] | map(. + 0)), peak: (.peak | if . then . + 0 else . end)}'
 }
 
 # lost_lines FILE COMMAND: prints the lines of the file that the command does not print today.
