@@ -124,7 +124,7 @@ traces_reach_a_collector() {
     soon all_ready 1
 }
 
-# On Debian 12 and 13, whose engines read the journal in different ways.
+# On the oldest Debian that runs the programs, and on 13. The engines of 12 and 13 read the journal in different ways.
 the_journal_and_the_stored_logs_both_get_each_line() {
     local host
     mkdir "$shared/journal"
