@@ -1,8 +1,10 @@
 //! Tests that CPU-bound work leaves the runtime's threads to raft.
 
-use jaco_types::ClusterMeta;
+use jaco_client::Deadline;
+use jaco_types::{ClusterMeta, Role};
 use tokio::sync::oneshot;
 
+use super::secured::Secured;
 use super::*;
 
 #[tokio::test]
@@ -63,18 +65,17 @@ async fn revisions_are_committed_only_by_offloaded_changes() {
 
 #[tokio::test]
 async fn a_secret_is_not_changed_without_a_slot_to_restart_its_users() {
-    let server = Server::cluster().await;
-    let meta = server.store.view().cluster().unwrap().clone();
-    server.write(|transaction| _ = transaction.put(ClusterMeta { feature_level: 7, ..meta }));
+    let server = Secured::cluster().await;
+    let admin = server.client(&server.operator("root", Role::Admin)).await;
     let set = async |value: &str| {
         let request = v1::SetSecretRequest { name: "password".into(), value: value.into(), ..Default::default() };
-        v1::secrets_client::SecretsClient::new(server.channel.clone()).set(request).await
+        admin.secret_set(request, Deadline::after(Duration::from_secs(10))).await
     };
     set("first").await.unwrap();
     let before = server.store.view().index();
     server.api.inner.changes.close();
 
-    assert_eq!(code(set("second").await), ErrorCode::Internal);
+    assert_eq!(set("second").await.unwrap_err().code, ErrorCode::Internal);
     assert_eq!(server.store.view().index(), before);
     server.end().await;
 }
