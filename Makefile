@@ -42,7 +42,6 @@ package: $(if $(PROGRAMS),,optimised)
 KEY ?= $(HOME)/.minisign/minisign.key
 PUBLIC_KEY ?= minisign.pub
 release:
-	@.ci/install release
 	@packaging/release $(KEY) $(PUBLIC_KEY)
 
 test:
