@@ -45,6 +45,7 @@ release:
 	@packaging/release $(KEY) $(PUBLIC_KEY)
 
 test:
+	$(if $(SHARD),$(error make test has no shards. Run: make test-full SHARD=$(SHARD)))
 	@tests/run
 
 test-full:

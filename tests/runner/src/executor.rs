@@ -83,6 +83,7 @@ impl Executor {
 
     /// Returns whether the step has passed.
     pub(crate) fn run(&self, step: &Step) -> bool {
+        println!("{} {}: started", clock(self.started.elapsed().as_secs()), step.name);
         if let Err(error) = self.run_to_log(step) {
             println!("{}: {error:#}", step.name);
         }

@@ -1,6 +1,14 @@
 //! Runs the tests of `tests/catalogue`. `tests/run` builds this program, and starts it at the top of the repository.
 
-#![allow(clippy::print_stdout, clippy::print_stderr)] // It reports on the terminal.
+#![allow(clippy::print_stderr)] // It reports on the terminal.
+
+/// Replaces the standard macro, which panics when the reader has gone, as in `tests/run status | head`.
+macro_rules! println {
+    ($($argument:tt)*) => {{
+        use std::io::Write as _;
+        let _ = writeln!(std::io::stdout(), $($argument)*);
+    }};
+}
 
 mod executor;
 mod git;
@@ -17,6 +25,7 @@ use executor::{Executor, clock};
 
 const USAGE: &str = "usage: tests/run [test | full [SHARD] | soak [SHARD] | case WORD… | plan [full|soak] | status]";
 const LOGS: &str = "target/test-logs";
+const DIRTY_TREE: &str = "The working tree has uncommitted changes, so the results count for no commit.";
 const BUILD: &str = "$CARGO build --locked --workspace --bin jacod --bin jaco --bin jaco-lab";
 
 /// Variables that shorten a case. A shard that ran with them would not be a complete pass.
@@ -79,6 +88,7 @@ fn build_steps() -> [Step; 2] {
 
 /// Installs and builds, and then runs the plan. Nothing is compiled beside a test.
 fn run_plan(executor: &Executor, plan: &Plan<'_>, install: &Step) -> bool {
+    println!("The logs are in {}", executor.logs.display());
     let mut steps = vec![install.clone()];
     let is_prepared = std::thread::scope(|scope| {
         // Downloads mostly wait, so they run beside the compiler.
@@ -159,15 +169,20 @@ fn run_shards(mut shards: Vec<Shard<'_>>, only: Option<&str>) -> anyhow::Result<
         ensure!(!is_shortcut, "{name} shortens a case. Unset it, or use `make case`");
     }
     require_hosts()?;
+    let is_dirty = || anyhow::Ok(git::revision()?.ends_with(git::DIRTY));
+    if is_dirty()? {
+        println!("{DIRTY_TREE}");
+    }
     let mut has_passed = true;
     for shard in shards[range].iter_mut().filter(|shard| !shard.incomplete_steps().is_empty()) {
         println!("== {}: about {} after the build", shard.command, clock(shard.plan.cost()));
+        println!("After an interruption, the same command resumes it.");
         shard.executor.started = std::time::Instant::now();
         shard.executor.run_on_terminal(&install(&shard.plan, "--list"))?;
         has_passed &= run_plan(&shard.executor, &shard.plan, &install(&shard.plan, ""));
     }
-    if git::revision()?.ends_with(git::DIRTY) {
-        println!("The working tree has uncommitted changes, so these results count for no commit.");
+    if is_dirty()? {
+        println!("{DIRTY_TREE}");
     } else {
         print_status(&shards);
     }
@@ -191,7 +206,8 @@ fn run_named(catalogue: &Catalogue, words: &[&str]) -> anyhow::Result<bool> {
     let is_in_tier = |case: &_| tier == Tier::Soak || tier.cost(case).is_some();
     if words.is_empty() {
         catalogue.cases.iter().for_each(|case| println!("{}", case.name));
-        bail!("Set CASE to one of these names, or to a part of it");
+        eprintln!("Set CASE to one of these names, or to a part of it.");
+        return Ok(true);
     }
     for word in words {
         let matches = Vec::from_iter(catalogue.cases.iter().filter(|case| case.name.contains(word)));

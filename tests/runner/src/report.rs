@@ -1,7 +1,5 @@
 //! Prints plans and results.
 
-use std::io::Write;
-
 use jaco_runner::outcome::Outcome;
 use jaco_runner::plan::{Plan, Step};
 
@@ -10,13 +8,10 @@ use crate::executor::{Executor, clock};
 const MAX_LOG_LINES: usize = 300;
 
 pub(crate) fn print_plan(title: &str, plan: &Plan<'_>) {
-    let mut text =
-        format!("{title}: {}, or {} with its fixtures\n", clock(plan.cost()), clock(plan.cost_with_fixtures()));
+    println!("{title}: {}, or {} with its fixtures", clock(plan.cost()), clock(plan.cost_with_fixtures()));
     for step in plan.steps() {
-        text += &format!("  {} ({})\n    {}\n", step.name, clock(step.cost), step.cases.join("\n    "));
+        println!("  {} ({})\n    {}", step.name, clock(step.cost), step.cases.join("\n    "));
     }
-    // `print!` would panic when the reader is `head`.
-    _ = std::io::stdout().write_all(text.as_bytes());
 }
 
 /// Prints the logs of failed steps, the skips and the table. Returns whether all steps have passed.

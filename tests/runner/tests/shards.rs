@@ -60,3 +60,9 @@ fn a_release_needs_every_shard_on_its_own_clean_commit() {
     repository.expect(r#"git commit --allow-empty -m second; "$RUN" soak; "$RUN" status"#, 1, &["c::long"]);
     repository.expect(r#"touch target/break-a::short; "$RUN" full || "$RUN" status"#, 1, &["a::short", "b::short"]);
 }
+
+#[test]
+fn a_dirty_tree_is_reported_first_and_a_closed_pipe_does_not_end_the_run() {
+    let script = r#"touch edit; "$RUN" full | head -n 1 | grep uncommitted"#;
+    Repository::new().expect(script, 0, &["a::short", "b::short"]);
+}
