@@ -58,7 +58,7 @@ impl Disk for OwnDisk {
             if source.key.is_empty() {
                 let service = ServiceName::new(&source.service)?;
                 let index = ReplicaIndex::Index(source.number);
-                owner = Some(DataOwner { service, index, path: source.path.clone(), is_file: false });
+                owner = Some(DataOwner::of_volume(service, index, &source.path));
             }
             self.0.copy_from_compose((&source.project, &source.name), name, &deployment, owner).await
         })

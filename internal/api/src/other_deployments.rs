@@ -72,7 +72,7 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     }
     let mut by_deployment: BTreeMap<_, Vec<&VolumeCopy>> = BTreeMap::new();
     for copy in
-        view.list::<VolumeCopy>().filter(|copy| copy.is_written && !copy.is_external && !copy.writers.is_empty())
+        view.list::<VolumeCopy>().filter(|copy| copy.is_written && !copy.is_external() && !copy.writers.is_empty())
     {
         by_deployment.entry(&copy.deployment).or_default().push(copy);
     }
@@ -82,7 +82,7 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     let has_counterpart = |copy: &&VolumeCopy| {
         let mounts_it = |service: &ServiceSpec| {
             let mut keys = service.container.volumes();
-            copy.owner.is_some() || keys.any(|key| spec.volume_source(key) == copy.source && starts_empty(key))
+            copy.owner().is_some() || keys.any(|key| spec.volume_source(key) == copy.source && starts_empty(key))
         };
         copy.writers.iter().any(|writer| spec.services.get(&writer.service).is_some_and(mounts_it))
     };

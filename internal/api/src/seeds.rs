@@ -43,7 +43,7 @@ impl Known {
         let key = volume_key(path)?;
         let copies = view.copies_of(&volume_name(deployment, &key, &VolumeSpec::default()));
         // An older copy counts if it is the only one with data, since `volume use` can bring it back.
-        let newest = copies.filter(|copy| copy.is_written).max_by_key(|copy| (!copy.is_older, copy.generation));
+        let newest = copies.filter(|copy| copy.is_written).max_by_key(|copy| (!copy.is_superseded(), copy.generation));
         let services = view.active_spec(deployment).into_iter().flat_map(|spec| spec.services.values());
         let seeded = services.map(|service| &service.container).find(|container| container.seeds.contains_key(&key));
         let active = Reseed {

@@ -22,7 +22,7 @@ pub fn next_sample_ms(now_ms: u64) -> u64 {
 
 /// Whether a copy has a curve of its size. Only a volume with data that counts has one.
 pub fn is_measured(copy: &VolumeCopy) -> bool {
-    copy.is_written && !copy.is_older && !copy.is_file() && !copy.is_host_path()
+    copy.is_written && !copy.is_superseded() && !copy.is_file() && !copy.is_host_path()
 }
 
 /// Says when the volumes of one node are measured.
@@ -66,7 +66,7 @@ impl VolumeSchedule {
 #[cfg(test)]
 mod tests {
     use jaco_testkit::{deployment_name, service_name};
-    use jaco_types::{DataOwner, NodeId, ReplicaIndex};
+    use jaco_types::{CopyKind, DataOwner, NodeId, OwnedData, ReplicaIndex};
 
     use super::*;
 
@@ -90,17 +90,16 @@ mod tests {
 
     #[test]
     fn only_valid_volumes_with_data_are_measured() {
-        let unnamed = |is_file| {
-            let index = ReplicaIndex::Index(0);
-            let owner = DataOwner { service: service_name("db"), index, path: "data".to_owned(), is_file };
-            VolumeCopy { owner: Some(owner), ..written("data") }
+        let unnamed = |data| {
+            let owner = DataOwner { service: service_name("db"), index: ReplicaIndex::Index(0).into(), data };
+            VolumeCopy { kind: CopyKind::Unnamed(owner), ..written("data") }
         };
         assert!(is_measured(&written("data")));
-        assert!(is_measured(&unnamed(false)));
+        assert!(is_measured(&unnamed(OwnedData::AnonymousVolume("/data".into()))));
         for copy in [
             VolumeCopy { is_written: false, ..written("data") },
             written("data").superseded(),
-            unnamed(true),
+            unnamed(OwnedData::File("./data".into())),
             VolumeCopy::of_host_path("/srv/data", NodeId(1), deployment_name("shop")),
         ] {
             assert!(!is_measured(&copy), "{copy:?}");

@@ -20,7 +20,7 @@ pub(crate) fn with_data(view: &View) -> impl Iterator<Item = &VolumeCopy> {
 
 /// Whether a copy is one of [`with_data`].
 pub(crate) fn has_data(view: &View, copy: &VolumeCopy) -> bool {
-    copy.is_written && !copy.is_older && !copy.is_external && view.preview(holder(view, copy)).is_none()
+    copy.is_written && !copy.is_superseded() && !copy.is_external() && view.preview(holder(view, copy)).is_none()
 }
 
 /// The copies that backups have, by their deployments. One that was lost with its node counts only while a replica waits for it.
@@ -31,7 +31,7 @@ pub(crate) fn to_save<'v>(
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
         // The other hosts of a global service have whole data without it.
-        let is_left_by_host = copy.awaits_restore && is_of_host(view, copy);
+        let is_left_by_host = copy.awaits_restore() && is_of_host(view, copy);
         if !is_lost(view, copy.node) || (is_needed(view, copy) && !is_left_by_host) {
             found.entry(listed_under(view, copy)).or_default().push(copy);
         }
@@ -61,15 +61,15 @@ pub(crate) fn host_of(view: &View, node: NodeId) -> String {
 /// Whether a service of the active revision mounts it.
 pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
-    let is_left_by_run = copy.owner.is_some() && copy.writers.is_empty();
+    let is_left_by_run = copy.owner().is_some() && copy.writers.is_empty();
     !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
 }
 
 /// Whether a replica waits while it is missing.
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
-    spec.services.iter().any(|(name, service)| match &copy.owner {
-        Some(_) if copy.awaits_restore => is_awaited_by(view, spec, name, copy),
+    spec.services.iter().any(|(name, service)| match copy.owner() {
+        Some(_) if copy.awaits_restore() => is_awaited_by(view, spec, name, copy),
         Some(owner) => {
             let has_replica = owner.index.number().is_some_and(|number| number < replicas_of(service));
             has_replica
@@ -117,7 +117,7 @@ pub(crate) fn find_saved<'a, T>(
     volume_of: impl Fn(&T) -> &SavedVolume,
 ) -> Option<&'a T> {
     let host = host_of(view, copy.node);
-    let valid = || view.copies_of(&copy.volume).filter(|other| !other.is_older);
+    let valid = || view.copies_of(&copy.volume).filter(|other| !other.is_superseded());
     let has = |copy: &VolumeCopy, (service, number): &(ServiceName, u32)| {
         copy.writers.iter().any(|writer| writer.service == *service && writer.number == *number)
     };

@@ -129,5 +129,5 @@ impl Labels {
 
 /// Whether a copy is a named volume of the cluster that has data. Only such a one has a label that matters.
 pub(crate) fn has_label(copy: &VolumeCopy) -> bool {
-    copy.owner.is_none() && copy.is_written && !copy.is_older && !copy.is_external
+    copy.owner().is_none() && copy.is_written && !copy.is_superseded() && !copy.is_external()
 }

@@ -222,7 +222,7 @@ impl Restore<'_> {
             return Err(UserError { message, ..error });
         }
         let moved = steps.iter().filter(|step| step.copy.node != step.node);
-        let (awaited, others): (Vec<&Step>, Vec<_>) = moved.partition(|step| step.copy.awaits_restore);
+        let (awaited, others): (Vec<&Step>, Vec<_>) = moved.partition(|step| step.copy.awaits_restore());
         for step in others {
             self.make_valid(step).await?;
         }
@@ -252,7 +252,7 @@ impl Restore<'_> {
             if replaces_lost_node && !copies::is_lost(&view, copy.node) {
                 return Err(RestoreError::NodeIsBack { name: copy.name(), host }.into());
             }
-            let has_left = view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_older);
+            let has_left = view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_superseded());
             if has_left {
                 return Err(RestoreError::CopyLeft { name: copy.name(), host }.into());
             }
@@ -295,7 +295,7 @@ fn corrected_copies(view: &View, labels: &Labels, catalog: &Catalog) -> Vec<Volu
 
 /// The deployment whose label a restored volume gets; `None` if neither its holder nor its maker has it as a named volume of its own.
 fn made_for<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
-    if copy.owner.is_some() {
+    if copy.owner().is_some() {
         return None;
     }
     [holder(view, copy), &copy.deployment].into_iter().find(|name| makes_volume(view, name, &copy.volume))

@@ -43,7 +43,7 @@ pub(crate) fn excluded<'a>(
         // These become older in the pass that gives the valid copy up.
         let is_given_up = service.reschedule != Reschedule::Always
             && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.gives_up_volumes(copy.node));
-        let older = copies.iter().filter(|copy| copy.is_older || (is_given_up && is_left_behind(view, copy)));
+        let older = copies.iter().filter(|copy| copy.is_superseded() || (is_given_up && is_left_behind(view, copy)));
         excluded.extend(older.map(|copy| (copy.node, Exclusion::OlderCopy(spec.volume_source(key)))));
     }
     let unfit = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));

@@ -193,7 +193,7 @@ pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return Vec::new() };
     let sees_shares = spec.services.get(&replica.service).is_some_and(|own| own.reschedule == Reschedule::Always);
     let is_share = |copy: &VolumeCopy| {
-        copy.is_external
+        copy.is_external()
             || spec.volumes.keys().any(|key| !spec.holds_its_data(key) && spec.is_volume_of(key, &copy.volume))
     };
     let copies = view.on_node::<VolumeCopy>(replica.node).filter(|copy| copy.is_written_by(replica));

@@ -175,7 +175,7 @@ fn check_name_is_unused(view: &View, spec: &DeploymentSpec) -> Result<(), Previe
     if view.get::<Deployment>(name.as_str()).is_some() {
         return Err(PreviewError::NameOfDeployment(name.clone()));
     }
-    if let Some(copy) = view.list::<VolumeCopy>().find(|copy| copy.deployment == *name && !copy.is_external) {
+    if let Some(copy) = view.list::<VolumeCopy>().find(|copy| copy.deployment == *name && !copy.is_external()) {
         return Err(PreviewError::LeftVolume(copy.name()));
     }
     Ok(())

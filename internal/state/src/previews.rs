@@ -19,7 +19,7 @@ impl View {
 
     /// Whether a preview has made this volume, and no other deployment has taken it over or mounts it.
     pub fn is_data_of(&self, preview: &Preview, copy: &VolumeCopy) -> bool {
-        let is_under_its_name = copy.deployment == preview.name && !copy.is_external;
+        let is_under_its_name = copy.deployment == preview.name && !copy.is_external();
         let is_made_by_it = is_under_its_name && preview.began_empty_on.contains(&copy.node);
         let has_other_writer = copy.writers.iter().any(|writer| writer.deployment != preview.name);
         is_made_by_it && !has_other_writer && !self.is_mounted_beside(preview, &copy.volume)

@@ -219,7 +219,7 @@ impl View {
 
     /// A record of the anonymous volume or the file with this name, on any node. `None` for a named volume.
     pub fn unnamed_copy(&self, volume: &str) -> Option<&VolumeCopy> {
-        self.copies_of(volume).filter(|copy| copy.owner.is_some()).min_by_key(|copy| copy.is_older)
+        self.copies_of(volume).filter(|copy| copy.owner().is_some()).min_by_key(|copy| copy.is_superseded())
     }
 
     /// Whether a service of a spec mounts the volume or the path with this name, or would take it as an anonymous volume or a file.
@@ -282,8 +282,8 @@ impl View {
     }
 
     /// Whether another copy has taken the place of the one on this node.
-    pub fn is_older_copy(&self, volume: &str, node: NodeId) -> bool {
-        self.copy_on(volume, node).is_some_and(|copy| copy.is_older)
+    pub fn is_superseded(&self, volume: &str, node: NodeId) -> bool {
+        self.copy_on(volume, node).is_some_and(|copy| copy.is_superseded())
     }
 
     /// Whether it would be the first use of a path of the host if a service made it on this node. A node that is gone may have had the data,

@@ -61,4 +61,6 @@ pub use rules::{KindRules, Part, Visibility};
 pub use sandbox::Sandbox;
 pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};
-pub use volume::{DataOwner, LONGEST_FREEZE, VolumeCopy, Writer, is_random_name};
+pub use volume::{
+    CopyKind, CopyState, DataOwner, LONGEST_FREEZE, OwnedData, OwnerIndex, VolumeCopy, Writer, is_random_name,
+};

@@ -46,7 +46,7 @@ pub(crate) fn target<'v>(
         return Ok(Target { spec: Some(with_name_filled(view, spec, named, &volume)), volume });
     }
     // The client takes the volume for a new one if the node that has it did not answer the list.
-    let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_older && is_up(view, copy.node);
+    let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_superseded() && is_up(view, copy.node);
     let is_new_here = view.copy_on(named, node).is_none();
     if is_new_here && let Some(copy) = view.copies_of(named).find(is_unseen) {
         return Err(TargetError::OnOtherNode { name: copy.name(), host: node_name(view, copy.node) });
@@ -77,7 +77,7 @@ fn meant_spec<'v>(
     if let Some(spec) = named.and_then(spec_with_it) {
         return Ok(Some(spec));
     }
-    let mut records = Vec::from_iter(view.copies_of(volume).filter(|copy| !copy.is_older));
+    let mut records = Vec::from_iter(view.copies_of(volume).filter(|copy| !copy.is_superseded()));
     if records.iter().any(|copy| copy.node == node) {
         records.retain(|copy| copy.node == node);
     } else if records.iter().any(|copy| !is_up(view, copy.node)) {

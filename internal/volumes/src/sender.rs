@@ -123,7 +123,7 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
 fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
     let view = volumes.store.view();
     let is_needed = |copy: &VolumeCopy| {
-        let is_unmounted_anonymous = copy.owner.is_some() && copy.writers.is_empty();
+        let is_unmounted_anonymous = copy.owner().is_some() && copy.writers.is_empty();
         copy.is_written && !is_unmounted_anonymous
     };
     let has_needed_copy = |node| view.copy_on(name, node).is_some_and(is_needed);

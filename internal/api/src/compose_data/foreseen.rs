@@ -15,7 +15,7 @@ fn record(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Option<
     let record = if volume.key.is_empty() {
         let service = ServiceName::new(&volume.service).ok()?;
         let index = ReplicaIndex::Index(volume.number);
-        let owner = DataOwner { service, index, path: volume.path.clone(), is_file: false };
+        let owner = DataOwner::of_volume(service, index, &volume.path);
         VolumeCopy::unnamed(name, node, spec.name.clone(), owner).attached()
     } else {
         let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name)?;

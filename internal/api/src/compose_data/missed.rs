@@ -99,8 +99,8 @@ pub(super) fn without_data(view: &View, spec: &DeploymentSpec, volumes: &[Compos
             }
         }
         for mount in service.container.mounts.iter().filter(|mount| matches!(mount, Mount::Anonymous { .. })) {
-            let is_owner = |owner: &DataOwner| owner.service == *name && owner.path == mount.target();
-            let is_kept = |copy: &VolumeCopy| copy.deployment == spec.name && copy.owner.as_ref().is_some_and(is_owner);
+            let is_owner = |owner: &DataOwner| owner.service == *name && owner.data.path() == mount.target();
+            let is_kept = |copy: &VolumeCopy| copy.deployment == spec.name && copy.owner().is_some_and(is_owner);
             let is_copied = |volume: &ComposeVolume| volume.service == name.as_str() && is_at(mount, volume);
             if !volumes.iter().any(is_copied) && !view.list::<VolumeCopy>().any(is_kept) {
                 empty.insert(format!("{} of service {name}", mount.target()));

@@ -189,7 +189,8 @@ pub(super) fn objection(
                     let mut places = volumes.iter().filter_map(|volume| volume.copy.as_ref());
                     places.any(|place| place.engine_name == copy.volume && place.host == node_name(view, copy.node))
                 };
-                view.copies_of(&place.engine_name).any(|copy| copy.is_written && !copy.is_older && !is_replaced(copy))
+                view.copies_of(&place.engine_name)
+                    .any(|copy| copy.is_written && !copy.is_superseded() && !is_replaced(copy))
             };
             if let Some(meant) = those(&|volume, place| is_own(volume, place) || is_elsewhere(place)) {
                 return Some(in_the_way(meant));

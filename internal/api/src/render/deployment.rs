@@ -162,8 +162,8 @@ fn is_mounted(by: &DeploymentSpec, volume: &str) -> bool {
 /// Warnings about the volumes that a restore has made for a first apply, if that mounts others.
 fn unused_restores(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let is_unused = |copy: &&jaco_types::VolumeCopy| {
-        let was_chosen = copy.generation > 0 && copy.writers.is_empty() && !copy.is_older && !copy.is_external;
-        copy.deployment == spec.name && copy.owner.is_none() && was_chosen && !is_mounted(spec, &copy.volume)
+        let was_chosen = copy.was_chosen() && copy.writers.is_empty() && !copy.is_superseded() && !copy.is_external();
+        copy.deployment == spec.name && copy.owner().is_none() && was_chosen && !is_mounted(spec, &copy.volume)
     };
     let remark = |copy: &jaco_types::VolumeCopy| {
         let text = format!(
@@ -186,12 +186,12 @@ fn unnamed_data_remark(
     if !copy.is_written || copy.writers.is_empty() {
         return None;
     }
-    let owner = copy.owner.as_ref()?;
+    let owner = copy.owner()?;
     let is_taken = |by: &DeploymentSpec| {
         by.services.iter().filter(|(name, _)| copy.is_for(by, name)).any(|(_, service)| {
             let mut others = service.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
-            owner.is_file
-                || others.all(|mount| mount.target().trim_end_matches('/') != owner.path.trim_end_matches('/'))
+            owner.data.is_file()
+                || others.all(|mount| mount.target().trim_end_matches('/') != owner.data.path().trim_end_matches('/'))
         })
     };
     if !is_taken(active) || is_taken(spec) {

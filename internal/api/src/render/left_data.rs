@@ -8,14 +8,15 @@ const MANY: usize = 20;
 /// The detail of a deployment's status.
 pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
     let is_of_run = |owner: &&DataOwner| {
-        owner.is_run() || spec.services.get(&owner.service).is_some_and(|service| service.job.is_some())
+        owner.index.is_run() || spec.services.get(&owner.service).is_some_and(|service| service.job.is_some())
     };
     let written = view.list::<VolumeCopy>().filter(|copy| copy.deployment == spec.name && copy.is_written);
-    let owners = Vec::from_iter(written.filter_map(|copy| copy.owner.as_ref()).filter(is_of_run));
+    let owners = Vec::from_iter(written.filter_map(|copy| copy.owner()).filter(is_of_run));
     if owners.len() < MANY {
         return None;
     }
-    let DataOwner { service, path, .. } = owners.first()?;
+    let DataOwner { service, data, .. } = owners.first()?;
+    let path = data.path();
     let text = format!(
         "runs have left {} volumes or files, such as {path} of {service}; `jaco volume prune {}` deletes the volumes, and a \
          tmpfs or a named volume at that path avoids them",
@@ -43,7 +44,7 @@ mod tests {
             for name in ["db", "dump"] {
                 let service = service_name(name);
                 let index = ReplicaIndex::Index(number);
-                let owner = DataOwner { service, index, path: "/data".into(), is_file: false };
+                let owner = DataOwner::of_volume(service, index, "/data");
                 let copy = VolumeCopy::unnamed(format!("{name}{number}"), NodeId(1), spec.name.clone(), owner);
                 cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy })).unwrap();
             }

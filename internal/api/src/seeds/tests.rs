@@ -61,8 +61,8 @@ fn the_record_guards_the_volume_of_a_deleted_deployment() {
     let put = |copy: VolumeCopy| cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
     put(copy.clone());
     assert!(known().is_none(), "no container has run on it");
-    for is_older in [false, true] {
-        put(VolumeCopy { is_written: true, is_older, seed: Some(blob(1)), ..copy.clone() });
+    for state in [jaco_types::CopyState::Valid, jaco_types::CopyState::Older] {
+        put(VolumeCopy { is_written: true, state, seed: Some(blob(1)), ..copy.clone() });
         assert_eq!([1, 2].map(|sent| known().unwrap().judge(&blob(sent), None)), [reseed(1, None, None), None]);
     }
 }

@@ -34,14 +34,14 @@ impl Api {
         let found: BTreeSet<_> = list.volumes.iter().map(|volume| (&volume.engine_name, &volume.host)).collect();
         let is_missing = |copy: &&VolumeCopy| {
             if answered.contains(&copy.node) {
-                copy.is_written && !copy.is_external && !found.contains(&(&copy.volume, &node_name(view, copy.node)))
+                copy.is_written && !copy.is_external() && !found.contains(&(&copy.volume, &node_name(view, copy.node)))
             } else {
                 is_lost(view, copy.node)
             }
         };
         for copy in view
             .list::<VolumeCopy>()
-            .filter(|copy| !copy.is_older && !copy.is_host_path() && !view.is_left_by_preview(copy))
+            .filter(|copy| !copy.is_superseded() && !copy.is_host_path() && !view.is_left_by_preview(copy))
             .filter(is_missing)
         {
             let engine_name = copy.volume.clone();
@@ -131,7 +131,7 @@ fn written_paths(view: &View) -> Vec<v1::Volume> {
             ..Default::default()
         }
     };
-    paths.filter(|copy| copy.is_host_path() && copy.generation > 0).map(listed).collect()
+    paths.filter(|copy| copy.is_host_path() && copy.was_chosen()).map(listed).collect()
 }
 
 /// The volumes that active revisions mount, and that the list has neither as present nor as missing.
@@ -160,9 +160,10 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
     volume.host = node_name(view, node);
     let copy = view.copy_on(&volume.engine_name, node);
     if let Some(copy) = copy {
-        (volume.is_older, volume.generation) = (copy.is_older, copy.generation);
+        (volume.is_older, volume.generation) = (copy.is_superseded(), copy.generation);
     }
-    if let Some(unnamed) = copy.filter(|copy| copy.owner.is_some()).or_else(|| view.unnamed_copy(&volume.engine_name)) {
+    if let Some(unnamed) = copy.filter(|copy| copy.owner().is_some()).or_else(|| view.unnamed_copy(&volume.engine_name))
+    {
         (volume.deployment, volume.source) = (unnamed.deployment.to_string(), unnamed.source.clone());
         (volume.is_anonymous, volume.is_file) = (!unnamed.is_file(), unnamed.is_file());
         volume.services = copy.map(|copy| users_of_unnamed(view, copy, is_there)).unwrap_or_default();
@@ -209,7 +210,7 @@ fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<Strin
     }
     let deployment = view.get::<Deployment>(copy.deployment.as_str());
     let spec = view.active_spec(&copy.deployment);
-    let (Some(deployment), Some(spec), Some(owner)) = (deployment, spec, &copy.owner) else { return Vec::new() };
+    let (Some(deployment), Some(spec), Some(owner)) = (deployment, spec, copy.owner()) else { return Vec::new() };
     let users = spec.services.iter().filter(|(name, service)| {
         let stopped = service.stopped.as_ref();
         let is_global = *stopped.map_or(&service.placement, |stopped| &stopped.placement) == Placement::Global;

@@ -19,7 +19,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         // The cluster lists a volume that it has made, also if this deployment calls it external.
         let is_foreign = |key| {
             spec.volumes.get(key).is_some_and(|volume| volume.external)
-                && view.copy_on(&spec.engine_volume(key), replica.node).is_none_or(|copy| copy.is_external)
+                && view.copy_on(&spec.engine_volume(key), replica.node).is_none_or(|copy| copy.is_external())
         };
         let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
         found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
@@ -37,7 +37,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         }));
     }
     // A stopped service has no replica, but the records say where it has written.
-    for copy in view.list::<VolumeCopy>().filter(|copy| copy.is_external && copy.is_written) {
+    for copy in view.list::<VolumeCopy>().filter(|copy| copy.is_external() && copy.is_written) {
         if copy.writers.iter().any(|writer| view.present_writer(writer, copy).is_some()) {
             let (kind, name) =
                 if copy.is_host_path() { ("path", &copy.source) } else { ("external volume", &copy.volume) };

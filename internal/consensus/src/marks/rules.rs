@@ -39,7 +39,7 @@ pub(crate) fn has_data(view: &View, node: NodeId) -> bool {
             view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
         service.is_some_and(ServiceSpec::keeps_data)
     };
-    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_written && !copy.is_older)
+    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_written && !copy.is_superseded())
         || view.on_node::<ReplicaDesired>(node).any(keeps_data)
 }
 

@@ -172,16 +172,17 @@ fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<VolumeCopy>(change.key);
     let Some(put) = change.put::<VolumeCopy>() else {
         let is_spent = |copy: &VolumeCopy| {
-            copy.is_older || (copy.owner.is_some() && !copy.is_written) || view.is_left_by_preview(copy)
+            copy.is_superseded() || (copy.owner().is_some() && !copy.is_written) || view.is_left_by_preview(copy)
         };
         return change.is_delete && before.is_some_and(|before| before.node == from && is_spent(before));
     };
     if put.node != from {
         return false;
     }
-    if put.owner.is_some() {
-        let keeps_standing = before.is_none_or(|before| before.owner.is_some() && before.is_older == put.is_older);
-        let has_only_owner_as_writer = put.writers.is_empty() || (!put.is_older && *put == put.clone().attached());
+    if put.owner().is_some() {
+        let keeps_standing = before.is_none_or(|before| before.owner().is_some() && before.state == put.state);
+        let has_only_owner_as_writer =
+            put.writers.is_empty() || (!put.is_superseded() && *put == put.clone().attached());
         return jaco_types::is_random_name(&put.volume) && keeps_standing && has_only_owner_as_writer;
     }
     match before {

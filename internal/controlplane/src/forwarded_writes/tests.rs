@@ -437,7 +437,7 @@ fn a_node_reports_its_own_volumes_but_decides_nothing_about_them() {
 fn a_node_names_the_owners_of_its_anonymous_volumes_but_of_no_named_one() {
     let scene = scene();
     let (service, index) = (scene.own.service.clone(), scene.own.index.clone());
-    let owner = jaco_types::DataOwner { service, index, path: "/data".to_owned(), is_file: false };
+    let owner = jaco_types::DataOwner::of_volume(service, index, "/data");
     let copy =
         |volume: String, node| VolumeCopy::unnamed(volume, node, deployment_name("shop"), owner.clone()).attached();
     let [new, older] = ["a", "b"].map(|digit| digit.repeat(64));

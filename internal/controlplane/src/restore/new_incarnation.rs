@@ -10,10 +10,10 @@ use jaco_scheduler::replace_by_tombstone;
 use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transaction, View, Write};
 use jaco_types::secret::SecretText;
 use jaco_types::{
-    Actor, BackupResult, BackupSettings, CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DataKey, DataOwner,
+    Actor, BackupResult, BackupSettings, CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, CopyState, DataKey, DataOwner,
     DeploymentRevision, ExclusiveSlot, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation, NodeSchedulability,
-    NodeState, NodeStatus, RecoveryRecipient, ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState, Stored,
-    Subnet, UserError, VolumeCopy, derived_volume_name,
+    NodeState, NodeStatus, OwnedData, RecoveryRecipient, ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState,
+    Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
 };
 
 use crate::error::{Fault, RestoreError, Step};
@@ -254,9 +254,8 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
     let record = |replica: &ReplicaDesired| {
         let service = replica.service.clone();
         let index = replica.index.clone();
-        let path = DataOwner::UNKNOWN_PATH.to_owned();
         let name = derived_volume_name(replica.id.as_str());
-        let owner = DataOwner { service, index, path, is_file: false };
+        let owner = DataOwner { service, index: index.into(), data: OwnedData::Unknown };
         VolumeCopy { is_written: true, ..VolumeCopy::unnamed(name, replica.node, replica.deployment.clone(), owner) }
             .attached()
     };
@@ -277,8 +276,9 @@ fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyr
         settings.secrets = keys.seal_text::<BackupSettings>(CLUSTER_KEY, &found.secrets).map_err(internal)?;
         let awaited = BTreeSet::from_iter(copies_to_await(view, &found.volumes).into_iter().map(Stored::key));
         // What is left of an earlier restore must not compete with newer data.
-        for copy in view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore != awaited.contains(&copy.key())) {
-            all.put(VolumeCopy { awaits_restore: !copy.awaits_restore, ..copy.clone() });
+        for copy in view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() != awaited.contains(&copy.key())) {
+            let state = if copy.awaits_restore() { CopyState::Valid } else { CopyState::AwaitsRestore };
+            all.put(VolumeCopy { state, ..copy.clone() });
         }
     }
     all.put(settings);

@@ -115,7 +115,7 @@ async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), Us
     if view.data_waits(node) {
         return Err(PartError::DataWaits { host: copies::host_of(&view, node) }.into());
     }
-    match names.iter().filter_map(|name| view.copy_on(name, node)).find(|copy| copy.is_older) {
+    match names.iter().filter_map(|name| view.copy_on(name, node)).find(|copy| copy.is_superseded()) {
         Some(moved) => Err(PartError::VolumeLeft { name: moved.name() }.into()),
         None => Ok(()),
     }

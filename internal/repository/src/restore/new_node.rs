@@ -29,7 +29,7 @@ impl Facts<'_> {
     fn is_taken(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
         let view = self.view;
         let mut others = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
-        if is_of_host(view, lost) && lost.awaits_restore {
+        if is_of_host(view, lost) && lost.awaits_restore() {
             let heir = heir_on(view, lost, node);
             return has_heir(view, lost, node) || others.any(|step| heir_on(view, &step.copy, node).is_rival_of(&heir));
         }
@@ -40,14 +40,14 @@ impl Facts<'_> {
     /// The number of lost hosts whose copy of this data of a global service has no node yet.
     fn hosts_waiting_like(&self, plan: &Plan, lost: &VolumeCopy) -> usize {
         let view = self.view;
-        let is_awaited_data_of_host = lost.awaits_restore && is_of_host(view, lost);
+        let is_awaited_data_of_host = lost.awaits_restore() && is_of_host(view, lost);
         if !is_awaited_data_of_host {
             return 0;
         }
         let Some(any) = view.list::<Node>().next() else { return 0 };
         let heir = heir_on(view, lost, any.id);
         let is_waiting =
-            |other: &&VolumeCopy| other.awaits_restore && plan.steps.iter().all(|step| step.copy != **other);
+            |other: &&VolumeCopy| other.awaits_restore() && plan.steps.iter().all(|step| step.copy != **other);
         copies::with_data(view)
             .filter(is_waiting)
             .filter(|other| heir_on(view, other, any.id).is_rival_of(&heir))
@@ -58,7 +58,7 @@ impl Facts<'_> {
     pub(super) fn is_one_host_too_many(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
         let Some(spec) = self.view.active_spec(holder(self.view, copy)) else { return false };
         let nodes = new_homes(self.view, spec, &copy.volume).nodes;
-        copy.awaits_restore
+        copy.awaits_restore()
             && is_of_host(self.view, copy)
             && !nodes.is_empty()
             && nodes.into_iter().all(|node| self.is_taken(plan, node, copy))
@@ -129,7 +129,7 @@ impl Facts<'_> {
     /// The living nodes that have an older copy of a lost one, the newest copy first. A restore writes over none of them, since a move
     /// may have left it after the last backup.
     pub(super) fn nodes_with_older(&self, lost: &VolumeCopy) -> Vec<NodeId> {
-        let is_usable = |copy: &&VolumeCopy| copy.is_older && self.has_content(&copy.volume, copy.node);
+        let is_usable = |copy: &&VolumeCopy| copy.is_superseded() && self.has_content(&copy.volume, copy.node);
         let mut older = Vec::from_iter(self.view.copies_of(&lost.volume).filter(is_usable));
         older.sort_by_key(|copy| Reverse(copy.generation));
         older.into_iter().map(|copy| copy.node).collect()
@@ -138,7 +138,7 @@ impl Facts<'_> {
     /// The living node that has another volume of the replicas that write a copy.
     fn node_of_its_writers(&self, copy: &VolumeCopy) -> Option<NodeId> {
         // All replicas of a global service have the same number.
-        if copy.owner.as_ref().is_some_and(|owner| owner.index.number().is_none()) {
+        if copy.owner().is_some_and(|owner| owner.index.number().is_none()) {
             return None;
         }
         copies::with_data(self.view)

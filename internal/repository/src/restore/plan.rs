@@ -225,7 +225,7 @@ impl<'a> Facts<'a> {
         let named = if name.is_empty() {
             self.check_node_is_lost()?;
             // What no service uses is only named, and only if it has gone with its node. Runs may have left hundreds without a name.
-            let is_of_note = |copy: &VolumeCopy| copies::is_lost(view, copy.node) && copy.owner.is_none();
+            let is_of_note = |copy: &VolumeCopy| copies::is_lost(view, copy.node) && copy.owner().is_none();
             let is_wanted = |copy: &&VolumeCopy| {
                 self.is_missing(copy)
                     && (copies::is_used(view, copy) || copies::is_needed(view, copy) || is_of_note(copy))
@@ -252,7 +252,7 @@ impl<'a> Facts<'a> {
         }
         if name.is_empty() {
             let is_lost_path =
-                |copy: &&VolumeCopy| copy.is_external && !copy.writers.is_empty() && copies::is_lost(view, copy.node);
+                |copy: &&VolumeCopy| copy.is_external() && !copy.writers.is_empty() && copies::is_lost(view, copy.node);
             for path in view.list::<VolumeCopy>().filter(is_on_node).filter(is_lost_path) {
                 if path.writers.iter().any(|writer| view.present_writer(writer, path).is_some()) {
                     plan.unmet.push(RestoreError::External { name: path.name(), ways_out: path.ways_out() }.into());

@@ -6,9 +6,9 @@ use jaco_controlplane::ApplyCommand;
 use jaco_scheduler::intent::{is_left_to, is_own_in, new_homes};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
-    DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, NodeId, Placeholder,
-    ReplicaIndex, Requester, SavedVolume, Stored, UserError, VolumeCopy, VolumeSpec, Writer, derived_volume_name,
-    is_random_name, is_socket_path,
+    DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, NodeId, OwnedData,
+    Placeholder, ReplicaIndex, Requester, SavedVolume, Stored, UserError, VolumeCopy, VolumeSpec, Writer,
+    derived_volume_name, is_random_name, is_socket_path,
 };
 
 use super::plan::Facts;
@@ -218,7 +218,8 @@ fn copy_for(
         let (Some(writer), Some((_, path))) = (writers.first(), saved.source.split_once(':')) else { return Ok(None) };
         let service = writer.service.clone();
         let index = ReplicaIndex::Index(writer.number);
-        let owner = DataOwner { service, index, path: path.to_owned(), is_file: !path.starts_with('/') };
+        let data = if path.starts_with('/') { OwnedData::AnonymousVolume } else { OwnedData::File };
+        let owner = DataOwner { service, index: index.into(), data: data(path.to_owned()) };
         let volume = derived_volume_name(&format!("{}/{}", spec.name, saved.source));
         let copy = VolumeCopy::unnamed(volume, node_for(facts, plan, first, saved)?, spec.name.clone(), owner);
         return Ok(Some(VolumeCopy { is_written: true, generation: 1, ..copy }.attached()));

@@ -26,7 +26,7 @@ async fn with_global_db(hosts: &[&str]) -> Rig {
     let named = VolumeCopy { writers: [].into(), ..rig.view().copy_on(DB, node("b")).unwrap().clone() };
     for host in hosts {
         let index = ReplicaIndex::Host(hostname(host));
-        let owner = DataOwner { service: service_name("db"), index, path: "/log".into(), is_file: false };
+        let owner = DataOwner::of_volume(service_name("db"), index, "/log");
         let unnamed = VolumeCopy::unnamed(anonymous(host), node(host), deployment_name("shop"), owner).attached();
         for copy in [VolumeCopy { node: node(host), ..named.clone() }, VolumeCopy { is_written: true, ..unnamed }] {
             rig.disk(host).lock().volumes.insert(copy.volume.clone(), host.as_bytes().to_vec());
@@ -47,7 +47,11 @@ fn lose_cluster(rig: &Rig, names: [&str; 3]) {
     let lose = |transaction: &mut jaco_state::Transaction| {
         for copy in to_await(&view) {
             transaction.delete::<VolumeCopy>(copy.key());
-            transaction.put(VolumeCopy { node: old_id(copy.node), awaits_restore: true, ..copy.clone() });
+            transaction.put(VolumeCopy {
+                node: old_id(copy.node),
+                state: jaco_types::CopyState::AwaitsRestore,
+                ..copy.clone()
+            });
         }
         for (old, name) in view.list::<Node>().zip(names) {
             let (node, public_keys) = (old_id(old.id), Vec::new());
@@ -60,7 +64,7 @@ fn lose_cluster(rig: &Rig, names: [&str; 3]) {
 }
 
 fn awaited(rig: &Rig) -> usize {
-    rig.view().list::<VolumeCopy>().filter(|copy| copy.awaits_restore).count()
+    rig.view().list::<VolumeCopy>().filter(|copy| copy.awaits_restore()).count()
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,7 +91,7 @@ async fn the_data_of_hosts_is_not_dealt_out_by_chance_while_nodes_are_missing() 
     assert!(ended.is_ok() && plan.notes.concat().matches("waits for another node").count() == 4, "{plan:?}");
     let view = rig.view();
     let to_save = crate::copies::to_save(&view, crate::settings::settings(&view).unwrap());
-    assert!(to_save.values().flatten().all(|copy| !copy.awaits_restore), "they would fail the backups of a");
+    assert!(to_save.values().flatten().all(|copy| !copy.awaits_restore()), "they would fail the backups of a");
 
     rig.set_state("b", NodeState::Ready);
     let error = rig.restore(|_| {}).await.1.unwrap_err();

@@ -123,7 +123,7 @@ async fn the_copy_of_a_dead_node_counts_until_its_successor_is_whole_and_is_kept
             rig.restore(|request| (request.node, request.to) = ("b".into(), "c".into())).await.1.unwrap();
         }
         assert_eq!((homes(&rig, DB), rig.content("c", DB)), (vec![3], rig.saved(DB)));
-        assert!(rig.view().is_older_copy(DB, node("b")) && rig.disk("c").with_content().contains(&DB.to_owned()));
+        assert!(rig.view().is_superseded(DB, node("b")) && rig.disk("c").with_content().contains(&DB.to_owned()));
         if ended.is_ok() {
             return assert!(rig.status().volumes[0].saved_at_ms.is_some(), "the status follows the copy");
         }
@@ -213,8 +213,7 @@ async fn each_replica_gets_its_own_data_and_its_volumes_stay_together() {
     apply(&rig, |spec| spec.services.get_mut("db").unwrap().replicas = 2);
     let writers = [Writer { deployment: deployment_name("shop"), service: service_name("db"), number: 1 }].into();
     let second = VolumeCopy { node: node("c"), writers, ..rig.view().copy_on(DB, node("b")).unwrap().clone() };
-    let owner =
-        DataOwner { service: service_name("db"), index: ReplicaIndex::Index(0), path: "/log".into(), is_file: false };
+    let owner = DataOwner::of_volume(service_name("db"), ReplicaIndex::Index(0), "/log");
     let anonymous = VolumeCopy::unnamed("e".repeat(64), node("b"), deployment_name("shop"), owner).attached();
     rig.cluster
         .write(|transaction| _ = transaction.put(second).put(VolumeCopy { is_written: true, ..anonymous }))

@@ -66,9 +66,9 @@ impl CachedCopies {
         let is_backed_up = |volume: &str| {
             let settings = view.get::<BackupSettings>(CLUSTER_KEY);
             let record = view.copy_on(volume, node);
-            settings
-                .zip(record)
-                .is_some_and(|(settings, record)| !record.is_older && !settings.left_out.contains(&record.name()))
+            settings.zip(record).is_some_and(|(settings, record)| {
+                !record.is_superseded() && !settings.left_out.contains(&record.name())
+            })
         };
         let mut all = self.lock();
         all.retain(|_, copy| now.saturating_sub(copy.since) < LIFE && is_backed_up(&copy.volume));

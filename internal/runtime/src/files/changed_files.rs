@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use jaco_state::View;
-use jaco_types::{DataOwner, DeploymentSpec, ProjectMount, ReplicaDesired, UserError, VolumeCopy};
+use jaco_types::{DataOwner, DeploymentSpec, OwnedData, ProjectMount, ReplicaDesired, UserError, VolumeCopy};
 
 use super::Files;
 use super::holding::Holding;
@@ -24,7 +24,7 @@ impl Files {
     pub(super) async fn find_file(&self, view: &View, name: &str) -> Result<Option<PathBuf>, UserError> {
         let layout = &self.options.layout;
         let of_owners =
-            view.copies_of(name).filter_map(|copy| Some(layout.owned_file(&copy.deployment, copy.owner.as_ref()?)));
+            view.copies_of(name).filter_map(|copy| Some(layout.owned_file(&copy.deployment, copy.owner()?)));
         let directories = Vec::from_iter(of_owners.chain([layout.parked_file(name)]));
         for directory in directories {
             if self.ledger_of(&directory).await?.is_some_and(|ledger| ledger.name.as_deref() == Some(name)) {
@@ -50,9 +50,10 @@ impl Files {
         }
         // After `volume start-empty` the replica has a record that waits for its next file.
         let view = self.store.view();
-        let owner = Some(holding.owner(&path, true));
-        let is_waiting =
-            |copy: &&VolumeCopy| copy.deployment == holding.deployment && copy.owner == owner && !copy.is_older;
+        let owner = holding.owner(OwnedData::File(path.clone()));
+        let is_waiting = |copy: &&VolumeCopy| {
+            copy.deployment == holding.deployment && copy.owner() == Some(&owner) && !copy.is_superseded()
+        };
         let waiting = view.on_node::<VolumeCopy>(self.node).find(is_waiting).map(|copy| copy.volume.clone());
         let name = waiting.unwrap_or_else(|| format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()));
         Ledger { name: Some(name.clone()), ..ledger }.write(&self.options.layout, &location).await?;
@@ -80,17 +81,16 @@ impl Files {
         let own = layout.project_directory(replica, mount);
         let _writing = self.writing.lock(&Location::Directory(own.clone()).source()).await;
         match self.ledger_of(&own).await? {
-            Some(Ledger { name: Some(name), .. }) if view.is_older_copy(&name, self.node) => {
+            Some(Ledger { name: Some(name), .. }) if view.is_superseded(&name, self.node) => {
                 self.move_file(&own, &layout.parked_file(&name)).await?;
             }
             Some(ledger) if ledger.is_changed_copy(&own) => return Ok(()),
             Some(_) | None => {}
         }
         let is_own = |owner: &DataOwner| owner.service == replica.service;
-        let owned =
-            self.unnamed_of(&view, spec, replica).into_iter().filter_map(|copy| Some((copy, copy.owner.as_ref()?)));
+        let owned = self.unnamed_of(&view, spec, replica).into_iter().filter_map(|copy| Some((copy, copy.owner()?)));
         let valid = owned
-            .filter(|(_, owner)| owner.is_file && owner.path == mount.source)
+            .filter(|(_, owner)| matches!(&owner.data, OwnedData::File(path) if *path == mount.source))
             .max_by_key(|(_, owner)| is_own(owner));
         let Some((valid, owner)) = valid else { return Ok(()) };
         let Some(found) = self.find_file(&view, &valid.volume).await?.filter(|found| *found != own) else {

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, DeploymentName, DeploymentSpec, ReplicaDesired, Reschedule, UserError, VolumeCopy, given_volume_name, label,
+    Actor, CopyState, DeploymentName, DeploymentSpec, ReplicaDesired, Reschedule, UserError, VolumeCopy,
+    given_volume_name, label,
 };
 
 use super::Files;
@@ -79,7 +80,7 @@ impl Files {
             return Ok(());
         }
         // The replica may have been placed while a move committed. No older copy would be in the way of a new, empty one here.
-        let path = |copy: &VolumeCopy| copy.owner.as_ref().map(|owner| owner.path.clone());
+        let path = |copy: &VolumeCopy| copy.owner().map(|owner| owner.data.path().to_owned());
         let is_missed = |copy: &&VolumeCopy| {
             copy.is_written
                 && !copy.writers.is_empty()
@@ -139,7 +140,8 @@ impl Files {
         let mut result = Ok(());
         // The report of a merge may have failed, so a record with a seed is never final.
         let is_settled = |name: &String| {
-            view.copy_on(name, self.node).is_some_and(|copy| copy.is_written && !copy.is_older && copy.seed.is_none())
+            view.copy_on(name, self.node)
+                .is_some_and(|copy| copy.is_written && !copy.is_superseded() && copy.seed.is_none())
         };
         for name in names.into_iter().filter(|name| !is_settled(name)) {
             result = result.and(self.report_volume(&name).await);
@@ -163,10 +165,10 @@ impl Files {
         let found = self.find(name).await?;
         let before = view.copy_on(name, self.node);
         let after = match (before, found.map(|found| (found.volume, found.ledger))) {
-            (Some(before), None | Some((_, Ledger { phase: Phase::New, .. }))) if before.is_older => None,
+            (Some(before), None | Some((_, Ledger { phase: Phase::New, .. }))) if before.is_superseded() => None,
             (Some(before), Some((_, ledger))) if ledger.phase.has_content() => {
                 let is_written = ledger.look.is_none_or(|look| !look.is_empty);
-                let is_named = before.owner.is_none();
+                let is_named = before.owner().is_none();
                 let seed = if is_named { ledger.blob } else { None };
                 Some(VolumeCopy { is_written, seed, ..before.clone() })
             }
@@ -203,18 +205,18 @@ impl Files {
         if !is_of_cluster {
             return None;
         }
-        let is_older = match ledger.phase {
+        let state = match ledger.phase {
             // Content that a restore has put aside is the copy of no volume.
             Phase::InUse if ledger.look.is_some() => return None,
-            Phase::InUse => false,
+            Phase::InUse => CopyState::Valid,
             // Both ends of a move look alike. This is the old one if the scheduler has found the data elsewhere.
-            Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => true,
+            Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => CopyState::Older,
             Phase::Moved | Phase::New | Phase::Receiving => return None,
         };
         let (deployment, source) = volume.origin();
         let copy =
             VolumeCopy::new(volume.name.clone(), self.node, DeploymentName::new(deployment).ok()?, source.to_owned());
         let generation = if ledger.is_from_compose { VolumeCopy::FROM_COMPOSE } else { 0 };
-        Some(VolumeCopy { is_older, is_written: true, generation, seed: ledger.blob, ..copy })
+        Some(VolumeCopy { state, is_written: true, generation, seed: ledger.blob, ..copy })
     }
 }

@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use jaco_state::View;
-use jaco_types::{DataOwner, DeploymentName, Node, NodeId, ReplicaId, ReplicaIndex, ServiceName, VolumeCopy, label};
+use jaco_types::{
+    DataOwner, DeploymentName, Node, NodeId, OwnedData, OwnerIndex, ReplicaId, ReplicaIndex, ServiceName, VolumeCopy,
+    label,
+};
 
 use crate::engine::Container;
 
@@ -13,7 +16,7 @@ use crate::engine::Container;
 pub(crate) struct Holding {
     pub(super) deployment: DeploymentName,
     service: ServiceName,
-    index: ReplicaIndex,
+    index: OwnerIndex,
     /// The anonymous volumes that it mounts, by their path.
     pub(super) mounted: BTreeMap<String, String>,
     /// Those that no replica mounts: its label remembers them from before feature level 7, or it is a run that has ended.
@@ -46,7 +49,7 @@ impl Holding {
         (id.ok()?.as_str() == container.label(label::REPLICA_ID)).then(|| Holding {
             deployment,
             service,
-            index,
+            index: index.into(),
             mounted: container.anonymous.clone(),
             remembered: container.left_volumes.clone(),
             files: container.files.copies.clone(),
@@ -69,7 +72,7 @@ impl Holding {
         Some(Holding {
             deployment: DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?,
             service: ServiceName::new(container.label(label::SERVICE)).ok()?,
-            index: DataOwner::index_of_run(container.created_at_ms)?,
+            index: OwnerIndex::of_run(container.created_at_ms)?,
             mounted: BTreeMap::new(),
             remembered: container.anonymous.clone(),
             files: BTreeSet::new(),
@@ -79,13 +82,13 @@ impl Holding {
         })
     }
 
-    pub(super) fn owner(&self, path: &str, is_file: bool) -> DataOwner {
-        DataOwner { service: self.service.clone(), index: self.index.clone(), path: path.to_owned(), is_file }
+    pub(super) fn owner(&self, data: OwnedData) -> DataOwner {
+        DataOwner { service: self.service.clone(), index: self.index.clone(), data }
     }
 
     fn is_owner_of(&self, copy: &VolumeCopy) -> bool {
         let is_same = |owner: &DataOwner| owner.service == self.service && owner.index == self.index;
-        copy.deployment == self.deployment && copy.owner.as_ref().is_some_and(is_same)
+        copy.deployment == self.deployment && copy.owner().is_some_and(is_same)
     }
 
     /// The record to write for data that this container has; `None` if `stored` is to stay. `own` is the record as if it were the first.
@@ -94,7 +97,7 @@ impl Holding {
         let is_lent = self.borrows_volumes && !own.is_file() && !self.is_owner_of(stored);
         // At an upgrade the borrower may have reported first, and the lender may never run again.
         let is_reclaimed = !self.borrows_volumes && !own.is_file() && !self.is_owner_of(stored);
-        if stored.is_older || is_lent || !(self.is_up || is_reclaimed) || own.writers.is_empty() {
+        if stored.is_superseded() || is_lent || !(self.is_up || is_reclaimed) || own.writers.is_empty() {
             return None;
         }
         let record = VolumeCopy { generation: stored.generation, ..own };
@@ -109,5 +112,5 @@ pub(super) fn is_passed_over(view: &View, holdings: &[Holding], copy: &VolumeCop
     let mut mounted = own.clone().flat_map(|holding| holding.mounted.values());
     !copy.is_file()
         && own.any(|holding| holding.is_up)
-        && !mounted.any(|volume| *volume == copy.volume || view.is_older_copy(volume, copy.node))
+        && !mounted.any(|volume| *volume == copy.volume || view.is_superseded(volume, copy.node))
 }

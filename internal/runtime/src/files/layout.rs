@@ -1,11 +1,12 @@
 //! Names the directories of a node that hold project files and secrets, and mounts them. Pure.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use jaco_archive::SINGLE_FILE;
 use jaco_types::{
-    ContainerSpec, DataOwner, DeploymentName, ProjectContent, ProjectMount, ReplicaDesired, ReplicaIndex,
-    SECRETS_DIRECTORY, SecretMount, ServiceName, store_key,
+    ContainerSpec, DataOwner, DeploymentName, ProjectContent, ProjectMount, ReplicaDesired, SECRETS_DIRECTORY,
+    SecretMount, ServiceName, store_key,
 };
 
 use crate::engine::{MountSource, NewMount};
@@ -53,7 +54,7 @@ fn own_name(replica: &ReplicaDesired, subject: &str) -> String {
     directory_name(&replica.deployment, &replica.service, &replica.index, subject)
 }
 
-fn directory_name(deployment: &DeploymentName, service: &ServiceName, index: &ReplicaIndex, subject: &str) -> String {
+fn directory_name(deployment: &DeploymentName, service: &ServiceName, index: &dyn Display, subject: &str) -> String {
     format!("{deployment}@{service}@{}", store_key(&format!("{index} {subject}")))
 }
 
@@ -79,7 +80,7 @@ impl Layout {
 
     /// The [`Layout::project_directory`] of the replica that owns a file.
     pub(super) fn owned_file(&self, deployment: &DeploymentName, owner: &DataOwner) -> PathBuf {
-        self.files.join(directory_name(deployment, &owner.service, &owner.index, &owner.path))
+        self.files.join(directory_name(deployment, &owner.service, &owner.index, owner.data.path()))
     }
 
     /// The directory of a recorded file that no replica mounts yet, or any more.

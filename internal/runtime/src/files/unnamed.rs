@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use jaco_types::{ReplicaDesired, UserError, VolumeCopy};
+use jaco_types::{OwnedData, ReplicaDesired, UserError, VolumeCopy};
 
 use super::Files;
 use super::holding::{Holding, is_passed_over};
@@ -19,8 +19,8 @@ impl Files {
     /// Brings the records of one container's data up to date.
     pub(crate) async fn report_holding(&self, holding: &Holding) -> Result<(), UserError> {
         let layout = &self.options.layout;
-        let first = |name: &str, path: &str, is_file| {
-            let owner = holding.owner(path, is_file);
+        let first = |name: &str, data: OwnedData| {
+            let owner = holding.owner(data);
             let copy = VolumeCopy::unnamed(name.to_owned(), self.node, holding.deployment.clone(), owner);
             VolumeCopy { is_written: true, ..copy }
         };
@@ -31,21 +31,21 @@ impl Files {
             if let Some(ledger) = ledger.filter(|ledger| holding.is_up && ledger.look.is_some()) {
                 Ledger { look: None, ..ledger }.write(layout, &location).await?;
             }
-            self.report_own(holding, first(name, path, false).attached()).await?;
+            self.report_own(holding, first(name, OwnedData::AnonymousVolume(path.clone())).attached()).await?;
         }
         for (path, name) in &holding.remembered {
             let _writing = self.writing.lock(name).await;
-            self.report_own(holding, first(name, path, false)).await?;
+            self.report_own(holding, first(name, OwnedData::AnonymousVolume(path.clone()))).await?;
         }
         for directory in &holding.files {
             let Some((name, path)) = self.name_changed_file(holding, directory).await? else { continue };
             let _writing = self.writing.lock(&name).await;
-            self.report_own(holding, first(&name, &path, true).attached()).await?;
+            self.report_own(holding, first(&name, OwnedData::File(path)).attached()).await?;
         }
         for directory in &holding.left_files {
             let Some((name, path)) = self.name_changed_file(holding, directory).await? else { continue };
             let _writing = self.writing.lock(&name).await;
-            self.report_own(holding, first(&name, &path, true)).await?;
+            self.report_own(holding, first(&name, OwnedData::File(path))).await?;
             // No replica's directory leads to it.
             self.move_file(directory, &layout.parked_file(&name)).await?;
         }
@@ -83,7 +83,7 @@ impl Files {
     pub(crate) async fn look_into_idle(&self, holdings: &[Holding]) -> Result<(), UserError> {
         let view = self.store.view();
         let mut result = Ok(());
-        for copy in view.on_node::<VolumeCopy>(self.node).filter(|copy| copy.owner.is_some() && !copy.is_file()) {
+        for copy in view.on_node::<VolumeCopy>(self.node).filter(|copy| copy.owner().is_some() && !copy.is_file()) {
             let mounts_it = |holding: &&Holding| holding.mounted.values().any(|own| *own == copy.volume);
             let users = Vec::from_iter(holdings.iter().filter(mounts_it));
             let is_wanted = |replica: &ReplicaDesired| {
@@ -159,7 +159,7 @@ impl Files {
 
     async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {
         let view = self.store.view();
-        if view.copy_on(name, self.node).is_some_and(|copy| copy.is_older || !copy.is_written) {
+        if view.copy_on(name, self.node).is_some_and(|copy| copy.is_superseded() || !copy.is_written) {
             self.commit_record(&view, name, None).await?;
         }
         Ok(())

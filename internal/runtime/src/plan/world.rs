@@ -152,7 +152,7 @@ fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -
 
 /// Whether an operator has put another copy in the place of an anonymous volume or a file that the container mounts.
 fn has_older_data(world: &World<'_>, container: &Container) -> bool {
-    container.unnamed_data().any(|volume| world.records.view.is_older_copy(volume, world.records.node))
+    container.unnamed_data().any(|volume| world.records.view.is_superseded(volume, world.records.node))
 }
 
 /// Whether the container was made in the epoch of the slot that this node has. Without a slot any epoch is accepted.

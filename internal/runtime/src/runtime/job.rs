@@ -84,10 +84,12 @@ fn volumes_to_take_over(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<Stri
     let mut volumes = volumes_of_previous(world, &wanted.desired.id);
     volumes.retain(|_, volume| view.copy_on(volume, node).is_none());
     let mut recorded = Vec::from_iter(view.on_node::<VolumeCopy>(node));
-    recorded.retain(|copy| !copy.is_older && !copy.is_file() && copy.is_taken_by(wanted.deployment, wanted.desired));
+    recorded
+        .retain(|copy| !copy.is_superseded() && !copy.is_file() && copy.is_taken_by(wanted.deployment, wanted.desired));
     recorded.sort_by_key(|copy| !copy.writers.is_empty());
-    volumes
-        .extend(recorded.into_iter().filter_map(|copy| Some((copy.owner.as_ref()?.path.clone(), copy.volume.clone()))));
+    volumes.extend(
+        recorded.into_iter().filter_map(|copy| Some((copy.owner()?.data.path().to_owned(), copy.volume.clone()))),
+    );
     volumes
 }
 

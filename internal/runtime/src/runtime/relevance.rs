@@ -34,7 +34,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
             is_either(change, |revision: &DeploymentRevision| deployments.contains(&revision.deployment))
         }
         Kind::ExclusiveSlot => is_either(change, |slot: &ExclusiveSlot| slot.owner == node),
-        Kind::VolumeCopy => is_either(change, |copy: &VolumeCopy| copy.node == node && copy.is_older),
+        Kind::VolumeCopy => is_either(change, |copy: &VolumeCopy| copy.node == node && copy.is_superseded()),
         Kind::Node
         | Kind::Deployment
         | Kind::RevisionCounter

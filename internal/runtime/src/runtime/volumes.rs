@@ -49,7 +49,7 @@ impl Runtime {
                 || with_ledger.contains(&copy.volume)
                 || view.version::<Node>(&copy.node.to_string()).is_none()
         };
-        let unnamed = view.list::<VolumeCopy>().filter(|copy| copy.owner.is_some()).filter(may_be_here);
+        let unnamed = view.list::<VolumeCopy>().filter(|copy| copy.owner().is_some()).filter(may_be_here);
         let names = BTreeSet::from_iter(unnamed.map(|copy| &copy.volume));
         for name in names {
             let own = files.find(name).await?.filter(|own| own.ledger.phase.has_content());

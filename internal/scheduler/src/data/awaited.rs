@@ -1,14 +1,14 @@
 //! Finds the copies that a cluster waits for after its restore from a repository, of services that would else start without them. Pure.
 //!
-//! The restore sets [`VolumeCopy::awaits_restore`]. A numbered replica then waits for its own copy, like any other. A global service has
+//! The restore sets [`CopyState::AwaitsRestore`]. A numbered replica then waits for its own copy, like any other. A global service has
 //! had a copy on each host, and the new hosts may have other names. So it waits on each node that has not inherited one, until none is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, CLUSTER_KEY, DataOwner, DeploymentSpec, Node, NodeId, ReplicaIndex, Reschedule, ServiceName,
-    ServiceSpec, VolumeCopy,
+    BackupSettings, CLUSTER_KEY, CopyState, DataOwner, DeploymentSpec, Node, NodeId, ReplicaIndex, Reschedule,
+    ServiceName, ServiceSpec, VolumeCopy,
 };
 
 use super::data_mounts::{data_mounts, is_global, renamed_on};
@@ -20,7 +20,10 @@ use super::missing::Missing;
 pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v VolumeCopy> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Vec::new() };
     let is_saved = |copy: &&VolumeCopy| {
-        copy.is_written && !copy.is_older && saved.contains(&copy.volume) && !settings.left_out.contains(&copy.name())
+        copy.is_written
+            && !copy.is_superseded()
+            && saved.contains(&copy.volume)
+            && !settings.left_out.contains(&copy.name())
     };
     let is_wanted = |copy: &&VolumeCopy| {
         let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
@@ -40,7 +43,7 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
 
 /// Whether a service cannot do without a marked copy. A global one can, once each of its nodes has inherited another.
 pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, copy: &VolumeCopy) -> bool {
-    let Some((_, service)) = users(view, spec, copy).find(|(user, _)| *user == name && copy.awaits_restore) else {
+    let Some((_, service)) = users(view, spec, copy).find(|(user, _)| *user == name && copy.awaits_restore()) else {
         return false;
     };
     if !is_global(service) {
@@ -59,13 +62,13 @@ pub fn is_of_host(view: &View, copy: &VolumeCopy) -> bool {
 
 /// The record that takes the place of a marked copy on a node.
 pub fn heir_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
-    let heir = VolumeCopy { node, awaits_restore: false, ..lost.clone() };
-    let of_host = lost.owner.as_ref().filter(|owner| owner.index.number().is_none());
+    let heir = VolumeCopy { node, state: CopyState::Valid, ..lost.clone() };
+    let of_host = lost.owner().filter(|owner| owner.index.number().is_none());
     if let Some((owner, member)) = of_host.zip(view.get::<Node>(&node.to_string())) {
-        let owner = DataOwner { index: ReplicaIndex::Host(member.hostname.clone()), ..owner.clone() };
-        let VolumeCopy { source, owner, .. } =
+        let owner = DataOwner { index: ReplicaIndex::Host(member.hostname.clone()).into(), ..owner.clone() };
+        let VolumeCopy { source, kind, .. } =
             VolumeCopy::unnamed(lost.volume.clone(), node, lost.deployment.clone(), owner);
-        return VolumeCopy { source, owner, ..heir };
+        return VolumeCopy { source, kind, ..heir };
     }
     match renamed_on(view, lost, node) {
         Some(VolumeCopy { volume, source, .. }) => VolumeCopy { volume, source, ..heir },
@@ -77,7 +80,7 @@ pub fn heir_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
 /// ended.
 pub fn has_heir(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
     let heir = heir_on(view, lost, node);
-    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_rival_of(&heir) && !copy.is_older && copy.generation > 0)
+    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_rival_of(&heir) && !copy.is_superseded() && copy.was_chosen())
 }
 
 /// The nodes on which a service must not start, as they may still inherit the data of a host. Each has the reason.
@@ -93,7 +96,7 @@ pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceNa
 /// Why a job must not run on any node: a replica's volume that it mounts is not back.
 pub(crate) fn missed_by_job(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let is_missed = |copy: &&VolumeCopy| {
-        copy.owner.is_none()
+        copy.owner().is_none()
             && !is_of_host(view, copy)
             && spec.services.keys().any(|user| is_awaited_by(view, spec, user, copy))
     };
@@ -101,7 +104,7 @@ pub(crate) fn missed_by_job(view: &View, spec: &DeploymentSpec, name: &ServiceNa
 }
 
 fn marked<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> impl Iterator<Item = &'v VolumeCopy> {
-    view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore && view.has_data_in(spec, name, &copy.volume))
+    view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() && view.has_data_in(spec, name, &copy.volume))
 }
 
 /// Another deployment may have taken a volume over by its name.
@@ -114,7 +117,7 @@ fn users<'s>(
     spec.services.iter().filter(move |(name, service)| {
         let has_owner =
             |owner: &DataOwner| !copy.writers.is_empty() && owner.index.number().is_none() == is_global(service);
-        copy.owner.as_ref().is_none_or(has_owner) && view.has_data_in(spec, name, &copy.volume)
+        copy.owner().is_none_or(has_owner) && view.has_data_in(spec, name, &copy.volume)
     })
 }
 
@@ -126,7 +129,7 @@ fn is_home(
     copy: &VolumeCopy,
 ) -> bool {
     let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas).max(1);
-    if let Some(owner) = &copy.owner {
+    if let Some(owner) = copy.owner() {
         return owner.index.number().is_some_and(|number| number < replicas);
     }
     data_mounts(spec, service).any(|mount| {

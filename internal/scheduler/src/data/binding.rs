@@ -167,7 +167,7 @@ impl Binding<'_> {
     }
 
     fn awaits_restore(&self, data: Recorded<'_>, number: u32, node: NodeId) -> bool {
-        self.copy_of(data, number, node).awaits_restore
+        self.copy_of(data, number, node).awaits_restore()
     }
 
     /// The record of a replica's data on a node, also if none is stored.
@@ -227,7 +227,7 @@ impl Binding<'_> {
     }
 
     fn add_unnamed(&mut self, number: u32, copy: &VolumeCopy) {
-        let is_awaited = self.waits_for(copy.node) || copy.awaits_restore;
+        let is_awaited = self.waits_for(copy.node) || copy.awaits_restore();
         if is_awaited && self.cluster.is_leaving(copy.node) {
             self.missing.entry(number).or_insert_with(|| Missing::Lost(copy.clone()));
         } else if is_awaited && !self.is_in_manifest(copy.node) {
@@ -244,9 +244,9 @@ impl Binding<'_> {
         let Binding { view, spec, service, .. } = *self;
         // It was placed while a move committed, and its node does not start it.
         let mut recorded = data_mounts(spec, service).filter_map(|mount| mount.recorded);
-        let is_on_older_copy =
-            recorded.any(|data| view.is_older_copy(&data.name(view, spec, (self.name, number), node), node));
-        if is_on_older_copy || number >= service.replicas {
+        let is_on_superseded_copy =
+            recorded.any(|data| view.is_superseded(&data.name(view, spec, (self.name, number), node), node));
+        if is_on_superseded_copy || number >= service.replicas {
             return;
         }
         let is_unknown_loss = self.waits_for(node) && self.cluster.is_leaving(node) && !self.data.contains_key(&number);
@@ -265,7 +265,7 @@ impl Binding<'_> {
         let Some(volume @ Recorded::PerReplica(_)) = mount.recorded else { return };
         let Binding { view, spec, name, cluster, .. } = *self;
         let mut all = volume.copies(view, spec);
-        all.retain(|copy| copy.is_older || cluster.gives_up_volumes(copy.node) || is_left_behind(view, copy));
+        all.retain(|copy| copy.is_superseded() || cluster.gives_up_volumes(copy.node) || is_left_behind(view, copy));
         let allowed = Vec::from_iter(
             cluster
                 .eligible()
@@ -278,7 +278,7 @@ impl Binding<'_> {
             let is_given_up =
                 self.service.reschedule != Reschedule::Always && own.iter().any(|copy| !copy.writers.is_empty());
             let older = Vec::from_iter(
-                own.into_iter().filter(|copy| copy.is_older || (is_given_up && is_left_behind(view, copy))),
+                own.into_iter().filter(|copy| copy.is_superseded() || (is_given_up && is_left_behind(view, copy))),
             );
             let Some(first) = older.first() else { continue };
             // A pinned service has one replica on each host.

@@ -64,7 +64,7 @@ impl Recorded<'_> {
             Recorded::Volume(key) => view.copies_of(&spec.engine_volume(key)).collect(),
             Recorded::Path(path) => view.copies_of_path(path),
             Recorded::PerReplica(key) => {
-                let named = view.list::<VolumeCopy>().filter(|copy| copy.owner.is_none() && !copy.is_host_path());
+                let named = view.list::<VolumeCopy>().filter(|copy| copy.owner().is_none() && !copy.is_host_path());
                 named.filter(|copy| spec.is_volume_of(key, &copy.volume)).collect()
             }
         }
@@ -160,7 +160,7 @@ pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option
         let data = mounts.filter_map(|mount| mount.recorded).find(|data| data.is_copy(view, spec, replica, copy))?;
         Some(data.unused_copy(view, spec, replica, node))
     };
-    let of_host = || if copy.awaits_restore { renamed_for_host(view, copy, node) } else { None };
+    let of_host = || if copy.awaits_restore() { renamed_for_host(view, copy, node) } else { None };
     copy.writers.iter().find_map(of_writer).or_else(of_host).filter(|other| other.volume != copy.volume)
 }
 

@@ -25,7 +25,7 @@ pub fn dependent<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
 ///
 /// The volume may have been removed and made anew for that deployment, or its node may refuse it the old one. The record is the same.
 pub fn sole_claimant<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
-    if copy.owner.is_some() || copy.is_external {
+    if copy.owner().is_some() || copy.is_external() {
         return None;
     }
     let mut writers = copy.writers.iter().map(|writer| &writer.deployment);

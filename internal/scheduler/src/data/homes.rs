@@ -70,7 +70,7 @@ pub(crate) fn copies<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMoun
 /// Whether the records say whose data the copies are. From then on the entries of [`DataNodes`] mean nothing.
 pub(crate) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<'_>, copies: &[&VolumeCopy]) -> bool {
     if mount.is_plain_volume() {
-        return copies.iter().any(|copy| copy.is_older || !copy.writers.is_empty());
+        return copies.iter().any(|copy| copy.is_superseded() || !copy.writers.is_empty());
     }
     // Other deployments may have the same path on other nodes, and other data may match the same placeholders.
     let is_own = |copy: &VolumeCopy, writer: &Writer| {
@@ -135,7 +135,7 @@ fn stored_homes(
     }
     // No writer draws a reader to the copy that an operator has chosen.
     if found.is_empty() && !mount.is_written && mount.is_plain_volume() {
-        let chosen = copies.iter().filter(|copy| copy.is_written && !copy.is_older && copy.generation > 0);
+        let chosen = copies.iter().filter(|copy| copy.is_written && !copy.is_superseded() && copy.was_chosen());
         found.extend(chosen.map(|copy| (Whose::Former, copy.generation, 0, copy.node)));
     }
     let name = service;
@@ -259,14 +259,14 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
     {
         return Vec::new();
     }
-    copies.retain(|copy| copy.is_written && !copy.is_older);
+    copies.retain(|copy| copy.is_written && !copy.is_superseded());
     copies
 }
 
 /// Whether a replica's container mounts the volume or the path whose records have this name.
 pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> bool {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return false };
-    if let Some(copy) = view.copy_on(volume, replica.node).filter(|copy| copy.owner.is_some()) {
+    if let Some(copy) = view.copy_on(volume, replica.node).filter(|copy| copy.owner().is_some()) {
         return !copy.writers.is_empty() && copy.is_taken_by(spec, replica);
     }
     let Some(service) = spec.services.get(&replica.service) else { return false };
@@ -280,8 +280,8 @@ pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> boo
 pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
     let mut here = view.on_node::<ReplicaDesired>(copy.node);
     copy.is_written
-        && !copy.is_older
-        && !copy.awaits_restore
+        && !copy.is_superseded()
+        && !copy.awaits_restore()
         && !copy.is_host_path()
         && copy.writers.is_empty()
         && !here.any(|replica| mounts(view, replica, &copy.volume))

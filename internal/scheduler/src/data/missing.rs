@@ -50,7 +50,8 @@ impl Missing {
                      `jaco volume start-empty {name}`, and restore the file into the new one"
                 );
             }
-            let has_several = view.copies_of(&copy.volume).any(|other| other.node != copy.node && !other.is_older);
+            let has_several =
+                view.copies_of(&copy.volume).any(|other| other.node != copy.node && !other.is_superseded());
             let which = if has_several { format!(" --node {host}") } else { String::new() };
             format!(
                 "the volume {name} is on {host}, {obstacle}; bring it along with `jaco volume move {name} NODE{which}`, or leave it \
@@ -61,7 +62,7 @@ impl Missing {
             Missing::Lost(copy) => {
                 let host = node_name(view, copy.node);
                 let kind = if copy.is_host_path() { "path" } else { "volume" };
-                let may_be_saved = !copy.is_external && view.count::<BackupSettings>() > 0;
+                let may_be_saved = !copy.is_external() && view.count::<BackupSettings>() > 0;
                 let from_backup = if may_be_saved { "run `jaco backup restore --missing`, or " } else { "" };
                 format!(
                     "the {kind} {} was on {host}, which has left the cluster; {from_backup}{}",

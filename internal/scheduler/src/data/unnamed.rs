@@ -13,8 +13,7 @@ use crate::service_plan::{Change, ServicePlan};
 /// The copies that the replicas of a service mount, running or not, each with the number of its replica.
 pub(crate) fn copies_for<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> Vec<(u32, &'v VolumeCopy)> {
     let attached = view.list::<VolumeCopy>().filter(|copy| !copy.writers.is_empty() && copy.is_for(spec, name));
-    let owned: Vec<(&DataOwner, &VolumeCopy)> =
-        Vec::from_iter(attached.filter_map(|copy| Some((copy.owner.as_ref()?, copy))));
+    let owned: Vec<(&DataOwner, &VolumeCopy)> = Vec::from_iter(attached.filter_map(|copy| Some((copy.owner()?, copy))));
     let has_own = |former: &DataOwner| {
         owned.iter().any(|(own, _)| **own == DataOwner { service: name.clone(), ..former.clone() })
     };
@@ -34,7 +33,7 @@ pub(crate) fn write_same_file(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 pub(crate) fn forget_unused_files(view: &View, spec: &DeploymentSpec) -> Vec<Change> {
     let is_unused = |copy: &&VolumeCopy| {
         let is_empty = copy.deployment == spec.name && !copy.is_written && !copy.writers.is_empty();
-        is_empty && copy.owner.as_ref().is_some_and(|owner| owner.is_file && !copy.is_for(spec, &owner.service))
+        is_empty && copy.owner().is_some_and(|owner| owner.data.is_file() && !copy.is_for(spec, &owner.service))
     };
     view.list::<VolumeCopy>().filter(is_unused).map(Change::delete).collect()
 }

@@ -121,7 +121,7 @@ impl Edit<'_> {
         let Edit { view, spec, key, .. } = *self;
         let writer = Writer { deployment: spec.name.clone(), service: service.0.clone(), number };
         let mut elsewhere = self.copies.values().filter(|copy| copy.node != node && copy.writers.contains(&writer));
-        if self.copies.get(&node).is_some_and(|copy| copy.is_older)
+        if self.copies.get(&node).is_some_and(|copy| copy.is_superseded())
             || elsewhere.any(|copy| !self.may_leave(service, number, copy))
         {
             return;
@@ -136,7 +136,7 @@ impl Edit<'_> {
             self.leave(service, number, other, is_heir);
         }
         // A copy that was nobody's has become older with the one that the replica has left.
-        if self.copies.get(&node).is_some_and(|copy| copy.is_older) {
+        if self.copies.get(&node).is_some_and(|copy| copy.is_superseded()) {
             return;
         }
         let generation = self.copies.values().map(|copy| copy.generation).max().unwrap_or(0) + 1;
@@ -203,12 +203,11 @@ impl Edit<'_> {
                 && !is_here
         };
         copy.writers.retain(|writer| !leaves(writer) && !follows(writer));
-        copy.is_older = copy.writers.is_empty() && !self.stays_valid(service);
-        if copy.is_older {
-            self.copies
-                .values_mut()
-                .filter(|other| is_left_behind(view, other))
-                .for_each(|other| other.is_older = true);
+        if copy.writers.is_empty() && !self.stays_valid(service) {
+            copy = copy.superseded();
+            for other in self.copies.values_mut().filter(|other| is_left_behind(view, other)) {
+                *other = other.superseded();
+            }
         }
         self.copies.insert(node, copy);
     }

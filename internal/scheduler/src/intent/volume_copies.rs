@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Deployment, ErrorCode, NodeId, NodeOperation, ReplicaDesired, ReplicaRole, Stored, UserError, VolumeCopy, Writer,
+    CopyState, Deployment, ErrorCode, NodeId, NodeOperation, ReplicaDesired, ReplicaRole, Stored, UserError,
+    VolumeCopy, Writer,
 };
 
 use crate::cluster::{Availability, Cluster};
@@ -36,7 +37,7 @@ pub(super) fn put(transaction: &mut Transaction, view: &View, copy: VolumeCopy) 
 
 fn put_newest(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
     let generation = view.copies_of(&copy.volume).map(|copy| copy.generation).max().unwrap_or(0) + 1;
-    put(transaction, view, VolumeCopy { generation, is_older: false, ..copy });
+    put(transaction, view, VolumeCopy { generation, state: CopyState::Valid, ..copy });
 }
 
 /// Makes `new` the valid copy, and `old` an older one.
@@ -53,7 +54,7 @@ pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &st
     let mut transaction = Transaction::new(actor);
     let mut replicas = BTreeSet::new();
     for (lost, node) in restored {
-        let Some(lost) = view.copy_on(&lost.volume, lost.node).filter(|copy| copy.awaits_restore) else {
+        let Some(lost) = view.copy_on(&lost.volume, lost.node).filter(|copy| copy.awaits_restore()) else {
             return Err(CopyError::NotAwaited { name: lost.name() }.into());
         };
         check_keeps_volumes(view, *node)?;
@@ -157,11 +158,12 @@ impl CopyChoice {
         }
         if let Some(taken) = taken {
             let writers = old.map_or_else(|| first_writers(view, taken), |old| Ok(old.writers.clone()))?;
-            let owner = view.unnamed_copy(&self.volume).and_then(|copy| copy.owner.clone());
+            let unnamed = view.unnamed_copy(&self.volume);
+            let kind = unnamed.unwrap_or(taken).kind.clone();
             // Data without a name binds its replica only while it counts as written.
-            let is_written = taken.is_written || owner.is_some() || taken.is_host_path();
-            let taken = VolumeCopy { writers, owner, is_written, ..taken.clone() };
-            put_newest(&mut transaction, view, if taken.owner.is_some() { taken.attached() } else { taken });
+            let is_written = taken.is_written || unnamed.is_some() || taken.is_host_path();
+            let taken = VolumeCopy { writers, kind, is_written, ..taken.clone() };
+            put_newest(&mut transaction, view, if taken.owner().is_some() { taken.attached() } else { taken });
         }
         let given_up = old.map(|old| node_name(view, old.node));
         let hosts = [("host", taken.map(|taken| node_name(view, taken.node))), ("instead_of", given_up.clone())];
@@ -180,11 +182,13 @@ impl CopyChoice {
             let renamed = new_node.and_then(|node| renamed_on(view, copy, node));
             renamed.as_ref().unwrap_or(copy).volume == volume || unnamed.is_some_and(|own| own.is_rival_of(copy))
         };
-        view.list::<VolumeCopy>().filter(is_rival).filter(move |copy| !copy.is_older && Some(copy.key()) != taken)
+        view.list::<VolumeCopy>()
+            .filter(is_rival)
+            .filter(move |copy| !copy.is_superseded() && Some(copy.key()) != taken)
     }
 
     fn is_absent(&self, copy: &VolumeCopy) -> bool {
-        !copy.is_external && copy.volume == self.volume && self.absent_on.contains(&copy.node)
+        !copy.is_external() && copy.volume == self.volume && self.absent_on.contains(&copy.node)
     }
 
     /// A missing copy comes before one that is there.

@@ -136,7 +136,8 @@ impl VolumeMove {
             let unrecorded = data_mounts(spec, service).filter(|mount| mount.recorded.is_none());
             data_keys.extend(unrecorded.map(|mount| own_key(&mount.key, name)));
             // Also those that its present image does without: a rollback must find them.
-            let unnamed = view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_older && copy.is_for(spec, name));
+            let unnamed =
+                view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_superseded() && copy.is_for(spec, name));
             volumes.extend(unnamed.map(|copy| copy.volume.clone()));
         }
         let planned = VolumeMove { deployment: spec.name.clone(), from, to: to.id, volumes, services, data_keys };
@@ -229,7 +230,7 @@ impl VolumeMove {
             transaction.put(counter);
         }
         for old in self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from)) {
-            replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, is_older: false, ..old.clone() });
+            replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, ..old.clone() });
         }
         // Their node could not tell which of the two to mount.
         for rival in self.rivals(view) {

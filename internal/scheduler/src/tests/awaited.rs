@@ -21,7 +21,7 @@ fn restored(spec: DeploymentSpec, volume_on: fn(&str) -> String) -> World {
         let volume = volume_on(replica.hostname.as_str());
         let known = world.view().copy_on(&volume, replica.node).cloned();
         let new = || VolumeCopy::new(volume.clone(), replica.node, deployment("shop"), "data".to_owned());
-        world.put(VolumeCopy { is_written: true, awaits_restore: true, ..known.unwrap_or_else(new) });
+        world.put(VolumeCopy { is_written: true, state: CopyState::AwaitsRestore, ..known.unwrap_or_else(new) });
     }
     ["a", "b"].into_iter().for_each(|name| world.remove_node(name));
     ["x", "y"].into_iter().for_each(|name| world.add_node(name));

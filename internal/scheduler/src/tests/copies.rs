@@ -113,7 +113,7 @@ fn a_forced_drain_starts_empty_and_never_on_an_older_copy() {
     operate(&world, "b", NodeOperationKind::Drain, true);
     world.settle();
     assert_eq!(placed(&world), ["db c"]);
-    let states = Vec::from_iter(world.view().copies_of(VOLUME).map(|copy| (copy.generation, copy.is_older)));
+    let states = Vec::from_iter(world.view().copies_of(VOLUME).map(|copy| (copy.generation, copy.is_superseded())));
     assert_eq!(states, [(1, true), (2, true), (3, false)]);
 }
 

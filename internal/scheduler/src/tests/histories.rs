@@ -179,7 +179,7 @@ proptest! {
         for (row, event) in events.into_iter().enumerate() {
             history.happen(event, row);
             // No command would take such a copy, or give it up.
-            prop_assert!(history.world.view().list::<VolumeCopy>().all(|copy| !copy.is_older || copy.writers.is_empty()));
+            prop_assert!(history.world.view().list::<VolumeCopy>().all(|copy| !copy.is_superseded() || copy.writers.is_empty()));
         }
     }
 }

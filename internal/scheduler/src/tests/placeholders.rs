@@ -53,7 +53,7 @@ fn a_copy_that_a_forced_drain_has_left_does_not_stand_in_for_a_lost_one() {
     operate(&world, "a", NodeOperationKind::Drain, true);
     world.settle();
     assert_eq!(placed(&world), ["db b"]);
-    assert!(world.view().is_older_copy("db-1", node_id("a")));
+    assert!(world.view().is_superseded("db-1", node_id("a")));
     world.remove_node("b");
     assert_waits(&world, "shop/db-1 was on");
 }
@@ -137,7 +137,7 @@ fn a_replica_whose_hosts_have_only_older_copies_says_so_and_takes_its_own_back()
     choose(&world, &intent::CopyChoice { volume: "db-b".to_owned(), take: Some(written("db-b", "b")), ..choice(None) })
         .unwrap();
     assert_eq!(placed(&world), ["db a", "db b"]);
-    assert!(!world.view().is_older_copy("db-a", node_id("a")), "the other replica has lost its volume");
+    assert!(!world.view().is_superseded("db-a", node_id("a")), "the other replica has lost its volume");
 }
 
 #[test]

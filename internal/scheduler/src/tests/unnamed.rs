@@ -8,8 +8,9 @@ use super::*;
 
 /// The record that a node writes for the first replica of a service. `digit` makes its name.
 pub(super) fn reported(digit: usize, host: &str, service: &str, path: &str) -> VolumeCopy {
-    let (service, is_file) = (service_name(service), path.starts_with('.'));
-    let owner = DataOwner { service, index: ReplicaIndex::Index(0), path: path.to_owned(), is_file };
+    let data = if path.starts_with('.') { OwnedData::File } else { OwnedData::AnonymousVolume };
+    let owner =
+        DataOwner { service: service_name(service), index: ReplicaIndex::Index(0).into(), data: data(path.to_owned()) };
     let copy = VolumeCopy::unnamed(format!("{digit:064}"), node_id(host), deployment("shop"), owner);
     VolumeCopy { is_written: true, ..copy.attached() }
 }
@@ -119,7 +120,8 @@ fn the_volume_that_a_forced_drain_has_left_can_take_the_place_of_its_successor()
     world.put(second.clone());
     world.commit(Transaction::new("test").delete::<NodeOperation>(node_id("c").to_string()).clone()).unwrap();
     world.report_ready("c");
-    let are_older = || [&first, &second].map(|copy| world.view().copy_on(&copy.volume, copy.node).unwrap().is_older);
+    let are_older =
+        || [&first, &second].map(|copy| world.view().copy_on(&copy.volume, copy.node).unwrap().is_superseded());
     assert_eq!(are_older(), [true, false]);
     choose(&world, &choice(&first, Some("c"))).unwrap();
     assert_eq!((placed(&world), are_older()), (vec!["db c".to_owned()], [false, true]));
@@ -141,7 +143,7 @@ fn a_moved_volume_takes_the_place_of_an_empty_one_that_its_replica_has_left_on_t
     world.put(empty.clone());
     let planned = VolumeMove::plan(&world.view(), &copy.volume, copy.node, &node("a")).unwrap();
     world.commit(planned.transaction(&world.view(), "local")).unwrap();
-    assert!(world.view().is_older_copy(&empty.volume, empty.node), "the node could mount either");
+    assert!(world.view().is_superseded(&empty.volume, empty.node), "the node could mount either");
 }
 
 #[test]

@@ -4,18 +4,20 @@
 //! The rule that these records hold: **a container starts only on a valid copy.** If that is missing, its replica waits and names the
 //! ways out. Only an explicit choice starts it on an empty volume.
 
+mod owner;
+mod stored;
+
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::spec::serde_help::is_default;
-use crate::{
-    BlobId, DeploymentName, DeploymentSpec, Hostname, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName,
-};
+pub use self::owner::{DataOwner, OwnedData, OwnerIndex};
+use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ServiceName, VolumeName};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
 /// up. A volume has several valid copies when several replicas write to it, each on its own node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "stored::StoredCopy", into = "stored::StoredCopy")]
 pub struct VolumeCopy {
     /// The volume's name in the engine. A file gets a random name of the same form as an anonymous volume's.
     pub volume: String,
@@ -23,66 +25,44 @@ pub struct VolumeCopy {
     pub node: NodeId,
     /// The deployment that has made it. A backup corrects it by the volume's label.
     pub deployment: DeploymentName,
-    /// Its key in the compose file, its directory in the project, or its [`DataOwner`].
+    /// Its key in the compose file, its directory in the project, its host path, or its [`DataOwner`].
     pub source: String,
-    /// Counts the copies of the volume, in the order in which they became valid; 0 when that is not known.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// The kind of data.
+    pub kind: CopyKind,
+    /// Whether containers may start on it.
+    pub state: CopyState,
+    /// Counts the copies of the volume, in the order in which they became valid; 0 unless it [was chosen](Self::was_chosen).
     pub generation: u64,
-    /// A move or an operator has put another copy in its place. No container starts on it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_older: bool,
     /// A container or a restore has had it for writing, so an empty volume cannot stand in for it.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub is_written: bool,
-    /// The cluster has not made it, so its node does not list it.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_external: bool,
-    /// It was lost with its cluster, and the repository has it. So also the services wait for it that go on without the data of one lost
-    /// node: global ones, and those with `reschedule: always`.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub awaits_restore: bool,
     /// The archive of the project that its node has unpacked into it last.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub seed: Option<BlobId>,
-    /// The replicas whose data it is, running or not. Empty for an older copy, and for one that no numbered replica is known to have used.
-    #[serde(default, skip_serializing_if = "is_default")]
+    /// The replicas whose data it is, running or not. Empty for a superseded copy, and for one that no numbered replica is known to have used.
     pub writers: BTreeSet<Writer>,
-    /// Present for data without a name. The owner is the only writer then, until its containers stop mounting the data.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub owner: Option<DataOwner>,
 }
 
-/// The replica and the path by which data without a name is found.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct DataOwner {
-    /// The replica's service.
-    pub service: ServiceName,
-    /// Its number, or its host.
-    pub index: ReplicaIndex,
-    /// An anonymous volume's path in the container, or a file's path in the project.
-    pub path: String,
-    /// Whether it is a file.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_file: bool,
+/// The kind of data that a [`VolumeCopy`] stands for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CopyKind {
+    /// A named volume that the cluster has created.
+    Named,
+    /// An external volume. Its node does not list it.
+    External,
+    /// The source of a bind mount.
+    HostPath,
+    /// An anonymous volume or a changed project file. The owner is the only writer, until its containers stop mounting the data.
+    Unnamed(DataOwner),
 }
 
-impl DataOwner {
-    /// Stands for the paths of data of which a cluster without records knew only that a replica has some.
-    pub const UNKNOWN_PATH: &str = "unknown";
-    /// Stands for the index of a container that no later one continues. It has the time at which that was made, in UTC.
-    const RUN_FORMAT: &str = "run-%Y%m%d-%H%M%S";
-
-    /// The index of a `jaco run` or a spare. No replica has it.
-    pub fn index_of_run(created_at_ms: u64) -> Option<ReplicaIndex> {
-        let time = jiff::Timestamp::from_millisecond(created_at_ms.try_into().ok()?).ok()?;
-        Hostname::new(time.strftime(Self::RUN_FORMAT).to_string()).ok().map(ReplicaIndex::Host)
-    }
-
-    /// Whether it has such an index.
-    pub fn is_run(&self) -> bool {
-        let is_time = |host: &Hostname| jiff::civil::DateTime::strptime(Self::RUN_FORMAT, host.as_str()).is_ok();
-        matches!(&self.index, ReplicaIndex::Host(host) if is_time(host))
-    }
+/// Whether containers may start on a [`VolumeCopy`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyState {
+    /// They may.
+    Valid,
+    /// The copy was lost with its cluster, and the repository has it. Even global services and those with `reschedule: always` wait for it.
+    AwaitsRestore,
+    /// Another copy has taken its place, and no container starts on it.
+    Older,
 }
 
 /// Whether a name has the form that the engine makes up for anonymous volumes: 64 hexadecimal digits.
@@ -120,27 +100,25 @@ impl VolumeCopy {
             node,
             deployment,
             source,
+            kind: CopyKind::Named,
+            state: CopyState::Valid,
             generation: 0,
-            is_older: false,
             is_written: false,
-            is_external: false,
-            awaits_restore: false,
             seed: None,
             writers: BTreeSet::new(),
-            owner: None,
         }
     }
 
     /// The same for data without a name.
     pub fn unnamed(volume: String, node: NodeId, deployment: DeploymentName, owner: DataOwner) -> Self {
-        let source = format!("{}-{}:{}", owner.service, owner.index, owner.path);
-        VolumeCopy { owner: Some(owner), ..VolumeCopy::new(volume, node, deployment, source) }
+        let source = format!("{}-{}:{}", owner.service, owner.index, owner.data.path());
+        VolumeCopy { kind: CopyKind::Unnamed(owner), ..VolumeCopy::new(volume, node, deployment, source) }
     }
 
     /// The record that a container has had a path of its node. If the path is missing later, it is not made again.
     pub fn of_host_path(path: &str, node: NodeId, deployment: DeploymentName) -> Self {
         let copy = VolumeCopy::new(VolumeCopy::name_of_host_path(path), node, deployment, path.to_owned());
-        VolumeCopy { is_written: true, is_external: true, ..copy }
+        VolumeCopy { is_written: true, kind: CopyKind::HostPath, ..copy }
     }
 
     /// What stands for the volume's name in such a record.
@@ -150,7 +128,38 @@ impl VolumeCopy {
 
     /// Whether it is such a record.
     pub fn is_host_path(&self) -> bool {
-        self.source.starts_with('/')
+        self.kind == CopyKind::HostPath
+    }
+
+    /// Whether the data was created outside the cluster, so that its node does not list it.
+    pub fn is_external(&self) -> bool {
+        matches!(self.kind, CopyKind::External | CopyKind::HostPath)
+    }
+
+    /// The owner of an anonymous volume or a file.
+    pub fn owner(&self) -> Option<&DataOwner> {
+        match &self.kind {
+            CopyKind::Unnamed(owner) => Some(owner),
+            CopyKind::Named | CopyKind::External | CopyKind::HostPath => None,
+        }
+    }
+
+    /// Whether another copy has taken its place.
+    pub fn is_superseded(&self) -> bool {
+        match self.state {
+            CopyState::Valid | CopyState::AwaitsRestore => false,
+            CopyState::Older => true,
+        }
+    }
+
+    /// Whether its state is [`CopyState::AwaitsRestore`].
+    pub fn awaits_restore(&self) -> bool {
+        self.state == CopyState::AwaitsRestore
+    }
+
+    /// Whether the scheduler or an operator has made it the valid copy. Otherwise its node has only reported it.
+    pub fn was_chosen(&self) -> bool {
+        self.generation > 0
     }
 
     /// The record of data without a name, once its owner mounts it.
@@ -160,7 +169,7 @@ impl VolumeCopy {
             service: owner.service.clone(),
             number: owner.index.number().unwrap_or(0),
         };
-        VolumeCopy { writers: self.owner.iter().map(writer).collect(), ..self.clone() }
+        VolumeCopy { writers: self.owner().into_iter().map(writer).collect(), ..self.clone() }
     }
 
     /// Whether this replica is one of its writers.
@@ -172,19 +181,19 @@ impl VolumeCopy {
         })
     }
 
-    /// Whether it stands for data at [`DataOwner::UNKNOWN_PATH`], which no container could mount.
+    /// Whether it stands for [`OwnedData::Unknown`], which no container could mount.
     pub fn has_unknown_path(&self) -> bool {
-        self.owner.as_ref().is_some_and(|owner| !owner.is_file && owner.path == DataOwner::UNKNOWN_PATH)
+        self.owner().is_some_and(|owner| owner.data == OwnedData::Unknown)
     }
 
     /// Whether it is a file of the project.
     pub fn is_file(&self) -> bool {
-        self.owner.as_ref().is_some_and(|owner| owner.is_file)
+        self.owner().is_some_and(|owner| owner.data.is_file())
     }
 
     /// Whether it is data without a name that this replica of the spec would mount. Each run of a job begins without any.
     pub fn is_taken_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
-        self.owner.as_ref().is_some_and(|owner| owner.index == replica.index)
+        self.owner().is_some_and(|owner| owner.index == OwnerIndex::from(replica.index.clone()))
             && !replica.is_run()
             && self.is_for(spec, &replica.service)
     }
@@ -193,15 +202,13 @@ impl VolumeCopy {
     ///
     /// A file is known by its path in the project, so a renamed service finds it. Nothing tells whose heir an anonymous volume would be.
     pub fn is_for(&self, spec: &DeploymentSpec, service: &ServiceName) -> bool {
-        let Some(owner) = self.owner.as_ref().filter(|owner| self.deployment == spec.name && !owner.is_run()) else {
+        let Some(owner) = self.owner().filter(|owner| self.deployment == spec.name && !owner.index.is_run()) else {
             return false;
         };
-        if !owner.is_file {
-            return owner.service == *service;
-        }
+        let OwnedData::File(path) = &owner.data else { return owner.service == *service };
         let writes = |name: &ServiceName| {
             let mut mounts = spec.services.get(name).into_iter().flat_map(|service| service.container.project_mounts());
-            mounts.any(|mount| mount.source == owner.path && !mount.read_only)
+            mounts.any(|mount| mount.source == *path && !mount.read_only)
         };
         writes(service) && (owner.service == *service || !writes(&owner.service))
     }
@@ -209,14 +216,15 @@ impl VolumeCopy {
     /// Whether a replica takes either this copy or the other. An anonymous volume that has started empty has another name than its forerunner.
     pub fn is_rival_of(&self, other: &VolumeCopy) -> bool {
         self.volume == other.volume
-            || (self.owner.is_some() && self.owner == other.owner && self.deployment == other.deployment)
+            || (self.owner().is_some() && self.kind == other.kind && self.deployment == other.deployment)
     }
 
     /// The same for a volume of a spec.
     pub fn of_spec(spec: &DeploymentSpec, key: &VolumeName, node: NodeId) -> Self {
         let copy =
             VolumeCopy::new(spec.engine_volume(key), node, spec.name.clone(), spec.volume_source(key).to_owned());
-        VolumeCopy { is_external: spec.volumes.get(key).is_some_and(|volume| volume.external), ..copy }
+        let is_external = spec.volumes.get(key).is_some_and(|volume| volume.external);
+        VolumeCopy { kind: if is_external { CopyKind::External } else { CopyKind::Named }, ..copy }
     }
 
     /// The name by which commands take it.
@@ -226,13 +234,13 @@ impl VolumeCopy {
 
     /// The record after another copy has taken its place.
     pub fn superseded(&self) -> Self {
-        VolumeCopy { is_older: true, awaits_restore: false, writers: BTreeSet::new(), ..self.clone() }
+        VolumeCopy { state: CopyState::Older, writers: BTreeSet::new(), ..self.clone() }
     }
 
     /// Why no container may start on it. `is_there` says whether the node still has its content.
     pub fn objection(&self, is_there: bool) -> Option<String> {
         let name = self.name();
-        if self.is_older {
+        if self.is_superseded() {
             Some(format!(
                 "the volume {name} on this node is an older copy; take it with `jaco volume use {name} --node NODE`, or delete it \
                  with `jaco volume remove`"

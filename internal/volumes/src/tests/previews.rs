@@ -38,7 +38,7 @@ async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
     write(&|transaction| {
         deployed(blog.clone()).put_into(transaction);
         transaction.put(preview.clone()).put(copy("own")).put(copy("mounted"));
-        transaction.put(VolumeCopy { is_external: true, ..copy("external") });
+        transaction.put(VolumeCopy { kind: jaco_types::CopyKind::External, ..copy("external") });
         transaction.put(VolumeCopy { writers: [of_blog.clone()].into(), ..copy("taken") });
     });
     let all = ["external", "mounted", "own", "replaced", "taken", "unrecorded"];

@@ -303,12 +303,12 @@ fn a_restore_from_a_repository_marks_the_data_of_global_services_and_drops_older
     deployed(spec.clone()).put_into(&mut transaction);
     transaction
         .put(copy(2))
-        .put(VolumeCopy { awaits_restore: true, ..copy(9) })
+        .put(VolumeCopy { state: jaco_types::CopyState::AwaitsRestore, ..copy(9) })
         .put(jaco_testkit::backup_settings("/backups"));
     old.commit(transaction);
     let (secrets, volumes) = ("{}".to_owned().into(), [copy(2).volume].into());
     let found = FoundRepository { address: "/backups".into(), is_directory: true, secrets, volumes };
     let view = restored_from(&old, true, Some(found)).view;
-    let marks = Vec::from_iter(view.list::<VolumeCopy>().map(|copy| (copy.node.0, copy.awaits_restore)));
+    let marks = Vec::from_iter(view.list::<VolumeCopy>().map(|copy| (copy.node.0, copy.awaits_restore())));
     assert_eq!(marks, [(2, true), (9, false)]);
 }
