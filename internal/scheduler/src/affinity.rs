@@ -63,7 +63,7 @@ impl<'a> SharedNodes<'a> {
             let waits = |service: &ServiceSpec| {
                 is_active || service.reschedule != Reschedule::Always || has_fixed_subnet(spec, service)
             };
-            let bound = services.into_iter().filter(|(_, service)| is_placed_freely(service) && waits(service));
+            let bound = services.into_iter().filter(|(_, service)| service.placement.is_free() && waits(service));
             chosen.extend(bound.map(|(name, _)| (name, node)));
         }
         SharedNodes(chosen)
@@ -90,7 +90,7 @@ impl<'a> SharedNodes<'a> {
             let own = excluded.get(name).cloned().unwrap_or_default();
             for companion in spec.services.get(name).into_iter().flat_map(companions) {
                 if let Some((companion, _)) =
-                    spec.services.get_key_value(&companion).filter(|(_, service)| is_placed_freely(service))
+                    spec.services.get_key_value(&companion).filter(|(_, service)| service.placement.is_free())
                 {
                     excluded.entry(companion).or_default().extend(&own);
                 }
@@ -101,14 +101,6 @@ impl<'a> SharedNodes<'a> {
     /// The node of a service; `None` when the service need not share one.
     pub(crate) fn of(&self, service: &ServiceName) -> Option<NodeId> {
         self.0.get(service).copied()
-    }
-}
-
-/// Whether the manifest leaves the choice of nodes to the scheduler.
-pub(crate) fn is_placed_freely(service: &ServiceSpec) -> bool {
-    match service.placement {
-        Placement::Spread | Placement::Pack => true,
-        Placement::Hosts(_) | Placement::Global => false,
     }
 }
 
@@ -218,7 +210,7 @@ fn current_nodes<'a>(
             Availability::Removed => false,
         };
         if stays {
-            let is_bound = must_stay || cluster.keeps_data(service, record) || !is_placed_freely(service);
+            let is_bound = must_stay || cluster.keeps_data(service, record) || !service.placement.is_free();
             let weight = weights.entry(*group).or_default().entry(record.node).or_default();
             weight.0 += usize::from(is_bound && availability.is_alive());
             weight.1 += usize::from(is_bound);

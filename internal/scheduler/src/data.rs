@@ -7,9 +7,11 @@
 pub(crate) mod awaited;
 mod binding;
 mod data_mounts;
+mod data_nodes;
 pub(crate) mod holder;
 mod homes;
 mod missing;
+mod precedence;
 mod unassigned;
 pub(crate) mod unnamed;
 mod writers;
@@ -25,26 +27,22 @@ use jaco_types::{
 pub(crate) use self::binding::{ReplicaData, ambiguous, nodes_of};
 pub use self::data_mounts::namesake_on;
 pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, has_filled_name, renamed_on};
-pub(crate) use self::homes::{
-    DataNodes, follows_paths, foreign_writers, homes, is_left_behind, is_listed, mounts, own_key, writers_without_home,
-};
+pub(crate) use self::data_nodes::update::nodes_after;
+pub(crate) use self::data_nodes::{DataNodes, own_key};
+pub(crate) use self::homes::{homes, is_left_behind, mounts, writers_without_home};
 pub use self::missing::{lost_data, node_name};
+pub(crate) use self::precedence::{follows_paths, foreign_writers, is_listed};
 pub use self::unassigned::question_about_copies;
-pub(crate) use self::writers::{record, without_recorded};
-use crate::affinity::is_placed_freely;
+pub(crate) use self::writers::record;
 use crate::dependencies::{companions, planning_order};
-use crate::service_plan::ServicePlan;
-
-/// Maximum number of entries that are remembered of a deployment, without those that become records. Each apply writes them all, with some 50 bytes
-/// for each.
-const REMEMBERED: usize = 1024;
 
 /// Binds companions to the data of the replicas that follow them: those go wherever their companion goes.
 pub(crate) fn bind_companions<'a>(
     spec: &'a DeploymentSpec,
     data: &mut BTreeMap<&'a ServiceName, BTreeMap<u32, ReplicaData>>,
 ) {
-    let free = |name: &ServiceName| spec.services.get_key_value(name).filter(|(_, service)| is_placed_freely(service));
+    let free =
+        |name: &ServiceName| spec.services.get_key_value(name).filter(|(_, service)| service.placement.is_free());
     // Followers come first, so that their data binds a whole chain of companions.
     for name in planning_order(spec).into_iter().rev() {
         let Some(follower) = spec.services.get(name) else { continue };
@@ -79,68 +77,6 @@ pub(crate) fn without_replica<'a>(
         }
     }
     missing
-}
-
-/// Number and node of the replicas that run the active revision. One with earlier settings may not have its volumes.
-fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32, NodeId)> + 'a {
-    let current = plan.replicas.iter().filter(|replica| replica.is_current && !replica.record.is_old_copy());
-    current.filter_map(|replica| match replica.record.index {
-        ReplicaIndex::Index(number) => Some((number, replica.record.node)),
-        ReplicaIndex::Host(_) => None,
-    })
-}
-
-/// The nodes to remember after a pass.
-pub(crate) fn nodes_after(
-    view: &View,
-    before: &DataNodes,
-    spec: &DeploymentSpec,
-    plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
-) -> DataNodes {
-    let entries_of = |key: &String| before.get(key).into_iter().flatten();
-    let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
-    let mut abandoned = BTreeSet::new();
-    let mut room = REMEMBERED;
-    for (name, service) in &spec.services {
-        let Some(plan) = plans.get(name) else { continue };
-        for mount in data_mounts(spec, service).filter(|mount| mount.is_written) {
-            let is_stored = mount.recorded.is_none() || !view.records_volumes();
-            let common = mount.key;
-            let known = entries.len();
-            let own = own_key(&common, name);
-            for key in [&common, &own] {
-                let left = entries_of(key).filter(|(number, node)| plan.abandoned_data.get(number) == Some(node));
-                abandoned.extend(left.map(|(number, _)| (key.clone(), *number)));
-            }
-            let most = if is_stored { room.saturating_sub(known) / 2 } else { usize::MAX };
-            for (number, node) in current_replicas(plan).take(most) {
-                entries.insert((own.clone(), number), node);
-                // The common entry keeps its node while any replica writes there.
-                let entry = entries.entry((common.clone(), number)).or_insert(node);
-                if entries_of(&common).any(|known| known == (&number, &node)) {
-                    *entry = node;
-                }
-            }
-            // Entries that become records in this pass take none of the room.
-            if !is_stored {
-                room += entries.len() - known;
-            }
-        }
-    }
-    // Data without a replica gets the room that is left.
-    for (key, nodes) in before {
-        for (number, node) in nodes {
-            let pair = (key.clone(), *number);
-            if entries.len() < room && !abandoned.contains(&pair) {
-                entries.entry(pair).or_insert(*node);
-            }
-        }
-    }
-    let mut nodes = DataNodes::new();
-    for ((key, number), node) in entries {
-        nodes.entry(key).or_default().insert(number, node);
-    }
-    nodes
 }
 
 /// The services that are stopped or scaled to 0 and have data on a node, as `deployment/service`. Without the node they could not start again.

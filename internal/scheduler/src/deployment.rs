@@ -99,9 +99,7 @@ impl<'a> DeploymentPlanner<'a> {
             return Planned { transactions: vec![abort], ..Planned::default() };
         }
         let counter = pass.view.get::<RevisionCounter>(deployment.name.as_str());
-        let remembered = counter.map(|counter| counter.data_nodes.clone()).unwrap_or_default();
-        let mut data_nodes =
-            data::nodes_after(pass.view, &data::without_recorded(pass.view, spec, remembered), spec, &services);
+        let mut data_nodes = data::nodes_after(pass.view, spec, &services);
         let jobs = plan_jobs(
             &JobsInput { pass, deployment, spec, services: &services, pre_deploy: &self.pre_deploy },
             cluster,

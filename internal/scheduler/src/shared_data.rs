@@ -8,7 +8,7 @@ use jaco_types::{
     paths_overlap,
 };
 
-use crate::affinity::{groups, is_placed_freely};
+use crate::affinity::groups;
 use crate::data::{follows_paths, foreign_writers, node_name};
 
 /// The warnings for a spec. Those that follow from the files alone are given once: not if they hold for the active revision too.
@@ -42,8 +42,8 @@ fn pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &str)> {
 fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
     let mut warnings = Vec::new();
     for ((name, one), (other_name, other), path) in pairs(spec) {
-        let on_same_hosts = !is_placed_freely(one) && one.placement == other.placement;
-        let on_a_share = [one, other].iter().all(|service| is_placed_freely(service) && !follows_paths(service));
+        let on_same_hosts = !one.placement.is_free() && one.placement == other.placement;
+        let on_a_share = [one, other].iter().all(|service| service.placement.is_free() && !follows_paths(service));
         if !(on_same_hosts || on_a_share || (follows_paths(one) && follows_paths(other))) {
             let text = format!(
                 "{name} and {other_name} share {path}, but `hosts` or `reschedule: always` may put them on different nodes, \
@@ -53,7 +53,7 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
         }
     }
     let groups = groups(spec, true);
-    for (name, service) in spec.services.iter().filter(|(_, service)| is_placed_freely(service)) {
+    for (name, service) in spec.services.iter().filter(|(_, service)| service.placement.is_free()) {
         let may_have_several = service.replicas > 1 || service.autoscale.is_some();
         if !may_have_several {
             continue;
@@ -79,7 +79,7 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
 /// Data that is named after its node looks like each replica's own, and is that only until two of them meet on a node.
 fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Option<(String, String)> {
     let has_several = service.replicas > 1 || service.autoscale.is_some();
-    if !has_several || !is_placed_freely(service) || service.node_rules.max_replicas_per_node == Some(1) {
+    if !has_several || !service.placement.is_free() || service.node_rules.max_replicas_per_node == Some(1) {
         return None;
     }
     let mut written = service.container.mounts.iter().filter_map(|mount| match mount {

@@ -55,7 +55,7 @@ use crate::intent::{self, Applied, ApplyRequest};
 use crate::{Facts, Plan, Planner, plan};
 
 /// `make soak` tries all cases of a property, and `make test` a third. Each commit gets other ones.
-fn property_config(all_cases: u32) -> proptest::test_runner::Config {
+pub(crate) fn property_config(all_cases: u32) -> proptest::test_runner::Config {
     let is_soak = std::env::var_os("JACO_SOAK").is_some_and(|value| !value.is_empty());
     let cases = if is_soak { all_cases } else { all_cases / 3 };
     proptest::test_runner::Config { cases, failure_persistence: None, ..Default::default() }

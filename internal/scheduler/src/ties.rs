@@ -6,7 +6,7 @@ use jaco_state::View;
 use jaco_types::{DeploymentSpec, NodeId, ReplaceOrder, ReplicaDesired, Reschedule, ServiceName, ServiceSpec};
 
 use crate::admission::{self, Excluded, Exclusion};
-use crate::affinity::{SharedNodes, is_placed_freely};
+use crate::affinity::SharedNodes;
 use crate::cluster::Cluster;
 use crate::data::{self, ReplicaData};
 use crate::dependencies::companions;
@@ -44,7 +44,7 @@ impl<'a> Ties<'a> {
             let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
             let own = data::nodes_of(view, (spec, name, service), cluster, existing);
             let mut unfit = admission::excluded(view, cluster, spec, service);
-            if service.keeps_data() && is_placed_freely(service) {
+            if service.keeps_data() && service.placement.is_free() {
                 let is_there = |node: NodeId| {
                     existing.iter().any(|record| record.node == node)
                         || own.values().any(|data| data.node() == Some(node))
@@ -73,7 +73,7 @@ impl<'a> Ties<'a> {
 
     /// Whether a replica can start on another node while it still runs, without losing data or a companion.
     pub(crate) fn is_free(&self, service: &ServiceSpec) -> bool {
-        is_placed_freely(service)
+        service.placement.is_free()
             && service.move_order() == ReplaceOrder::StartFirst
             && service.reschedule != Reschedule::Never
             && companions(service).is_empty()

@@ -9,8 +9,9 @@ use jaco_types::{
 };
 
 use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
-use super::homes::{Home, Whose, homes, is_left_behind, without_writers};
+use super::homes::{homes, is_left_behind};
 use super::missing::Missing;
+use super::precedence::{Home, Ownership, without_writers};
 use super::unnamed;
 use crate::cluster::{Availability, Cluster};
 
@@ -198,10 +199,11 @@ impl Binding<'_> {
         }
     }
 
-    fn add_home(&mut self, mount: &DataMount<'_>, number: u32, Home { node, whose }: Home) {
+    fn add_home(&mut self, mount: &DataMount<'_>, number: u32, Home { node, ownership }: Home) {
         let awaited = mount.recorded.filter(|data| self.waits_for(node) || self.awaits_restore(*data, number, node));
         // Below feature level 7 nobody could give up a copy that is there.
-        let is_own = mount.is_written && matches!(whose, Whose::Own | Whose::Former) && self.view.records_volumes();
+        let is_own =
+            mount.is_written && matches!(ownership, Ownership::Own | Ownership::Former) && self.view.records_volumes();
         let own = if is_own { awaited } else { None };
         // Only a volume can be brought along, so only a volume holds a replica against its `hosts`.
         let own_volume = own.filter(|data| data.holds_its_data(self.spec));
@@ -214,7 +216,7 @@ impl Binding<'_> {
         {
             let copy = self.copy_of(data, number, node);
             self.missing.entry(number).or_insert(Missing::LeftOut(copy));
-        } else if !self.binds(node) || (whose == Whose::OtherDeployment && !self.meets_constraints(node)) {
+        } else if !self.binds(node) || (ownership == Ownership::OtherDeployment && !self.meets_constraints(node)) {
             return;
         }
         // An external volume is left out, as it may be the same share on the node of the other data.

@@ -129,6 +129,11 @@ impl<'a> DataMount<'a> {
         }
     }
 
+    /// The records of its volume or path.
+    pub(crate) fn copies<'v>(&self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
+        self.recorded.map(|data| data.copies(view, spec)).unwrap_or_default()
+    }
+
     /// Whether it is a volume with one name for all replicas.
     pub(crate) fn is_plain_volume(&self) -> bool {
         matches!(self.recorded, Some(Recorded::Volume(_)))

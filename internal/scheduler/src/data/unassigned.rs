@@ -4,7 +4,7 @@ use jaco_state::View;
 use jaco_types::{DeploymentSpec, Node, Reschedule, ServiceSpec, VolumeCopy};
 
 use super::data_mounts::{DataMount, is_global};
-use super::homes::{copies, is_left_behind};
+use super::homes::is_left_behind;
 use super::missing::node_name;
 
 /// The question for a deployment's status, about the first such copy. Nothing tells which of the two has the data that is wanted, so
@@ -14,7 +14,7 @@ pub fn question_about_copies(view: &View, spec: &DeploymentSpec) -> Option<Strin
     let roams = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;
     let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
     let held = spec.volumes.keys().filter(|key| spec.holds_its_data(key));
-    let all = held.flat_map(|key| copies(view, spec, &DataMount::of_volume(spec, key, true)));
+    let all = held.flat_map(|key| DataMount::of_volume(spec, key, true).copies(view, spec));
     all.filter(is_on_member).filter(|copy| !copy.writers.is_empty()).find_map(|used| {
         if spec.services.values().any(|service| roams(service) && spec.mounts_volume(service, &used.volume)) {
             return None;

@@ -8,22 +8,11 @@ use jaco_types::{
 };
 
 use super::data_mounts::{DataMount, Numbered, Recorded, data_mounts};
-use super::homes::{DataNodes, Whose, copies, exchanges, is_left_behind, is_recorded, own_key, without_writers};
+use super::data_nodes::{DataNodes, own_key};
+use super::homes::{exchanges, is_left_behind};
+use super::precedence::{Ownership, without_writers};
 use crate::cluster::{Availability, Cluster};
 use crate::service_plan::{Change, ServicePlan};
-
-/// Removes the entries of volumes and paths that have their records. A service that comes back must not revive what was remembered of it.
-pub(crate) fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: DataNodes) -> DataNodes {
-    for (name, service) in &spec.services {
-        for mount in
-            data_mounts(spec, service).filter(|mount| is_recorded(view, spec, mount, &copies(view, spec, mount)))
-        {
-            nodes.remove(&own_key(&mount.key, name));
-            nodes.remove(&mount.key);
-        }
-    }
-    nodes
-}
 
 /// Takes the entries of recorded data out of `nodes`, and returns the changes of the records that say the same.
 pub(crate) fn record(
@@ -42,7 +31,7 @@ pub(crate) fn record(
     let mut changes = Vec::new();
     for (key, (mount, services)) in volumes {
         let Some(data) = mount.recorded else { continue };
-        let before = copies(view, spec, &mount);
+        let before = mount.copies(view, spec);
         let mut edit = Edit { view, cluster, spec, data, key: &key, copies: BTreeMap::new(), others: Vec::new() };
         if data.has_placeholders() {
             edit.others.extend(before.iter().copied().cloned());
@@ -126,8 +115,9 @@ impl Edit<'_> {
         {
             return;
         }
-        let is_former =
-            |other: &Writer| other.number == number && Whose::of(view, spec, service.0, key, other) == Whose::Former;
+        let is_former = |other: &Writer| {
+            other.number == number && Ownership::of(view, spec, service.0, key, other) == Ownership::Former
+        };
         // A renamed service takes the place of its former self, wherever that was.
         let mut same_number =
             self.copies.values().flat_map(|copy| &copy.writers).filter(|other| other.number == number);
@@ -185,9 +175,10 @@ impl Edit<'_> {
         else {
             return;
         };
-        let whose = |writer: &Writer| Whose::of(view, spec, name, key, writer);
+        let ownership = |writer: &Writer| Ownership::of(view, spec, name, key, writer);
         let leaves = |writer: &Writer| {
-            writer.number == number && (whose(writer) == Whose::Own || (with_former && whose(writer) == Whose::Former))
+            writer.number == number
+                && (ownership(writer) == Ownership::Own || (with_former && ownership(writer) == Ownership::Former))
         };
         if !copy.writers.iter().any(leaves) {
             return;
@@ -199,7 +190,7 @@ impl Edit<'_> {
                 here.any(|replica| replica.deployment == writer.deployment && replica.service == writer.service);
             cluster.gives_up_volumes(node)
                 && writer.number == number
-                && whose(writer) == Whose::OtherService
+                && ownership(writer) == Ownership::OtherService
                 && !is_here
         };
         copy.writers.retain(|writer| !leaves(writer) && !follows(writer));

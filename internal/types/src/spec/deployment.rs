@@ -282,6 +282,14 @@ pub enum Placement {
 }
 
 impl Placement {
+    /// Whether the manifest leaves the choice of nodes to the scheduler.
+    pub fn is_free(&self) -> bool {
+        match self {
+            Placement::Spread | Placement::Pack => true,
+            Placement::Hosts(_) | Placement::Global => false,
+        }
+    }
+
     /// The word used in manifests and output.
     pub fn as_str(&self) -> &'static str {
         match self {

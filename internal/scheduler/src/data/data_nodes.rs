@@ -1,0 +1,55 @@
+//! Reads the nodes that a deployment remembers for data without a [`VolumeCopy`]. Pure.
+//!
+//! That is all data below feature level 7, and sockets and system paths at any level. [`update`] writes the entries.
+
+pub(crate) mod update;
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, NodeId, RevisionCounter, ServiceName, VolumeCopy, Writer, store_key};
+
+use super::data_mounts::DataMount;
+
+/// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica. Each writing service has an entry of its own, and
+/// a common one serves readers, new services and renamed ones.
+pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
+
+/// The key of a service's own entry for the volume or host path with this key.
+pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
+    store_key(&format!("{key} of {service}"))
+}
+
+/// Whether the records say whose data the copies are. From then on the entries of [`DataNodes`] mean nothing.
+pub(super) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> bool {
+    let copies = mount.copies(view, spec);
+    if mount.is_plain_volume() {
+        return copies.iter().any(|copy| copy.is_superseded() || !copy.writers.is_empty());
+    }
+    // Other deployments may have the same path on other nodes, and other data may match the same placeholders.
+    let is_own = |copy: &VolumeCopy, writer: &Writer| {
+        let replica = (&writer.service, writer.number);
+        writer.deployment == spec.name && mount.recorded.is_some_and(|data| data.is_copy(view, spec, replica, copy))
+    };
+    copies.iter().any(|copy| copy.writers.iter().any(|writer| is_own(copy, writer)))
+}
+
+/// The remembered nodes of a mount, by the number of the replica.
+#[derive(Default)]
+pub(crate) struct Remembered {
+    pub(crate) own: BTreeMap<u32, NodeId>,
+    pub(crate) common: BTreeMap<u32, NodeId>,
+}
+
+/// Empty once the mount has its records.
+pub(crate) fn remembered(
+    view: &View,
+    spec: &DeploymentSpec,
+    service: &ServiceName,
+    mount: &DataMount<'_>,
+) -> Remembered {
+    let counter = view.get::<RevisionCounter>(spec.name.as_str()).filter(|counter| !counter.data_nodes.is_empty());
+    let Some(counter) = counter.filter(|_| !is_recorded(view, spec, mount)) else { return Remembered::default() };
+    let entry = |key: &str| counter.data_nodes.get(key).cloned().unwrap_or_default();
+    Remembered { own: entry(&own_key(&mount.key, service)), common: entry(&mount.key) }
+}

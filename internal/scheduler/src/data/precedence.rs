@@ -1,0 +1,215 @@
+//! Chooses, for each replica of a service, the node with its copy of a volume or a host path. Pure.
+//!
+//! The candidates for a replica's number are:
+//! 1. the copies that have a writer with that number;
+//! 2. the [remembered](super::data_nodes) nodes of data without records;
+//! 3. only if no number has either: the copies [without a writer](without_owner);
+//! 4. for a host path: the nodes on which other deployments write to an overlapping path.
+//!
+//! Of these, the first difference in the following order decides:
+//! 1. the [`Ownership`]: the service's own data, that of its deployment, of a former service, of another deployment;
+//! 2. a node that the service's `hosts` allow;
+//! 3. the higher generation, that is the copy that became valid later;
+//! 4. the higher node id, so that every pass chooses the same.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentSpec, Node, NodeId, NodeOperation, Placement, Reschedule, ServiceName, ServiceSpec,
+    VolumeCopy, Writer, paths_overlap,
+};
+
+use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
+use super::data_nodes::remembered;
+
+/// Who owns the data that a replica finds. Later variants take precedence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Ownership {
+    /// That of another deployment, which still exists.
+    OtherDeployment,
+    /// That of a service which is gone, unknown, or writes there no more. It may be this one under an earlier name.
+    Former,
+    /// That of another service of its deployment.
+    OtherService,
+    Own,
+}
+
+impl Ownership {
+    /// The ownership of a writer's data, as seen from a service of this spec.
+    pub(crate) fn of(
+        view: &View,
+        spec: &DeploymentSpec,
+        service: &ServiceName,
+        key: &str,
+        writer: &Writer,
+    ) -> Ownership {
+        let still_writes = |other: &ServiceSpec| written_keys(spec, other).any(|written| written == key);
+        if writer.deployment != spec.name {
+            let exists = view.version::<Deployment>(writer.deployment.as_str()).is_some();
+            if exists { Ownership::OtherDeployment } else { Ownership::Former }
+        } else if writer.service == *service {
+            Ownership::Own
+        } else if spec.services.get(&writer.service).is_some_and(still_writes) {
+            Ownership::OtherService
+        } else {
+            Ownership::Former
+        }
+    }
+}
+
+/// Where a replica finds a volume or a host path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Home {
+    pub(crate) node: NodeId,
+    pub(crate) ownership: Ownership,
+}
+
+/// A node that may have the data of the replica with this number.
+struct Candidate {
+    number: u32,
+    home: Home,
+    /// 0 without a record.
+    generation: u64,
+}
+
+impl Candidate {
+    fn new(number: u32, node: NodeId, ownership: Ownership) -> Self {
+        Candidate { number, home: Home { node, ownership }, generation: 0 }
+    }
+
+    fn of_copy(number: u32, copy: &VolumeCopy, ownership: Ownership) -> Self {
+        Candidate { generation: copy.generation, ..Candidate::new(number, copy.node, ownership) }
+    }
+}
+
+/// The best candidate of each replica, by its number.
+pub(super) fn stored_homes(
+    view: &View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+    mount: &DataMount<'_>,
+) -> BTreeMap<u32, Home> {
+    let service = spec.services.get(name);
+    let mut candidates = of_writers(view, spec, name, mount);
+    let remembered = remembered(view, spec, name, mount);
+    for (ownership, nodes) in [(Ownership::OtherService, remembered.common), (Ownership::Own, remembered.own)] {
+        candidates.extend(nodes.into_iter().map(|(number, node)| Candidate::new(number, node, ownership)));
+    }
+    if candidates.is_empty() {
+        let copies = without_owner(view, spec, mount).into_iter();
+        candidates.extend(copies.map(|copy| Candidate::of_copy(0, copy, Ownership::Former)));
+    }
+    if let Some(path) = mount.path()
+        && service.is_some_and(follows_paths)
+    {
+        let foreign = foreign_writers(view, spec, (name, path));
+        candidates
+            .extend(foreign.map(|(writer, node)| Candidate::new(writer.number, node, Ownership::OtherDeployment)));
+    }
+    candidates.sort_unstable_by_key(|Candidate { home, generation, .. }| {
+        let is_allowed = service.is_none_or(|service| is_listed(view, service, home.node));
+        (home.ownership, is_allowed, *generation, home.node)
+    });
+    // The map keeps the last candidate of each number.
+    candidates.into_iter().map(|candidate| (candidate.number, candidate.home)).collect()
+}
+
+fn of_writers(view: &View, spec: &DeploymentSpec, name: &ServiceName, mount: &DataMount<'_>) -> Vec<Candidate> {
+    let candidate = |copy: &VolumeCopy, writer: &Writer| {
+        let ownership = Ownership::of(view, spec, name, &mount.key, writer);
+        let is_of_replica =
+            |data: Recorded<'_>| !data.has_placeholders() || data.is_copy(view, spec, (name, writer.number), copy);
+        let is_foreign_path = mount.path().is_some() && ownership == Ownership::OtherDeployment;
+        // A path may come from another deployment with its service. A reader follows only the present writers.
+        let inherits_path = || {
+            mount.is_written
+                && still_writing(view, writer, copy).is_none_or(follows_paths)
+                && spec.services.get(name).is_some_and(follows_paths)
+        };
+        let counts = mount.recorded.is_none_or(is_of_replica) && (!is_foreign_path || inherits_path());
+        counts.then(|| Candidate::of_copy(writer.number, copy, ownership))
+    };
+    let copies = mount.copies(view, spec).into_iter();
+    let writers = copies.flat_map(|copy| copy.writers.iter().map(move |writer| (copy, writer)));
+    writers.filter_map(|(copy, writer)| candidate(copy, writer)).collect()
+}
+
+/// The copies for the first replica while no writer is known. A writer takes the only copy with data, and never guesses between several.
+/// A reader follows the choice of an operator.
+fn without_owner<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> Vec<&'v VolumeCopy> {
+    if mount.is_written {
+        let copies = without_writers(view, spec, mount);
+        return if copies.len() == 1 { copies } else { Vec::new() };
+    }
+    let mut copies = if mount.is_plain_volume() { mount.copies(view, spec) } else { Vec::new() };
+    copies.retain(|copy| copy.is_written && !copy.is_superseded() && copy.was_chosen());
+    copies
+}
+
+/// The written copies that a new writer could mean, if no writer of the volume is known: nodes have reported them, or a restore has made
+/// one. Those of a global service do not count, since it has one on every node.
+pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> Vec<&'v VolumeCopy> {
+    let mut copies = mount.copies(view, spec);
+    let is_global_user = |service: &ServiceSpec| {
+        service.placement == Placement::Global && data_mounts(spec, service).any(|other| other.key == mount.key)
+    };
+    // A node also records a path that its containers only read, and the volumes of several replicas are no alternatives.
+    if !mount.is_written
+        || !mount.is_plain_volume()
+        || copies.iter().any(|copy| !copy.writers.is_empty())
+        || spec.services.values().any(is_global_user)
+    {
+        return Vec::new();
+    }
+    copies.retain(|copy| copy.is_written && !copy.is_superseded());
+    copies
+}
+
+/// Whether a service goes to the others that bind its paths. `reschedule: always` says that all nodes see the same there.
+pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
+    service.placement.is_free() && service.reschedule != Reschedule::Always
+}
+
+/// The service of a writer, if its active revision still writes to the path.
+fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Option<&'v ServiceSpec> {
+    let spec = view.active_spec(&writer.deployment)?;
+    let service = spec.services.get(&writer.service)?;
+    let is_it = |own: &str| view.filled_on(path.node, own, spec, (&writer.service, writer.number)) == path.source;
+    service.data_paths().any(|(own, writes)| writes && is_it(own)).then_some(service)
+}
+
+/// The replicas of other deployments that write to a path, inside it or to one that contains it, each with its node.
+///
+/// Nodes that are drained or gone are left out: the choice about that data is the other deployment's.
+pub(crate) fn foreign_writers<'v>(
+    view: &'v View,
+    spec: &'v DeploymentSpec,
+    (service, path): (&'v ServiceName, &'v str),
+) -> impl Iterator<Item = (&'v Writer, NodeId)> {
+    let is_kept = |node: NodeId| {
+        let key = node.to_string();
+        view.version::<Node>(&key).is_some() && view.version::<NodeOperation>(&key).is_none()
+    };
+    let still_writes =
+        |writer: &Writer, path: &VolumeCopy| still_writing(view, writer, path).is_some_and(follows_paths);
+    let overlaps = move |writer: &Writer, copy: &VolumeCopy| {
+        paths_overlap(&copy.source, &view.filled_on(copy.node, path, spec, (service, writer.number)))
+    };
+    view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
+        .filter(move |copy| copy.is_host_path() && is_kept(copy.node))
+        .flat_map(|copy| copy.writers.iter().map(move |writer| (writer, copy)))
+        .filter(move |(writer, copy)| {
+            writer.deployment != spec.name && overlaps(writer, copy) && still_writes(writer, copy)
+        })
+        .map(|(writer, copy)| (writer, copy.node))
+}
+
+/// Whether the service's `hosts` allow a node.
+pub(crate) fn is_listed(view: &View, service: &ServiceSpec, node: NodeId) -> bool {
+    let Placement::Hosts(hosts) = &service.placement else { return true };
+    view.get::<Node>(&node.to_string()).is_some_and(|node| hosts.contains(&node.hostname))
+}
