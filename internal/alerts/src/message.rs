@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_state::View;
-use jaco_types::Alert;
+use jaco_types::{Alert, BackupSettings, CLUSTER_KEY};
 use serde_json::{Value, json};
 
 const MAX_TITLE_CHARACTERS: usize = 120;
@@ -32,6 +32,8 @@ pub(crate) struct Notice {
 #[derive(Debug, Clone)]
 pub struct Message {
     pub(crate) cluster: String,
+    /// See [`is_restored`].
+    pub(crate) is_restored: bool,
     /// The node that sends it.
     pub(crate) sender: String,
     pub(crate) notices: Vec<Notice>,
@@ -42,6 +44,11 @@ pub(crate) fn cluster_name(view: &View) -> String {
     let Some(cluster) = view.cluster() else { return String::new() };
     let length = if cluster.name == cluster.cluster_id { 8 } else { 40 };
     cluster.name.chars().filter(|letter| !letter.is_control()).take(length).collect()
+}
+
+/// Whether the cluster was restored from a backup, and may run beside the one whose name and targets it has.
+pub(crate) fn is_restored(view: &View) -> bool {
+    view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_restored)
 }
 
 fn time(time_ms: u64) -> String {
@@ -74,6 +81,15 @@ impl Notice {
 }
 
 impl Message {
+    /// The cluster, as the first words of a message.
+    pub(crate) fn origin(&self) -> String {
+        if self.is_restored {
+            format!("[{}, restored on {}]", self.cluster, self.sender)
+        } else {
+            format!("[{}]", self.cluster)
+        }
+    }
+
     pub(crate) fn has_open(&self) -> bool {
         self.notices.iter().any(|notice| notice.stage != Stage::Resolved)
     }
@@ -84,7 +100,7 @@ impl Message {
 
     /// One short line.
     pub(crate) fn title(&self) -> String {
-        let Some(first) = self.notices.first() else { return format!("[{}] Test of alerts", self.cluster) };
+        let Some(first) = self.notices.first() else { return format!("{} Test of alerts", self.origin()) };
         let stage = match first.stage {
             Stage::Open => "",
             Stage::Escalated => "Now critical: ",
@@ -97,7 +113,7 @@ impl Message {
         }
         let more =
             if self.notices.len() > 1 { format!(" (and {} more)", self.notices.len() - 1) } else { String::new() };
-        format!("[{}] {stage}{what}{more}", self.cluster)
+        format!("{} {stage}{what}{more}", self.origin())
     }
 
     /// The text within a limit, as `length` counts it. Where all does not fit it has only the headlines, and then only the first of them.

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::commands::{Command, note_tests};
 use crate::courier::{Courier, Undelivered};
 use crate::error::AlertError;
-use crate::message::{Message, Notice, cluster_name};
+use crate::message::{Message, Notice, cluster_name, is_restored};
 use crate::outbox::{Outbox, Parcel};
 use crate::silence::Silences;
 use crate::target::{Service, Target};
@@ -181,7 +181,8 @@ impl Alerts {
                 continue;
             }
             let notices = if is_heartbeat(target) { Vec::new() } else { desk.tracker.due(&id, &silences, now.wall_ms) };
-            if is_heartbeat(target) || !notices.is_empty() {
+            // The heartbeat of a restore test would hide an outage of the real cluster.
+            if (is_heartbeat(target) && !is_restored(view)) || !notices.is_empty() {
                 let delivery = self.deliver(view, target, notices.clone());
                 desk.outbox.send(Parcel { target: id, notices }, delivery);
             }
@@ -204,7 +205,7 @@ impl Alerts {
         };
         self.0
             .courier
-            .deliver(opened, Message { cluster: cluster_name(view), sender: self.0.hostname.to_string(), notices })
+            .deliver(opened, Message { cluster: cluster_name(view), is_restored: is_restored(view), sender: self.0.hostname.to_string(), notices })
     }
 
     /// Sends a test message from this node to one target, or with an empty name to all. The leader learns the results from the store.

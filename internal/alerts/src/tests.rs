@@ -42,5 +42,5 @@ pub(crate) fn message(what: &str, count: usize) -> Message {
         ..Alert::default()
     };
     let notices = vec![Notice { key: "node_down:c".into(), stage: Stage::Open, alert }; count];
-    Message { cluster: "prod".into(), sender: "a".into(), notices }
+    Message { cluster: "prod".into(), is_restored: false, sender: "a".into(), notices }
 }

@@ -19,6 +19,8 @@ pub struct CertificateStatus<'a> {
     pub issued: Option<&'a IssuedCertificate>,
     /// `issued`, `pending`, `unused`, or the word for what went wrong.
     pub last_result: &'static str,
+    /// Whether a route or the dashboard serves it.
+    pub is_used: bool,
     /// The reason of the failure, with advice.
     pub message: Option<String>,
     /// When the next order is due; `None` if that is now, or never.
@@ -36,6 +38,7 @@ pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
         let last_result = if is_used { "issued" } else { "unused" };
         all.push(CertificateStatus {
             last_result,
+            is_used,
             ..CertificateStatus::new(&custom.name, "custom", Some(&custom.issued))
         });
     }
@@ -79,6 +82,7 @@ impl<'a> CertificateStatus<'a> {
             environment,
             issued,
             last_result,
+            is_used: true,
             message: None,
             next_attempt_ms: None,
             warning: None,

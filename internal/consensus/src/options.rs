@@ -13,7 +13,7 @@ use crate::snapshot::SnapshotStorage;
 use crate::transport::{NoPeers, Transport};
 
 /// Newest feature level of this version.
-pub const FEATURE_LEVEL: u32 = 7;
+pub const FEATURE_LEVEL: u32 = 8;
 
 /// A source of random numbers. A simulation brings its own, so that a run can be repeated.
 pub trait Randomness: Send + Sync + 'static {

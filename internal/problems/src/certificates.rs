@@ -10,7 +10,7 @@ use crate::problem::{Kind, Problem};
 const LAST_DAYS_MS: u64 = 3 * 86_400_000;
 
 pub(crate) fn find(view: &View, now_ms: u64) -> Vec<Problem> {
-    let used = statuses(view, now_ms).into_iter().filter(|status| status.last_result != "unused");
+    let used = statuses(view, now_ms).into_iter().filter(|status| status.is_used);
     used.filter_map(|status| of_domain(view, &status, now_ms)).collect()
 }
 

@@ -82,8 +82,7 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
         return Some(Problem { since_ms, ..Problem::new(Kind::RolloutFailed, name.as_str(), &what, &advice) });
     }
     // An operator who has aborted it knows.
-    let aborted =
-        deployment.outcomes.last_abort.as_deref().filter(|rollout| !rollout.reason.starts_with(Rollout::ABORTED_BY))?;
+    let aborted = deployment.outcomes.last_abort.as_deref().filter(|rollout| !rollout.is_aborted_manually())?;
     let revision = aborted.target_revision;
     let what =
         format!("revision {revision} of {name} was aborted, and {} runs again: {}", active.revision, aborted.reason);

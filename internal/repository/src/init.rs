@@ -154,6 +154,7 @@ fn record(
             secrets,
             since_ms: 0,
             is_paused: false,
+            is_restored: false,
             cluster: Default::default(),
             deployments: Default::default(),
             left_out: Default::default(),

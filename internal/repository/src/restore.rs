@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_proto::v1::{self, restore_plan};
-use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes, holder, makes_volume, take_restored};
+use jaco_scheduler::intent::{CopyChoice, GivenUp, check_keeps_volumes, holder, makes_volume, take_restored};
 use jaco_scheduler::{namesake_on, node_name};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{BackupResult, BackupSubject, DeploymentName, NodeId, Requester, SavedVolume, UserError, VolumeCopy};
@@ -266,7 +266,7 @@ impl Restore<'_> {
         let plan = |view: &View| {
             let own = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
             let taken = namesake_on(view, &copy.volume, *node).unwrap_or_else(own);
-            let instead_of = (!copy.writers.is_empty()).then(|| node_name(view, copy.node));
+            let instead_of = (!copy.writers.is_empty()).then_some(GivenUp::Node(copy.node));
             let choice = CopyChoice {
                 volume: taken.volume.clone(),
                 take: Some(taken),

@@ -50,6 +50,7 @@ pub(crate) fn change(
         after.drill = schedule(drill, now_ms)?;
     }
     after.is_paused = request.is_paused.unwrap_or(before.is_paused);
+    after.is_restored &= after.is_paused;
     if after.left_out.len().max(after.deployments.len()) > MAX_ENTRIES {
         return Err(SettingsError::TooManyEntries { limit: MAX_ENTRIES }.into());
     }

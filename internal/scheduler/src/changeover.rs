@@ -172,5 +172,6 @@ pub(crate) fn new_rollout(deployment: &Deployment, name: &ServiceName, service: 
         started_at_ms: now_ms,
         batch_ended_at_ms: None,
         more_errors: None,
+        aborted_by: None,
     }
 }

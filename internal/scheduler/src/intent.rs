@@ -58,7 +58,7 @@ pub use reach::{closed_repositories, judge_image_names, judge_reach, judge_unpin
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};
-pub use volume_copies::{CopyChoice, check_keeps_volumes, forget_copy, take_restored};
+pub use volume_copies::{CopyChoice, GivenUp, check_keeps_volumes, forget_copy, take_restored};
 pub use volume_users::{data_nodes, needs_copy};
 pub use volumes::VolumeMove;
 

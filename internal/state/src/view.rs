@@ -244,6 +244,13 @@ impl View {
             || (volume.starts_with(VolumeCopy::HOST_PATH_PREFIX) && own.data_paths().any(binds_it))
     }
 
+    /// The host name of a member or of a removed node.
+    pub fn hostname(&self, node: NodeId) -> Option<&jaco_types::Hostname> {
+        let key = node.to_string();
+        let member = self.get::<jaco_types::Node>(&key).map(|node| &node.hostname);
+        member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname))
+    }
+
     /// A path or the name of a volume, as the replica with this service and number would have it on a node.
     pub fn filled_on(
         &self,
@@ -253,10 +260,7 @@ impl View {
         (service, number): (&jaco_types::ServiceName, u32),
     ) -> String {
         let index = jaco_types::ReplicaIndex::Index(number);
-        let key = node.to_string();
-        let member = self.get::<jaco_types::Node>(&key).map(|node| &node.hostname);
-        let host = member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname));
-        let host = host.map_or("", jaco_types::Hostname::as_str);
+        let host = self.hostname(node).map_or("", jaco_types::Hostname::as_str);
         Placeholder::fill(text, |placeholder| placeholder.value_in_name(&spec.name, service, &index, host))
     }
 

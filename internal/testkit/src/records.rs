@@ -290,6 +290,7 @@ pub fn backup_settings(repository: &str) -> BackupSettings {
         secrets: SealedValue { epoch: 1, bytes: String::new() },
         since_ms: 0,
         is_paused: false,
+        is_restored: false,
         cluster: Default::default(),
         deployments: Default::default(),
         left_out: Default::default(),

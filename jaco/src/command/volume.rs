@@ -164,7 +164,7 @@ async fn start_empty(
     let old_host = client.volume_choose(request, invocation.deadline(NORMAL)).await?.instead_of;
     let next = if listed.paths.contains(copy) {
         "on another node, with whatever that has at the path"
-    } else if copy.source.ends_with(&format!(":{}", jaco_types::DataOwner::UNKNOWN_PATH)) {
+    } else if copy.has_unknown_path {
         "on the volumes that `jaco volume list` shows for them, or else on empty ones"
     } else {
         "on an empty volume, on a node without an older copy"

@@ -70,7 +70,7 @@ fn utf16_length(text: &str) -> usize {
 
 /// A chat has no place for a title, so the first line names the cluster.
 fn with_title(message: &Message, limit: usize, escape: fn(&str) -> String) -> String {
-    let first_line = escape(&format!("[{}]\n", message.cluster));
+    let first_line = escape(&format!("{}\n", message.origin()));
     let text = message.text(limit - utf16_length(&first_line), |text| utf16_length(&escape(text)));
     first_line + &escape(&text)
 }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_controlplane::{CopyChoice, data_nodes, find_node, is_awaited_by, namesake_on, needs_copy, node_name};
+use jaco_controlplane::{
+    CopyChoice, GivenUp, data_nodes, find_node, is_awaited_by, namesake_on, needs_copy, node_name,
+};
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
@@ -84,7 +86,7 @@ impl Api {
         let mut choice = CopyChoice {
             volume: volume.clone(),
             take: None,
-            instead_of: (!request.instead_of.is_empty()).then(|| request.instead_of.clone()),
+            instead_of: (!request.instead_of.is_empty()).then(|| GivenUp::Typed(request.instead_of.clone())),
             absent_on: view.list::<Node>().filter(lacks_it).map(|node| node.id).collect(),
         };
         if let Some(node) = new_node {
@@ -127,6 +129,7 @@ fn written_paths(view: &View) -> Vec<v1::Volume> {
             engine_name: copy.volume.clone(),
             source: copy.source.clone(),
             host: node_name(view, copy.node),
+            hostname: view.hostname(copy.node).map(ToString::to_string).unwrap_or_default(),
             services: Vec::from_iter(services),
             ..Default::default()
         }
@@ -158,6 +161,7 @@ fn not_made(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
 /// Adds what the store knows of a copy. One that is there counts as used also if only a replica that was scaled away had it.
 fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) -> v1::Volume {
     volume.host = node_name(view, node);
+    volume.hostname = view.hostname(node).map(ToString::to_string).unwrap_or_default();
     let copy = view.copy_on(&volume.engine_name, node);
     if let Some(copy) = copy {
         (volume.is_older, volume.generation) = (copy.is_superseded(), copy.generation);
@@ -168,6 +172,7 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
         (volume.is_anonymous, volume.is_file) = (!unnamed.is_file(), unnamed.is_file());
         volume.services = copy.map(|copy| users_of_unnamed(view, copy, is_there)).unwrap_or_default();
         volume.is_unassigned = copy.is_none();
+        volume.has_unknown_path = unnamed.has_unknown_path();
         return volume;
     }
     if volume.is_older {

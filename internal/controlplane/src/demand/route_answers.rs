@@ -186,6 +186,7 @@ mod tests {
                 started_at_ms: 1,
                 batch_ended_at_ms: None,
                 more_errors: None,
+                aborted_by: None,
             };
             let old = || Outgoing { generation: 0, container_id: "old".to_owned(), endpoints: Vec::new() };
             let observed = ReplicaObserved {

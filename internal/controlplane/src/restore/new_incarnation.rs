@@ -217,6 +217,8 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<Subnet>(&mut all, view, |record| record.node != own);
     slots(&mut all, view, new);
     backups(&mut all, view, new, keys)?;
+    // The open alerts are those of the old cluster, which may still have their problems.
+    delete_all::<jaco_types::AlertState>(&mut all, view, |_| new.origin == Origin::Backup);
     all.put(new.node.clone());
     // The node reports `ready` itself.
     all.put(NodeStatus {
@@ -269,7 +271,7 @@ fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyr
     if new.origin != Origin::Backup {
         return Ok(());
     }
-    let mut settings = BackupSettings { is_paused: true, ..settings.clone() };
+    let mut settings = BackupSettings { is_paused: true, is_restored: true, ..settings.clone() };
     if let Some(found) = &new.repository {
         settings.repository.clone_from(&found.address);
         settings.node = found.is_directory.then(|| new.node.hostname.clone());

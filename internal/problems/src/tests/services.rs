@@ -26,6 +26,7 @@ fn rollout(scene: &Scene, state: RolloutState) -> Rollout {
         started_at_ms: scene.facts.now_ms,
         batch_ended_at_ms: None,
         more_errors: None,
+        aborted_by: None,
     }
 }
 
@@ -103,9 +104,11 @@ fn a_rollout_is_silent_until_it_fails_or_hangs() {
     scene.change::<Deployment>("shop", |shop| shop.outcomes.last_abort = Some(aborted.clone().into()));
     assert_eq!(scene.all()[0].what, "revision 2 of shop was aborted, and 1 runs again: shop-web-0 has exited");
     assert!(!format!("{:?}", scene.all()).contains("hunter2"));
-    let by_hand = Rollout { reason: format!("{}ann", Rollout::ABORTED_BY), ..aborted };
-    scene.change::<Deployment>("shop", |shop| shop.outcomes.last_abort = Some(by_hand.into()));
-    assert_eq!(scene.summary(), "");
+    let of_release_0_0_3 = Rollout { reason: "aborted by ann".into(), ..aborted.clone() };
+    for by_hand in [Rollout { aborted_by: Some("ann".into()), ..aborted }, of_release_0_0_3] {
+        scene.change::<Deployment>("shop", |shop| shop.outcomes.last_abort = Some(by_hand.clone().into()));
+        assert_eq!(scene.summary(), "");
+    }
 }
 
 #[test]

@@ -105,7 +105,11 @@ pub fn command_rollouts(
                 transaction,
                 view,
                 deployment,
-                Rollout { reason: format!("{}{}", Rollout::ABORTED_BY, by.identity), ..first.clone() },
+                Rollout {
+                    reason: format!("aborted by {}", by.identity),
+                    aborted_by: Some(by.identity.to_string()),
+                    ..first.clone()
+                },
             );
         }
     };

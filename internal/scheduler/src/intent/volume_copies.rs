@@ -21,10 +21,19 @@ pub struct CopyChoice {
     pub volume: String,
     /// The copy to go on with, as its node has listed it.
     pub take: Option<VolumeCopy>,
-    /// The host name of the copy to give up, if several come into question.
-    pub instead_of: Option<String>,
+    /// The copy to give up, if several come into question.
+    pub instead_of: Option<GivenUp>,
     /// The nodes that have answered, and lack the volume.
     pub absent_on: BTreeSet<NodeId>,
+}
+
+/// The node of the copy that a [`CopyChoice`] gives up.
+#[derive(Debug, Clone)]
+pub enum GivenUp {
+    /// This node.
+    Node(NodeId),
+    /// The node that an operator means by this name.
+    Typed(String),
 }
 
 pub(super) fn waits_for_data(deployment: &Deployment) -> bool {
@@ -111,8 +120,7 @@ fn may_be_named_after_node(view: &View, taken: &VolumeCopy) -> bool {
     if view.active_spec(&taken.deployment).is_some() {
         return false;
     }
-    // The name of a removed node is followed by a remark.
-    let host = |copy: &VolumeCopy| node_name(view, copy.node).split(' ').next().unwrap_or_default().to_owned();
+    let host = |copy: &VolumeCopy| view.hostname(copy.node).map_or_else(|| copy.node.to_string(), ToString::to_string);
     view.list::<VolumeCopy>()
         .filter(|valid| valid.deployment == taken.deployment && !valid.writers.is_empty())
         .any(|valid| differ_in_host_alone((&valid.volume, &host(valid)), (&taken.volume, &host(taken))))
@@ -193,11 +201,14 @@ impl CopyChoice {
 
     /// A missing copy comes before one that is there.
     fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, CopyError> {
-        let is_named = |copy: &VolumeCopy| {
-            let name = node_name(view, copy.node);
-            self.instead_of.as_ref().is_none_or(|host| {
-                *host == name || name.split(' ').next().is_some_and(|plain| host.eq_ignore_ascii_case(plain))
-            })
+        let is_named = |copy: &VolumeCopy| match &self.instead_of {
+            None => true,
+            Some(GivenUp::Node(node)) => *node == copy.node,
+            // A removed node and its namesake differ only in how `volume list` shows them.
+            Some(GivenUp::Typed(text)) => {
+                *text == node_name(view, copy.node)
+                    || view.hostname(copy.node).is_some_and(|host| text.eq_ignore_ascii_case(host.as_str()))
+            }
         };
         let is_missing = |copy: &&VolumeCopy| self.is_absent(copy) || !cluster.availability(copy.node).is_alive();
         let mut found = Vec::from_iter(

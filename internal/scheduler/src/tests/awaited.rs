@@ -61,7 +61,7 @@ fn a_global_service_starts_on_each_node_that_has_inherited_a_copy_and_everywhere
     restore(&world, "a", "y");
     assert_waits(&world, "shop/data was on b");
     assert_eq!(placed(&world), ["db y"]);
-    choose(&world, &CopyChoice { instead_of: Some("b".into()), ..choice(None) }).unwrap();
+    choose(&world, &CopyChoice { instead_of: Some(intent::GivenUp::Typed("b".into())), ..choice(None) }).unwrap();
     assert_eq!(placed(&world), ["db x", "db y", "db z"]);
 }
 

@@ -174,7 +174,7 @@ fn each_replica_has_its_own_copy_and_a_choice_must_name_one() {
     assert_waits(&world, "has left the cluster");
     assert_eq!(choose(&world, &choice(Some("d"))), Err(ErrorCode::Usage));
     assert_eq!(choose(&world, &choice(Some("a"))), Err(ErrorCode::Conflict));
-    choose(&world, &CopyChoice { instead_of: Some("c".to_owned()), ..choice(Some("d")) }).unwrap();
+    choose(&world, &CopyChoice { instead_of: Some(intent::GivenUp::Typed("c".into())), ..choice(Some("d")) }).unwrap();
     assert_eq!(placed(&world), ["db a", "db b", "db d"]);
     assert_waits(&world, "has left the cluster");
 }

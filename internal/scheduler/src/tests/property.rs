@@ -225,7 +225,7 @@ fn leave_data_behind(world: &World) {
         let details = view.get::<Deployment>(name).map(|deployment| &deployment.status_details);
         if details.and_then(|details| details.get("message")).is_some_and(|message| message.contains("is on a, which"))
         {
-            let instead_of = Some("a".to_owned());
+            let instead_of = Some(intent::GivenUp::Typed("a".to_owned()));
             let choice =
                 intent::CopyChoice { volume: volume.clone(), take: None, instead_of, absent_on: Default::default() };
             world.commit(choice.plan(&view, "local").unwrap().0).unwrap();

@@ -24,6 +24,9 @@ pub struct BackupSettings {
     /// Nothing is written to the repository. A restored cluster begins so, as the one that it came from may still run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_paused: bool,
+    /// The cluster was restored from a backup, and nobody has resumed backups since. It may be a restore test. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_restored: bool,
     /// The choices for the store, and for each deployment that has none of its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cluster: BackupChoices,

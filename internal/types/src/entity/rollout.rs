@@ -40,6 +40,9 @@ pub struct Rollout {
     /// The route that has answered with more errors since it began. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub more_errors: Option<MoreErrors>,
+    /// The operator who has aborted it. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub aborted_by: Option<String>,
 }
 
 /// A rise of a route's share of 5xx answers. Shares are in thousandths.
@@ -70,8 +73,12 @@ pub fn service_key(deployment: &DeploymentName, service: &ServiceName) -> String
 }
 
 impl Rollout {
-    /// The beginning of the reason of a rollout that an operator has aborted. The identity follows.
-    pub const ABORTED_BY: &str = "aborted by ";
+    /// Whether an operator has aborted it.
+    pub fn is_aborted_manually(&self) -> bool {
+        /// Releases up to 0.0.3 have stored that only in the reason.
+        const STORED_PREFIX: &str = "aborted by ";
+        self.aborted_by.is_some() || self.reason.starts_with(STORED_PREFIX)
+    }
 
     /// Whether it is in progress or paused.
     pub fn is_open(&self) -> bool {

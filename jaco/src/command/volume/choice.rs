@@ -23,9 +23,11 @@ pub(super) struct Successor<'a> {
     pub(super) host: &'a str,
 }
 
-/// The name of a removed node may have a remark behind it.
 fn is_on(volume: &Volume, node: Option<&str>) -> bool {
-    node.is_none_or(|node| volume.host.split(' ').next().is_some_and(|host| node.eq_ignore_ascii_case(host)))
+    // A daemon before 0.0.4 sends only the displayed name.
+    let hostname =
+        if volume.hostname.is_empty() { volume.host.trim_end_matches(" (removed)") } else { &volume.hostname };
+    node.is_none_or(|node| node.eq_ignore_ascii_case(hostname))
 }
 
 fn hosts(copies: &[&Volume]) -> String {

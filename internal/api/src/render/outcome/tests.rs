@@ -93,6 +93,7 @@ impl Shop {
             started_at_ms: APPLIED_AT_MS,
             batch_ended_at_ms: None,
             more_errors: None,
+            aborted_by: None,
         }
     }
 

@@ -312,3 +312,14 @@ fn a_restore_from_a_repository_marks_the_data_of_global_services_and_drops_older
     let marks = Vec::from_iter(view.list::<VolumeCopy>().map(|copy| (copy.node.0, copy.awaits_restore())));
     assert_eq!(marks, [(2, true), (9, false)]);
 }
+
+#[test]
+fn a_restored_cluster_is_marked_and_has_no_alert_to_resolve() {
+    use jaco_types::{AlertState, BackupSettings, CLUSTER_KEY};
+    let mut old = old_cluster();
+    let open = AlertState { alerts: [("node_down:h1".to_owned(), Default::default())].into(), ..Default::default() };
+    old.commit(Transaction::new("test").put(open).put(jaco_testkit::backup_settings("/backups")).clone());
+    let view = restored(&old, false).view;
+    assert_eq!(view.count::<AlertState>(), 0);
+    assert!(view.get::<BackupSettings>(CLUSTER_KEY).unwrap().is_restored);
+}
