@@ -53,7 +53,14 @@ pub(crate) struct Arguments {
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Outcome {
-    Plan { cluster_name: String, hostname: String, ended_at_ms: u64, is_whole: bool, volumes: Vec<PlannedVolume> },
+    Plan {
+        cluster_name: String,
+        hostname: String,
+        ended_at_ms: u64,
+        is_whole: bool,
+        volumes: Vec<PlannedVolume>,
+        warning: Option<String>,
+    },
     Restored(Restored),
 }
 
@@ -119,6 +126,7 @@ pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcom
         ended_at_ms: backup.ended_at_ms(),
         is_whole: backup.is_whole,
         volumes: volumes.collect(),
+        warning: lost.warning(),
     })
 }
 

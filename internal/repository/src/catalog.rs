@@ -11,6 +11,7 @@ use jaco_types::{DeploymentName, SavedVolume, ServiceName, UserError};
 use serde::Deserialize;
 
 use crate::error::BackupError;
+use crate::restic::Printed;
 
 const FORMAT: &str = "jaco-format=1";
 /// Of a new snapshot that could not be restored. It counts as if it were not there, but a store still confirms its other parts.
@@ -54,6 +55,8 @@ pub(crate) struct Catalog {
     pub(crate) unconfirmed: Vec<(String, u64)>,
     /// The makers that tags name, by the snapshot and then by the volume.
     makers: BTreeMap<String, BTreeMap<String, DeploymentName>>,
+    /// See [`Printed::omission`].
+    omission: Option<String>,
 }
 
 /// The result of one run.
@@ -201,8 +204,9 @@ fn read_volume(tag: &str, snapshot: &Snapshot) -> Option<SavedVolume> {
 
 impl Catalog {
     /// `printed` is the output of `restic snapshots --json`.
-    pub(crate) fn read(printed: &[u8], cluster: &str) -> Result<Catalog, UserError> {
-        let all: Option<Vec<Snapshot>> = serde_json::from_slice(printed).map_err(BackupError::UnreadableList)?;
+    pub(crate) fn read(printed: Printed, cluster: &str) -> Result<Catalog, UserError> {
+        let all: Option<Vec<Snapshot>> =
+            serde_json::from_slice(&printed.output).map_err(BackupError::UnreadableList)?;
         let is_own = |snapshot: &&Snapshot| {
             snapshot.tags.iter().any(|tag| tag == FORMAT) && snapshot.value("cluster") == Some(cluster)
         };
@@ -213,7 +217,24 @@ impl Catalog {
         backups.sort_by_key(|backup| std::cmp::Reverse(backup.taken_at_ms));
         let unconfirmed = parts.values().filter_map(|part| Some((part.id.clone(), part.time_ms()?))).collect();
         let makers = own().map(|part| (part.id.clone(), read_makers(part))).filter(|(_, makers)| !makers.is_empty());
-        Ok(Catalog { backups, unconfirmed, makers: makers.collect() })
+        Ok(Catalog { backups, unconfirmed, makers: makers.collect(), omission: printed.omission })
+    }
+
+    /// Errors: `repository_unavailable` if the listing lacks snapshots. The parts of a store that is not listed would look abandoned.
+    pub(crate) fn check_complete(&self) -> Result<(), BackupError> {
+        self.omission.clone().map_or(Ok(()), |cause| Err(BackupError::IncompleteList { cause }))
+    }
+
+    /// The warning for a command that goes on with an incomplete listing.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let cause = self.omission.as_ref()?;
+        Some(format!("restic could not list every snapshot ({cause}), so a newer backup may exist."))
+    }
+
+    /// Adds that warning to an error, which may be about the missing backup.
+    pub(crate) fn qualified(&self, error: UserError) -> UserError {
+        let Some(warning) = self.warning() else { return error };
+        UserError { message: format!("{}. Also {}", error.message, warning.trim_end_matches('.')), ..error }
     }
 
     /// The deployment that has made a saved volume, if the backup has seen its label.
@@ -298,8 +319,8 @@ mod tests {
 
     fn read(snapshots: &[&[&str]], cluster: &str) -> Catalog {
         let entry = |(id, tags)| json!({"id": format!("s{id}"), "time": "1970-01-01T01:01:00+01:00", "hostname": "a", "tags": tags});
-        Catalog::read(json!(Vec::from_iter(snapshots.iter().enumerate().map(entry))).to_string().as_bytes(), cluster)
-            .unwrap()
+        let output = json!(Vec::from_iter(snapshots.iter().enumerate().map(entry))).to_string().into();
+        Catalog::read(Printed { output, omission: None }, cluster).unwrap()
     }
 
     #[test]
@@ -338,6 +359,6 @@ mod tests {
     fn the_snapshots_of_others_are_not_seen() {
         assert_eq!(read(&[&PART, &STORE], "c2"), Catalog::default());
         assert_eq!(read(&[&PART[1..], &STORE[1..], &[]], "c1"), Catalog::default());
-        assert_eq!(Catalog::read(b"null\n", "c1"), Ok(Catalog::default()));
+        assert_eq!(Catalog::read(Printed { output: "null\n".into(), omission: None }, "c1"), Ok(Catalog::default()));
     }
 }

@@ -27,8 +27,9 @@ pub(crate) async fn drill(
     }
     report("repository", "checking it", 0);
     let catalog = backups.catalog(view, &access).await?;
-    let newest = catalog.backups.first().ok_or(BackupError::NoneYet)?;
+    let newest = catalog.backups.first().ok_or_else(|| catalog.qualified(BackupError::NoneYet.into()))?;
     backups.restic(&access, &Command::Check).await?;
+    catalog.check_complete()?;
     report("store", "restoring it", 0);
     let with_key = if key.is_some() { ", with the recovery key" } else { "" };
     restore_store(backups, &access, &newest.snapshot, key).await?;

@@ -51,7 +51,7 @@ pub use catalog::{Backup, SavedDeployment};
 use error::{AccessError, TaskError};
 pub use launch::{InProcess, Input, Launcher, Needs};
 pub use lost_cluster::LostCluster;
-pub use restic::{Access, Command, IMAGES_FOLDER, Label, Program, Restic, STORE_FILE, Traffic, Tunnels};
+pub use restic::{Access, Command, IMAGES_FOLDER, Label, Printed, Program, Restic, STORE_FILE, Traffic, Tunnels};
 pub use status::{status, time_text, volumes};
 
 /// Takes the subject of some work, what is being done, and the bytes so far.
@@ -146,7 +146,7 @@ impl Backups {
             for listed in status::listed(&catalog, &request.deployment) {
                 output.send(event(Event::Listed(listed))).await;
             }
-            Ok(done(Vec::new(), Vec::new()))
+            Ok(done(Vec::new(), Vec::from_iter(catalog.warning())))
         })
     }
 
@@ -248,7 +248,7 @@ impl Backups {
     }
 
     async fn restic(&self, access: &Access, command: &Command) -> Result<Vec<u8>, UserError> {
-        self.parts().restic.run(access, command, &|_| {}).await
+        Ok(self.parts().restic.run(access, command, &|_| {}).await?.output)
     }
 
     /// Runs a command that takes a lock. The lock of a node that has died never goes by itself, so restic is told to remove such.
@@ -258,17 +258,18 @@ impl Backups {
         command: &Command,
         progress: &(dyn Fn(Traffic) + Sync),
     ) -> Result<Vec<u8>, UserError> {
-        match self.parts().restic.run(access, command, progress).await {
+        let ended = match self.parts().restic.run(access, command, progress).await {
             Err(error) if restic::failure::is(&error, "locked") => {
                 self.restic(access, &Command::Unlock).await?;
                 self.parts().restic.run(access, command, progress).await
             }
             ended => ended,
-        }
+        };
+        Ok(ended?.output)
     }
 
     async fn catalog(&self, view: &View, access: &Access) -> Result<Catalog, UserError> {
-        Catalog::read(&self.restic(access, &Command::Snapshots).await?, &cluster_key(view))
+        Catalog::read(self.parts().restic.run(access, &Command::Snapshots, &|_| {}).await?, &cluster_key(view))
     }
 
     /// Empties the folder of the task that has the turn, also of what a dead daemon has left.

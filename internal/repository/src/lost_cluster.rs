@@ -14,7 +14,7 @@ use crate::address::{Address, Secrets};
 use crate::catalog::{Backup, Catalog, cluster_key};
 use crate::error::BackupError;
 use crate::launch::InProcess;
-use crate::restic::{Access, CLUSTER_PATH, Command, Program, Restic};
+use crate::restic::{Access, CLUSTER_PATH, Command, Printed, Program, Restic};
 use crate::{copies, time_text};
 
 /// The repository of a cluster that is gone.
@@ -25,7 +25,7 @@ pub struct LostCluster {
     catalog: Catalog,
 }
 
-async fn restic(access: &Access, command: &Command) -> Result<Vec<u8>, UserError> {
+async fn restic(access: &Access, command: &Command) -> Result<Printed, UserError> {
     Program { launcher: Arc::new(InProcess), tunnels: None }.run(access, command, &|_| {}).await
 }
 
@@ -39,7 +39,7 @@ impl LostCluster {
         // It gives up on a server that does not answer much sooner than the listing would.
         restic(&access, &Command::Open).await?;
         let catalog =
-            Catalog::read(&restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;
+            Catalog::read(restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;
         let saved = catalog.backups.iter().flat_map(|backup| backup.deployments.values());
         let repository = FoundRepository {
             address: access.address.to_string(),
@@ -55,10 +55,16 @@ impl LostCluster {
     /// Errors: `backup_not_found`.
     pub fn newest(&self, at_ms: Option<u64>) -> Result<&Backup, UserError> {
         let found = self.catalog.backups.iter().find(|backup| at_ms.is_none_or(|at_ms| backup.ended_at_ms() <= at_ms));
-        found.ok_or_else(|| match self.catalog.backups.last() {
-            Some(oldest) => BackupError::AllLater { oldest: time_text(oldest.ended_at_ms()) }.into(),
-            None => BackupError::NoneOfCluster { repository: self.access.name() }.into(),
-        })
+        let none = || match self.catalog.backups.last() {
+            Some(oldest) => BackupError::AllLater { oldest: time_text(oldest.ended_at_ms()) },
+            None => BackupError::NoneOfCluster { repository: self.access.name() },
+        };
+        found.ok_or_else(|| self.catalog.qualified(none().into()))
+    }
+
+    /// Present if the repository may have backups that could not be listed.
+    pub fn warning(&self) -> Option<String> {
+        self.catalog.warning()
     }
 
     /// Writes the file of the store alone.

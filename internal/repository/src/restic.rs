@@ -101,9 +101,18 @@ pub struct Traffic {
     pub written: u64,
 }
 
+/// The result of a run that has succeeded.
+#[derive(Debug, Default)]
+pub struct Printed {
+    /// Its standard output.
+    pub output: Vec<u8>,
+    /// The first warning that it has left snapshots out of a listing, without secrets. restic exits with 0 all the same.
+    pub omission: Option<String>,
+}
+
 /// Runs restic.
 pub trait Restic: Send + Sync + 'static {
-    /// Returns what it has printed. Dropping the call ends it.
+    /// Dropping the call ends it.
     ///
     /// Errors have the detail `reason`: `missing`, `wrong_key`, `locked`, `full`, `damaged`, `unread`, `slow`, `no_program` or `other`.
     fn run<'a>(
@@ -111,5 +120,5 @@ pub trait Restic: Send + Sync + 'static {
         access: &'a Access,
         command: &'a Command,
         progress: &'a (dyn Fn(Traffic) + Sync),
-    ) -> Call<'a, Vec<u8>>;
+    ) -> Call<'a, Printed>;
 }

@@ -102,9 +102,10 @@ impl Restore<'_> {
             with_data: &with_data,
             request,
         };
-        let second =
-            if request.second.is_empty() { None } else { Some(second::Second::plan(&facts, backups, self.by)?) };
-        let in_place = if second.is_some() { Plan::default() } else { facts.plan()? };
+        let second = (!request.second.is_empty()).then(|| second::Second::plan(&facts, backups, self.by));
+        let second = second.transpose().map_err(|error| catalog.qualified(error))?;
+        let in_place =
+            if second.is_some() { Plan::default() } else { facts.plan().map_err(|error| catalog.qualified(error))? };
         let plan = second.as_ref().map_or(&in_place, |second| &second.plan);
         for step in &plan.steps {
             // The rights for the data that is read count as well as those for the volume that is written.
@@ -113,7 +114,8 @@ impl Restore<'_> {
                 .try_for_each(|volume| judge(&view, self.by.identity.as_str(), volume))?;
             check_keeps_volumes(&view, step.node)?;
         }
-        let rendered = plan.render(&view);
+        let mut rendered = plan.render(&view);
+        rendered.notes.extend(catalog.warning());
         if !request.plan.is_empty() && request.plan != rendered.digest {
             return Err(RestoreError::PlanChanged.into());
         }
@@ -122,7 +124,7 @@ impl Restore<'_> {
             && could_do_nothing
             && let Some(error) = joined(plan.unmet.clone())
         {
-            return Err(error);
+            return Err(catalog.qualified(error));
         }
         output.send(event(Event::Plan(rendered))).await;
         if request.dry_run {

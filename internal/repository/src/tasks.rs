@@ -258,6 +258,7 @@ async fn prune(backups: &Backups, view: &View, report: Report<'_>) -> Result<Str
         call.step(Order::AllowPrune(Default::default()), report).await?;
     }
     let catalog = backups.catalog(view, &access).await?;
+    catalog.check_complete()?;
     let spent = retention::spent_snapshots(view, &catalog, settings::settings(view)?, backups.now_ms());
     for snapshots in spent.chunks(FORGOTTEN_AT_ONCE) {
         backups.write(&access, &Command::Forget(snapshots.to_vec()), &|_| {}).await?;

@@ -241,6 +241,8 @@ pub struct ClusterPlan {
     pub ended_at_ms: u64,
     is_whole: bool,
     volumes: Vec<NeededVolume>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -276,6 +278,7 @@ impl ClusterPlan {
         if !self.is_whole {
             texts.push("The backup lacks an image or project files; apply their project again afterwards.".to_owned());
         }
+        texts.extend(self.warning.clone());
         table.text(screen) + &paragraphs(&texts, screen)
     }
 }

@@ -62,6 +62,11 @@ pub(crate) enum BackupError {
     NotListed,
     #[error("the list of restic's snapshots cannot be read: {0}")]
     UnreadableList(serde_json::Error),
+    #[error(
+        "restic could not list every snapshot ({cause}), and no backup is deleted until it can. Try again; if \
+         `restic check` reports a damaged file in snapshots/, move that out of the repository"
+    )]
+    IncompleteList { cause: String },
 }
 
 impl From<BackupError> for UserError {
@@ -69,6 +74,7 @@ impl From<BackupError> for UserError {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
             BackupError::StoreLacks(_) => coded(ErrorCode::CopyFailed),
+            BackupError::IncompleteList { .. } => coded(ErrorCode::RepositoryUnavailable).with("reason", "incomplete"),
             BackupError::VolumeGone { .. } => coded(ErrorCode::DataMissing),
             BackupError::NoneYet | BackupError::NoneOfCluster { .. } | BackupError::AllLater { .. } => {
                 coded(ErrorCode::BackupNotFound)

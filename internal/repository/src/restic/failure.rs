@@ -72,6 +72,11 @@ pub(super) fn is_final(line: &str) -> bool {
     line.contains("ignoring error for") || is_full(&line) || lacks_pack || is_shut
 }
 
+/// Whether `restic snapshots` has skipped a snapshot that it could not load, or all of them.
+pub(super) fn is_omission(line: &str) -> bool {
+    has_any(&line.to_lowercase(), &["could not load snapshot", "failed to load snapshot", "ignoring \""])
+}
+
 /// `messages` is restic's standard error, without secrets.
 pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> UserError {
     let lower = messages.to_lowercase();
@@ -122,7 +127,7 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
 }
 
 /// The first line and the fatal one: the first often has the cause, such as the message of `ssh`.
-fn quote(messages: &str) -> String {
+pub(super) fn quote(messages: &str) -> String {
     let plain = |line: &str| {
         let object = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
         let message = object.get("message").or(object.pointer("/error/message")).and_then(|message| message.as_str());
@@ -173,6 +178,19 @@ mod tests {
         for (reason, ends_the_run, messages) in cases {
             assert!(is(&explain("/r", &Command::Prune, messages), reason), "{messages}");
             assert_eq!(messages.lines().any(is_final), ends_the_run, "{messages}");
+        }
+    }
+
+    #[test]
+    fn an_omitted_snapshot_is_told_from_a_retry() {
+        for (line, expected) in [
+            ("could not load snapshot 5c1f0b2a: load(<snapshot/5c1f0b2a>): invalid data returned", true),
+            ("could not load snapshots: Access Denied.", true),
+            (r#"Ignoring "5c1f0b2a": ciphertext verification failed"#, true),
+            ("Load(<snapshot/5c1f0b2a>, 0, 0) returned error, retrying after 1s: 503 Service Unavailable", false),
+            ("Load(<snapshot/5c1f0b2a>, 0, 0) operation successful after 1 retries", false),
+        ] {
+            assert_eq!(is_omission(line), expected, "{line}");
         }
     }
 

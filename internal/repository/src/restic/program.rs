@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::arguments::{Installation, plan};
-use super::{Access, Command, Restic, Traffic, failure};
+use super::{Access, Command, Printed, Restic, Traffic, failure};
 use crate::address::Address;
 use crate::error::ProgramError;
 use crate::helper::frames::Kind;
@@ -57,7 +57,7 @@ impl Restic for Program {
         access: &'a Access,
         command: &'a Command,
         progress: &'a (dyn Fn(Traffic) + Sync),
-    ) -> Call<'a, Vec<u8>> {
+    ) -> Call<'a, Printed> {
         Box::pin(async move {
             let (order, needs) = plan(access, command, &installation(&access.address).await?);
             let launched = launch(&*self.launcher, needs, &order).await;
@@ -144,7 +144,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Returns what restic has printed, once it has succeeded.
-    async fn follow(mut self, tunnel: Option<mpsc::Sender<RepositoryBytes>>) -> Result<Vec<u8>, UserError> {
+    async fn follow(mut self, tunnel: Option<mpsc::Sender<RepositoryBytes>>) -> Result<Printed, UserError> {
         let mut file = match self.command {
             Command::DumpStore(_, path) => {
                 Some(tokio::fs::File::create(path).await.map_err(ProgramError::StoreNotWritten)?)
@@ -205,27 +205,38 @@ impl Run<'_> {
         if let Some(tunnel) = tunnel {
             drop(tunnel.send(RepositoryBytes { is_end: true, ..Default::default() }).await);
         }
-        Ok(printed)
+        // The last line may lack its end.
+        messages.add(b"\n");
+        let omission = messages.omission.map(|line| failure::quote(&self.access.secrets.hide_in(&line)));
+        Ok(Printed { output: printed, omission })
     }
 }
 
-/// The end of restic's standard error.
+/// restic's standard error.
 #[derive(Default)]
-struct Messages(Vec<u8>);
+struct Messages {
+    end: Vec<u8>,
+    /// The first line that reports a snapshot as left out. Retries may push it out of `end`.
+    omission: Option<String>,
+}
 
 impl Messages {
     /// Returns whether a line has ended after which the run cannot succeed.
     fn add(&mut self, piece: &[u8]) -> bool {
         let after_last_break = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         // Whole lines go, so that no part of a secret is left that would not be hidden.
-        self.0.drain(..after_last_break(&self.0[..self.0.len().saturating_sub(MAX_MESSAGE_BYTES)]));
-        let first_new = after_last_break(&self.0);
-        self.0.extend_from_slice(piece);
-        String::from_utf8_lossy(&self.0[first_new..after_last_break(&self.0)]).lines().any(failure::is_final)
+        self.end.drain(..after_last_break(&self.end[..self.end.len().saturating_sub(MAX_MESSAGE_BYTES)]));
+        let first_new = after_last_break(&self.end);
+        self.end.extend_from_slice(piece);
+        let new = String::from_utf8_lossy(&self.end[first_new..after_last_break(&self.end)]);
+        if self.omission.is_none() {
+            self.omission = new.lines().find(|line| failure::is_omission(line)).map(str::to_owned);
+        }
+        new.lines().any(failure::is_final)
     }
 
     fn text(&self, access: &Access) -> String {
-        access.secrets.hide_in(&String::from_utf8_lossy(&self.0))
+        access.secrets.hide_in(&String::from_utf8_lossy(&self.end))
     }
 }
 

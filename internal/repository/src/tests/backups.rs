@@ -155,6 +155,27 @@ async fn a_volume_that_is_left_out_or_gone_without_a_user_fails_no_backup() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_an_incomplete_listing_nothing_is_pruned_and_a_restore_warns() {
+    let rig = Rig::new().await;
+    rig.back_up().await.unwrap();
+    let older_store = rig.repository().snapshots.keys().last().cloned();
+    rig.pass(3 * DAY);
+    rig.back_up().await.unwrap();
+    rig.repository().unreadable = older_store;
+    let pruned = end_of(rig.start(Task::Prune(Default::default()))).await.1;
+    assert_eq!(rig.repository().snapshots.len(), 6);
+    assert_eq!(pruned.unwrap_err().details["reason"], "incomplete");
+    let (plan, restored) = rig.restore(|request| request.name = "shop".into()).await;
+    restored.unwrap();
+    assert!(plan.notes.iter().any(|note| note.contains("could not list every snapshot")), "{plan:?}");
+    let (_, refused) = rig.restore(|request| (request.name, request.at_ms) = ("shop".into(), Some(1))).await;
+    assert!(refused.unwrap_err().message.contains("could not list every snapshot"));
+    rig.repository().unreadable = None;
+    end_of(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
+    assert_eq!(rig.listed().await, [true, true]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_prune_keeps_the_last_whole_backup_and_the_last_copy_of_each_volume() {
     let rig = Rig::new().await;
     let keep_one = |change: &mut jaco_proto::v1::ChangeBackupsRequest| {

@@ -22,22 +22,26 @@ async fn restic_names_its_failures_and_reads_without_a_lock() {
     };
     assert_eq!(run("sesame", Command::Open).await.unwrap_err(), "missing");
     let address = folder.path().join("with a, blank");
-    let mut init = std::process::Command::new(find_program("restic", "restic").unwrap());
-    assert!(
-        init.args(["init", "--quiet"])
-            .env("RESTIC_REPOSITORY", &address)
-            .env("RESTIC_PASSWORD", "sesame")
-            .status()
-            .unwrap()
-            .success()
-    );
+    let restic = |arguments: &[&str]| {
+        let mut restic = std::process::Command::new(find_program("restic", "restic").unwrap());
+        restic.args(["--quiet", "--no-cache"]).args(arguments);
+        assert!(restic.env("RESTIC_REPOSITORY", &address).env("RESTIC_PASSWORD", "sesame").status().unwrap().success());
+    };
+    restic(&["init"]);
+    restic(&["backup", address.join("config").to_str().unwrap()]);
     assert_eq!(run("other", Command::Snapshots).await.unwrap_err(), "wrong_key");
     // Old versions take a lock for some commands in spite of --no-lock.
     std::fs::remove_dir(address.join("locks")).unwrap();
     std::fs::write(address.join("locks"), "").unwrap();
     for command in [Command::Open, Command::Snapshots, Command::Check] {
-        run("sesame", command).await.unwrap();
+        assert_eq!(run("sesame", command).await.unwrap().omission, None);
     }
+    let snapshot = address.join("snapshots").read_dir().unwrap().next().unwrap().unwrap().path();
+    let mut bytes = std::fs::read(&snapshot).unwrap();
+    bytes[20] ^= 1;
+    std::fs::remove_file(&snapshot).unwrap();
+    std::fs::write(&snapshot, bytes).unwrap();
+    assert!(run("sesame", Command::Snapshots).await.unwrap().omission.is_some());
 }
 
 #[tokio::test]

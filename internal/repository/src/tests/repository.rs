@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::disk::MemoryDisk;
 use crate::restic::failure;
-use crate::{Access, Command, Label, Restic, Traffic, time_text};
+use crate::{Access, Command, Label, Printed, Restic, Traffic, time_text};
 
 /// The time of each command.
 pub(super) const COMMAND_TIME: Duration = Duration::from_secs(1);
@@ -29,6 +29,8 @@ pub(super) struct Repository {
     pub(super) has_stale_lock: bool,
     /// The content of a volume that cannot be read, in whichever snapshot.
     pub(super) damaged: Option<Vec<u8>>,
+    /// The snapshot that a listing leaves out.
+    pub(super) unreadable: Option<String>,
     made: u32,
 }
 
@@ -48,7 +50,7 @@ impl Restic for MemoryRestic {
         access: &'a Access,
         command: &'a Command,
         _: &'a (dyn Fn(Traffic) + Sync),
-    ) -> Call<'a, Vec<u8>> {
+    ) -> Call<'a, Printed> {
         Box::pin(async move {
             tokio::time::sleep(COMMAND_TIME).await;
             let mut repository = self.repository.lock().unwrap();
@@ -78,7 +80,12 @@ impl Restic for MemoryRestic {
                 return Err(refusal("other"));
             }
             let printed = self.carry_out(&mut repository, command);
-            if has_fault { Err(refusal("unread")) } else { Ok(printed.to_string().into_bytes()) }
+            let omission = repository.unreadable.as_ref().map(|id| format!("could not load snapshot {id}"));
+            if has_fault {
+                Err(refusal("unread"))
+            } else {
+                Ok(Printed { output: printed.to_string().into(), omission })
+            }
         })
     }
 }
@@ -100,7 +107,9 @@ impl MemoryRestic {
             Command::AddKey(password) => drop(repository.passwords.insert(password.reveal().to_owned())),
             Command::Snapshots => {
                 let entry = |(id, (label, _)): (_, &(Label, _))| json!({"id": id, "time": time_text(label.time_ms), "hostname": label.host, "tags": label.tags});
-                return repository.snapshots.iter().map(entry).collect();
+                let readable =
+                    repository.snapshots.iter().filter(|(id, _)| Some(*id) != repository.unreadable.as_ref());
+                return readable.map(entry).collect();
             }
             Command::Fetch(id, wanted) => volumes
                 .extend(wanted.iter().map(|(name, path)| (name.clone(), repository.snapshots[id].1[path].clone()))),
