@@ -39,6 +39,11 @@ impl<'a> Directory<'a> {
 
     /// Writes an entry in place of whatever has its path. An existing directory keeps its content.
     pub(crate) fn put(&mut self, entry: &Entry, content: &mut dyn Read) -> io::Result<()> {
+        self.put_with(entry, |path| write_sparse(&File::create_new(path)?, content, entry.size))
+    }
+
+    /// The same, but `create` makes a regular file at the path that it gets.
+    pub(crate) fn put_with(&mut self, entry: &Entry, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
         let path = self.locate(&entry.path)?;
         let stays_directory =
             entry.kind == EntryKind::Directory && path.symlink_metadata().is_ok_and(|found| found.is_dir());
@@ -56,7 +61,7 @@ impl<'a> Directory<'a> {
                 return fs::create_dir_all(&path);
             }
             EntryKind::HardLink(first) => return fs::hard_link(self.locate(first)?, &path),
-            EntryKind::File => write_sparse(&File::create_new(&path)?, content, entry.size)?,
+            EntryKind::File => create(&path)?,
             EntryKind::Link(target) => std::os::unix::fs::symlink(target, &path)?,
             EntryKind::Fifo => crate::linux::make_fifo(&path)?,
         }

@@ -138,7 +138,7 @@ impl Entry {
 
 /// Whether an extended attribute belongs to the data, and not to the host's security policy.
 pub(crate) fn is_copied_attribute(name: &str) -> bool {
-    name.starts_with("user.") || name.starts_with("system.posix_acl_")
+    name.starts_with("user.") || name.starts_with("system.posix_acl_") || name == "security.capability"
 }
 
 pub(crate) fn attributes(path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {

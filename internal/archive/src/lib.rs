@@ -15,6 +15,7 @@ mod mirror;
 mod restore;
 mod room;
 mod seed;
+mod sparse;
 mod tarball;
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ mod receivers;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{File, Metadata};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -19,6 +19,7 @@ pub(crate) use self::receivers::receive;
 use self::receivers::{Change, Receiver, Stream};
 use crate::directory::{BLOCK, Directory, is_zero};
 use crate::entry::{Entry, EntryKind, at_path, if_present, open, walk};
+use crate::sparse::extents;
 
 /// A copy on one machine is bound by the kernel's work for each page, and a file takes one writer at a time. So files of this size are
 /// copied side by side.
@@ -62,14 +63,16 @@ struct CopiedFile {
     size: u64,
 }
 
+/// The offset and the hash of each block that is not all zeros, in order.
+type Blocks = Vec<(u64, u128)>;
+
 /// A regular file as the receiver has it.
 struct SentFile {
     inode: u64,
     /// Its time when it was sent. `None` if a later write could leave that time as it is, so that the next round must
     /// compare the content.
     changed: Option<ChangeTime>,
-    /// The hash of each block.
-    blocks: Vec<u128>,
+    blocks: Blocks,
 }
 
 /// A file that the receiver has, but perhaps with other content.
@@ -78,7 +81,7 @@ struct StaleFile {
     inode: u64,
     /// As [`SentFile::changed`]. It is judged when `entry` is read, which may be long before the content.
     changed: Option<ChangeTime>,
-    blocks: Vec<u128>,
+    blocks: Blocks,
 }
 
 /// Remembers what the receiver has.
@@ -176,8 +179,8 @@ fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<
     })?;
     let read = |CopiedFile { path, source_inode, size }| {
         let mut blocks = Vec::new();
-        read_blocks(&open(&target.join(&path))?, size, |_, block| {
-            blocks.push(XxHash3_128::oneshot(block));
+        read_blocks(&open(&target.join(&path))?, size, |offset, block| {
+            blocks.push((offset, XxHash3_128::oneshot(block)));
             Ok(())
         })?;
         Ok((path, Some(SentFile { inode: source_inode, changed: None, blocks })))
@@ -207,16 +210,24 @@ fn side_by_side<F: Send, R: Send>(
     })
 }
 
-/// Gives each block with its offset to `visit`, up to `size` or the end of the file. Returns the bytes that it has read.
-fn read_blocks(file: &File, size: u64, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
+/// Gives each block that is not all zeros to `visit`, with its offset. Returns `size`, or less if the file ends earlier.
+fn read_blocks(mut file: &File, size: u64, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
     let mut block = Vec::with_capacity(size.min(BLOCK) as usize);
-    let mut offset = 0;
-    while offset % BLOCK == 0 && file.take(BLOCK.min(size - offset)).read_to_end(&mut block)? > 0 {
-        visit(offset, &block)?;
-        offset += block.len() as u64;
-        block.clear();
+    for extent in extents(file, size, BLOCK)? {
+        file.seek(SeekFrom::Start(extent.start))?;
+        for offset in extent.step_by(BLOCK as usize) {
+            let wanted = BLOCK.min(size - offset);
+            block.clear();
+            let read = file.take(wanted).read_to_end(&mut block)? as u64;
+            if !is_zero(&block) {
+                visit(offset, &block)?;
+            }
+            if read < wanted {
+                return Ok(offset + read);
+            }
+        }
     }
-    Ok(offset)
+    Ok(size)
 }
 
 /// Outside of the walk, which names the path in its errors.
@@ -244,17 +255,18 @@ fn send_file(
     let mut blocks = Vec::new();
     let size = read_blocks(&file, entry.size, |offset, block| {
         let hash = XxHash3_128::oneshot(block);
-        let receiver_has_it = match known.get(blocks.len()) {
-            Some(known) => *known == hash,
-            // Beyond what it has, the receiver's file is a hole.
-            None => is_zero(block),
-        };
-        if !receiver_has_it {
+        if known.binary_search(&(offset, hash)).is_err() {
             receiver.write(&entry.path, offset, block)?;
         }
-        blocks.push(hash);
+        blocks.push((offset, hash));
         Ok(())
     })?;
+    for (offset, _) in known {
+        let has_become_zeros = offset < size && blocks.binary_search_by_key(&offset, |(offset, _)| *offset).is_err();
+        if has_become_zeros {
+            receiver.write(&entry.path, offset, &vec![0; BLOCK.min(size - offset) as usize])?;
+        }
+    }
     receiver.take(Change::Complete(Entry { size, ..entry }))?;
     Ok((path, Some(SentFile { inode, changed, blocks })))
 }

@@ -8,9 +8,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::entry::walk;
-
-/// The unit of `st_blocks`.
-const BLOCK_BYTES: u64 = 512;
+use crate::sparse::STAT_BLOCK;
 
 /// Amounts of a disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +34,7 @@ pub(crate) fn measure(root: &Path) -> io::Result<Room> {
     let mut linked = HashSet::new();
     walk(root, |_, metadata| {
         if metadata.is_dir() || metadata.nlink() == 1 || linked.insert((metadata.dev(), metadata.ino())) {
-            used_bytes += metadata.blocks() * BLOCK_BYTES;
+            used_bytes += metadata.blocks() * STAT_BLOCK;
         }
         Ok(true)
     })?;

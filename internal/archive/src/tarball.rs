@@ -1,13 +1,18 @@
 //! Writes and reads tar archives.
 
+mod sparse_entry;
+
 use std::collections::HashMap;
+use std::fs::File;
 use std::io::{self, Read, Write};
+use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
 use tar::EntryType;
 
 use crate::directory::{Directory, is_zero};
 use crate::entry::{Entry, EntryKind, at_path, if_present, invalid, open, walk};
+use crate::sparse::extents;
 
 const ATTRIBUTE: &str = "SCHILY.xattr.";
 /// For values with a line break, which the library cannot read back.
@@ -16,6 +21,11 @@ const HEX_ATTRIBUTE: &str = "JACO.xattr.";
 const LONG_NAME: &str = "@LongLink";
 /// An archive ends with two blocks of zeros of this size.
 const TAR_BLOCK: usize = 512;
+/// Not every program reads a sparse entry, so a file gets one only if that saves much.
+const MIN_HOLE_BYTES: u64 = 64 << 20;
+/// The PAX record for a time that the header cannot hold.
+const MTIME: &str = "mtime";
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 /// Writes an archive. Equal entries give equal bytes.
 pub struct Packer<W: Write>(tar::Builder<W>);
@@ -28,7 +38,26 @@ impl<W: Write> Packer<W> {
 
     /// Adds an entry. Content that has shrunk or grown is padded or cut to the entry's size, so the archive stays readable.
     pub fn add(&mut self, entry: &Entry, content: impl Read) -> io::Result<()> {
-        let named: Vec<_> = entry
+        let (mut header, path) = self.begin(entry)?;
+        self.0.append_data(&mut header, path, content.chain(io::repeat(0)).take(entry.size))
+    }
+
+    /// Adds a regular file without reading its holes.
+    fn add_file(&mut self, entry: &Entry, file: &File) -> io::Result<()> {
+        let extents = extents(file, entry.size, TAR_BLOCK as u64)?;
+        let data_bytes: u64 = extents.iter().map(|extent| extent.end - extent.start).sum();
+        if entry.size - data_bytes < MIN_HOLE_BYTES {
+            return self.add(entry, sparse_entry::Extents::new(file, vec![Range { start: 0, end: entry.size }]));
+        }
+        let (mut header, path) = self.begin(entry)?;
+        header.set_size(data_bytes);
+        let map = sparse_entry::write_map(&mut header, &extents, entry.size)?;
+        self.0.append_data(&mut header, path, map.as_slice().chain(sparse_entry::Extents::new(file, extents)))
+    }
+
+    /// Writes the records that precede an entry. Returns its header, and the path for that.
+    fn begin<'e>(&mut self, entry: &'e Entry) -> io::Result<(tar::Header, &'e Path)> {
+        let mut named: Vec<_> = entry
             .attributes
             .iter()
             .map(|(name, value)| match value.contains(&b'\n') {
@@ -36,6 +65,8 @@ impl<W: Write> Packer<W> {
                 false => (format!("{ATTRIBUTE}{name}"), value.clone()),
             })
             .collect();
+        let exact_time = entry.modified.filter(|(seconds, nanos)| *seconds <= 0 || *nanos != 0);
+        named.extend(exact_time.map(|time| (MTIME.to_owned(), write_time(time).into_bytes())));
         self.0.append_pax_extensions(named.iter().map(|(name, value)| (name.as_str(), value.as_slice())))?;
         let (kind, target) = match &entry.kind {
             EntryKind::File => (EntryType::Regular, None),
@@ -64,7 +95,7 @@ impl<W: Write> Packer<W> {
             self.add_long_name(EntryType::GNULongName, &entry.path)?;
             Path::new(LONG_NAME)
         };
-        self.0.append_data(&mut header, path, content.chain(io::repeat(0)).take(entry.size))
+        Ok((header, path))
     }
 
     /// Writes the name or the link target of the next entry as a record of its own.
@@ -87,28 +118,49 @@ pub(crate) fn pack(root: &Path, output: impl Write) -> io::Result<()> {
     let mut packer = Packer::new(output);
     let mut first_names = HashMap::new();
     walk(root, |path, metadata| {
-        let content: Box<dyn Read> = if !metadata.is_file() {
-            Box::new(io::empty())
-        } else if let Some(file) = if_present(open(&root.join(path)))? {
-            Box::new(file)
-        } else {
+        let file = if metadata.is_file() { if_present(open(&root.join(path)))? } else { None };
+        if metadata.is_file() && file.is_none() {
             return Ok(false);
-        };
-        let entry = if_present(Entry::read(root, path, metadata, &mut first_names))?.flatten();
-        entry.map_or(Ok(()), |entry| packer.add(&entry, content)).map(|()| true)
+        }
+        match (if_present(Entry::read(root, path, metadata, &mut first_names))?.flatten(), file) {
+            (Some(entry), Some(file)) if entry.kind == EntryKind::File => packer.add_file(&entry, &file)?,
+            (Some(entry), _) => packer.add(&entry, io::empty())?,
+            (None, _) => {}
+        }
+        Ok(true)
     })?;
     packer.finish().map(drop)
 }
 
 pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
     let mut directory = Directory::new(root);
-    read(input, |entry, content| directory.put(entry, content))?;
+    read_entries(input, |entry, found| {
+        if found.header().entry_type().is_gnu_sparse() {
+            // The library seeks over the holes.
+            directory.put_with(entry, |path| found.unpack(path).map(drop))
+        } else {
+            directory.put(entry, found)
+        }
+    })?;
     directory.finish()
 }
 
-/// Visits each entry of an archive with its content.
+/// Visits each entry of an archive with its content. A sparse entry is refused, as a few bytes of it can stand for any amount of content.
 pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read) -> io::Result<()>) -> io::Result<()> {
+    read_entries(input, |entry, found| {
+        if found.header().entry_type().is_gnu_sparse() {
+            return Err(invalid("a sparse entry is not unpacked here"));
+        }
+        visit(entry, found)
+    })
+}
+
+fn read_entries<R: Read>(
+    input: R,
+    mut visit: impl FnMut(&Entry, &mut tar::Entry<'_, R>) -> io::Result<()>,
+) -> io::Result<()> {
     let mut archive = tar::Archive::new(input);
+    archive.set_preserve_mtime(false);
     let mut is_empty = true;
     for found in archive.entries()? {
         is_empty = false;
@@ -132,18 +184,28 @@ pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read
 fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<Entry> {
     let target = found.link_name()?.unwrap_or_default().into_owned().into();
     let kind = match found.header().entry_type() {
-        EntryType::Regular => EntryKind::File,
+        EntryType::Regular | EntryType::GNUSparse => EntryKind::File,
         EntryType::Directory => EntryKind::Directory,
         EntryType::Fifo => EntryKind::Fifo,
         EntryType::Symlink => EntryKind::Link(target),
         EntryType::Link => EntryKind::HardLink(target),
-        _ => return Err(invalid("devices and the entries of `tar --sparse` are not unpacked")),
+        _ => return Err(invalid("a device is not unpacked")),
     };
-    let attribute = |pax: tar::PaxExtension<'_>| match pax.key().ok()?.strip_prefix(HEX_ATTRIBUTE) {
-        Some(name) => Some((name.to_owned(), hex::decode(pax.value_bytes()).ok()?)),
-        None => Some((pax.key().ok()?.strip_prefix(ATTRIBUTE)?.to_owned(), pax.value_bytes().to_vec())),
-    };
-    let attributes = found.pax_extensions()?.into_iter().flatten().flatten().filter_map(attribute).collect();
+    let mut attributes = Vec::new();
+    let mut exact_time = None;
+    for pax in found.pax_extensions()?.into_iter().flatten().flatten() {
+        let Ok(key) = pax.key() else { continue };
+        if let Some(name) = key.strip_prefix(HEX_ATTRIBUTE) {
+            attributes.extend(hex::decode(pax.value_bytes()).ok().map(|value| (name.to_owned(), value)));
+        } else if let Some(name) = key.strip_prefix(ATTRIBUTE) {
+            attributes.push((name.to_owned(), pax.value_bytes().to_vec()));
+        } else if key == MTIME {
+            exact_time = pax.value().ok().and_then(read_time);
+        } else if key.starts_with("GNU.sparse.") {
+            // The library would pass the map of the holes on as content.
+            return Err(invalid("a sparse file in the PAX format is not unpacked; use `tar --sparse --format=gnu`"));
+        }
+    }
     let header = found.header();
     let id = |number: u64| u32::try_from(number).map_err(|_| invalid("the owner's number is too large"));
     let modified = i64::try_from(header.mtime()?).ok().filter(|seconds| *seconds > 0).map(|seconds| (seconds, 0));
@@ -154,7 +216,20 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
         mode: header.mode()? & 0o7777,
         uid: id(header.uid()?)?,
         gid: id(header.gid()?)?,
-        modified,
+        modified: exact_time.or(modified),
         attributes,
     })
+}
+
+/// Seconds since the Unix epoch as a decimal fraction.
+fn write_time((seconds, nanos): (i64, i64)) -> String {
+    let time = i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanos);
+    let sign = if time < 0 { "-" } else { "" };
+    format!("{sign}{}.{:09}", time.abs() / NANOS_PER_SECOND, time.abs() % NANOS_PER_SECOND)
+}
+
+fn read_time(text: &str) -> Option<(i64, i64)> {
+    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let time: i128 = format!("{seconds}{fraction:0<9.9}").parse().ok()?;
+    Some((time.div_euclid(NANOS_PER_SECOND).try_into().ok()?, time.rem_euclid(NANOS_PER_SECOND).try_into().ok()?))
 }

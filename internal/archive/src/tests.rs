@@ -1,6 +1,7 @@
 //! Tests archives, restores, seeds and mirrors on real directories.
 
 mod helper;
+mod sparse;
 
 use std::path::Path;
 use std::process::Command;
@@ -44,6 +45,28 @@ fn a_restore_brings_back_owners_links_holes_attributes_and_odd_names() {
     assert_eq!(listing(&target), listing(&source));
     assert!(shell(&target, "stat -c %b hole").trim().parse::<u32>().unwrap() <= 8);
     assert_eq!(crate::entry::attributes(&target.path().join("hole")).unwrap().len(), usize::from(has_attribute));
+}
+
+#[test]
+fn a_restore_keeps_exact_times_of_any_year() {
+    let source = tree("for time in -100000000.25 -0.5 0 1.000000001 10000000000; do touch -d @$time ./$time; done");
+    let target = tree("");
+    restore::restore(target.path(), &packed(&source)[..]).unwrap();
+    let times = |root| shell(root, "stat -c '%n %y' ./*");
+    assert_eq!((times(&target), times(&source).lines().count()), (times(&source), 5));
+}
+
+#[test]
+fn a_restore_keeps_file_capabilities() {
+    const NAME: &str = "security.capability";
+    let (source, target) = (tree("touch server"), tree(""));
+    let net_bind_service = [0x0200_0001_u32, 1 << 10, 0, 0, 0].map(u32::to_le_bytes).concat();
+    let flags = rustix::fs::XattrFlags::empty();
+    if rustix::fs::setxattr(source.path().join("server"), NAME, &net_bind_service, flags).is_err() {
+        return println!("SKIPPED a_restore_keeps_file_capabilities: it needs CAP_SETFCAP");
+    }
+    restore::restore(target.path(), &packed(&source)[..]).unwrap();
+    assert_eq!(crate::entry::attributes(&target.path().join("server")).unwrap(), [(NAME.to_owned(), net_bind_service)]);
 }
 
 #[test]

@@ -126,7 +126,9 @@ fn add_command(order: &mut Order, needs: &mut Needs, command: &Command, version:
             }
             if version >= (0, 18) {
                 // Others, such as the labels of SELinux, belong to the node that made the backup.
-                order.add(&["--include-xattr", "user.*", "--include-xattr", "system.posix_acl_*"]);
+                for attribute in ["user.*", "system.posix_acl_*", "security.capability"] {
+                    order.add(&["--include-xattr", attribute]);
+                }
             }
         }
         Command::Unpack(snapshot, folder) => order.add(&["restore", snapshot, "--target", &folder.to_string_lossy()]),

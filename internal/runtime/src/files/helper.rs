@@ -24,8 +24,8 @@ use crate::error::{FileError, HelperError};
 const IMAGE: &str = "jaco.invalid/empty";
 const PROGRAM: &str = "/jacod";
 const LIBRARIES: [&str; 4] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64"];
-/// Enough to read and write the files of any user.
-const CAPABILITIES: [&str; 4] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"];
+/// Enough to read and write the files of any user, with their setuid bits and capabilities.
+const CAPABILITIES: [&str; 5] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "SETFCAP"];
 const MEMORY_BYTES: u64 = 2 << 30;
 const PIECE: usize = 256 * 1024;
 
