@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use jaco_problems::{Facts, Selection, find};
 use jaco_state::{ProposeError, Store};
-use jaco_types::AlertState;
 use jaco_types::NodeState::{Down, Ready};
+use jaco_types::{AlertState, BackupSettings};
 
 use super::addition;
 use super::rig::Rig;
@@ -142,6 +142,22 @@ async fn a_node_without_a_majority_says_so_itself_and_sends_no_heartbeat() {
     let mut later = rig.pass(HOUR).await;
     later.retain(|line| !line.contains(" beat "));
     assert_eq!(later, [format!("750 chat Resolved: {what}")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_names_itself_and_sends_no_heartbeat_until_backups_resume() {
+    let rig = Rig::new(&["chat"]).await;
+    let mark = |is_restored| {
+        let since_ms = jaco_state::Clock::now_ms(&*rig.world);
+        let settings = BackupSettings { is_restored, since_ms, ..jaco_testkit::backup_settings("/backups") };
+        rig.cluster.write(|transaction| _ = transaction.put(settings)).unwrap();
+    };
+    mark(true);
+    rig.command(Command::Add(addition("heartbeat", "https://beat/"))).await.unwrap();
+    rig.set_state("c", Down);
+    assert_eq!(rig.pass(50).await, ["30 chat [prod, restored on a] c is down"]);
+    mark(false);
+    assert_eq!(rig.pass(10).await, ["55 beat Test of alerts"]);
 }
 
 #[tokio::test(start_paused = true)]
