@@ -76,7 +76,7 @@ impl std::fmt::Display for Outcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Outcome::Plan { cluster_name, ended_at_ms, .. } => {
-                write!(f, "the newest backup of {cluster_name} is of {}", jaco_repository::time_text(*ended_at_ms))
+                write!(f, "the newest backup of {cluster_name} is of {}", jaco_types::time_text(*ended_at_ms))
             }
             Outcome::Restored(restored) => restored.fmt(f),
         }

@@ -1,9 +1,7 @@
 //! Words a message. Pure.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use jaco_state::View;
-use jaco_types::{Alert, BackupSettings, CLUSTER_KEY};
+use jaco_types::{Alert, BackupSettings, CLUSTER_KEY, time_text};
 use serde_json::{Value, json};
 
 const MAX_TITLE_CHARACTERS: usize = 120;
@@ -51,21 +49,18 @@ pub(crate) fn is_restored(view: &View) -> bool {
     view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_restored)
 }
 
-fn time(time_ms: u64) -> String {
-    const END_OF_9999_MS: u64 = 253_402_300_799_000;
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(END_OF_9999_MS))).to_string()
-}
-
 impl Notice {
     fn headline(&self) -> String {
         let Alert { what, since_ms, is_critical, ended_at_ms, .. } = &self.alert;
         let severity = if *is_critical { "CRITICAL" } else { "WARNING" };
-        let since = time(*since_ms);
+        let since = time_text(*since_ms);
         match self.stage {
             Stage::Open => format!("{severity}: {what} (since {since})"),
             Stage::Escalated => format!("NOW {severity}: {what} (since {since})"),
             Stage::Repeated => format!("STILL {severity}: {what} (since {since})"),
-            Stage::Resolved => format!("RESOLVED: {what} (from {since} to {})", time(ended_at_ms.unwrap_or(*since_ms))),
+            Stage::Resolved => {
+                format!("RESOLVED: {what} (from {since} to {})", time_text(ended_at_ms.unwrap_or(*since_ms)))
+            }
         }
     }
 
@@ -155,8 +150,8 @@ impl Message {
                 "severity": if alert.is_critical { "critical" } else { "warning" },
                 "what": alert.what,
                 "advice": alert.advice,
-                "since": time(alert.since_ms),
-                "until": alert.ended_at_ms.map(time),
+                "since": time_text(alert.since_ms),
+                "until": alert.ended_at_ms.map(time_text),
                 "effects": Vec::from_iter(alert.effects.values()),
             })
         };

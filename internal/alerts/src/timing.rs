@@ -17,6 +17,7 @@ pub(crate) fn wait(kind: Kind) -> Duration {
         | Kind::NodeDown
         | Kind::DiskFull
         | Kind::DataWaits
+        | Kind::DataDiverged
         | Kind::RolloutFailed
         | Kind::JobFailed
         | Kind::MemoryKill
@@ -40,6 +41,7 @@ pub(crate) fn calm(kind: Option<Kind>) -> Duration {
         Some(
             Kind::NodeImpaired
             | Kind::DataWaits
+            | Kind::DataDiverged
             | Kind::RolloutFailed
             | Kind::JobFailed
             | Kind::MemoryKill

@@ -22,6 +22,7 @@ mod sandboxes;
 #[cfg(test)]
 mod tests;
 mod vitals;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -64,6 +65,7 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
         let found = deployments::find(view, facts, deployment, problems.get(..of_nodes).unwrap_or_default());
         problems.extend(found);
     }
+    problems.extend(volumes::find(view));
     problems.extend(sandboxes::find(view, facts));
     problems.extend(routes::find(view, facts, &problems));
     problems.extend(certificates::find(view, facts.now_ms));

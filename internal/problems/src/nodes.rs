@@ -3,7 +3,8 @@
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, Hostname, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired, size_text,
+    BackupSettings, Hostname, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired, VolumeCopy,
+    size_text,
 };
 
 use crate::Facts;
@@ -36,11 +37,11 @@ fn with_status(view: &View) -> impl Iterator<Item = (&Node, &NodeStatus)> {
 pub(crate) fn down(view: &View) -> Vec<Problem> {
     let problem = |(node, status): (&Node, &NodeStatus)| {
         let host = node.hostname.as_str();
-        let is_of_node = |event: &&jaco_state::AuditRecord| {
-            event.event == "node_down" && event.payload.get("hostname").is_some_and(|name| name == host)
-        };
         let removal = format!("`jaco node remove {host} --force`");
-        let for_good = if view.count::<BackupSettings>() > 0 {
+        let has_data = view
+            .on_node::<VolumeCopy>(node.id)
+            .any(|copy| copy.is_written && !copy.is_superseded() && !copy.is_external());
+        let for_good = if has_data && view.count::<BackupSettings>() > 0 {
             format!("if it is lost for good, run `jaco backup restore --node {host}` for its volumes, then {removal}")
         } else {
             format!("one that is lost for good is removed by {removal}, which gives up the data on it")
@@ -48,7 +49,7 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
         let advice = format!("start its server, or read `journalctl -u jaco` there; {for_good}");
         Problem {
             is_critical: true,
-            since_ms: view.audit().rfind(is_of_node).map(|event| event.time_ms),
+            since_ms: view.last_down_ms(host),
             is_expected: status.state != NodeState::Down || is_drained(view, node),
             ..Problem::new(Kind::NodeDown, host, &format!("{host} is down"), &advice)
         }

@@ -35,6 +35,8 @@ kinds! {
     DiskFull = "disk_full",
     /// Replicas wait for a decision about their data.
     DataWaits = "data_waits",
+    /// A copy of a volume on which no service runs has writes that no other copy has.
+    DataDiverged = "data_diverged",
     /// A changeover was aborted, or has paused after a failure.
     RolloutFailed = "rollout_failed",
     /// The last run of a job has failed.

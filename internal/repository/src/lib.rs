@@ -41,7 +41,7 @@ use jaco_identity::RecoveryKey;
 use jaco_proto::v1::backup_event::{self, Event};
 use jaco_proto::{remark_to_wire, v1};
 use jaco_state::{Retry, Store, UpdateError, View, update};
-use jaco_types::{ErrorCode, Node, NodeId, RecoveryRecipient, Requester, UserError};
+use jaco_types::{ErrorCode, Node, NodeId, RecoveryRecipient, Requester, UserError, time_text};
 use jaco_volumes::{Answers, Call, Output, Volumes};
 use tokio_util::task::TaskTracker;
 
@@ -52,7 +52,7 @@ use error::{AccessError, TaskError};
 pub use launch::{InProcess, Input, Launcher, Needs};
 pub use lost_cluster::LostCluster;
 pub use restic::{Access, Command, IMAGES_FOLDER, Label, Printed, Program, Restic, STORE_FILE, Traffic, Tunnels};
-pub use status::{status, time_text, volumes};
+pub use status::{status, volumes};
 
 /// Takes the subject of some work, what is being done, and the bytes so far.
 type Report<'a> = &'a (dyn Fn(&str, &str, u64) + Sync);

@@ -262,13 +262,14 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Makes the restored copy the valid one. That of a node which may come back becomes an older copy.
-    async fn make_valid(&self, Step { copy, node, .. }: &Step) -> Result<(), UserError> {
+    /// Makes the restored copy the valid one. That of a node which may come back becomes a diverged copy.
+    async fn make_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
         self.backups.current_view().await?;
         let plan = |view: &View| {
             let own = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
             let taken = namesake_on(view, &copy.volume, *node).unwrap_or_else(own);
-            let instead_of = (!copy.writers.is_empty()).then_some(GivenUp::Node(copy.node));
+            let instead_of = (!copy.writers.is_empty())
+                .then_some(GivenUp::Restored { node: copy.node, saved_at_ms: saved.saved_at_ms });
             let choice = CopyChoice {
                 volume: taken.volume.clone(),
                 take: Some(taken),

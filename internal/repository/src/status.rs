@@ -1,6 +1,6 @@
 //! Renders the state of the backups from the records, and the list of them from the catalog. Pure.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use jaco_proto::v1::{self, backup_status};
 use jaco_state::View;
@@ -9,12 +9,6 @@ use jaco_types::{BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, Saved
 use crate::catalog::Catalog;
 use crate::copies;
 use crate::schedule::{Timing, timings};
-
-/// A time in a message.
-pub fn time_text(time_ms: u64) -> String {
-    const END_OF_9999_MS: u64 = 253_402_300_799_000;
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms.min(END_OF_9999_MS))).to_string()
-}
 
 /// The status of all, or of one deployment. `None` while the cluster has no repository.
 ///

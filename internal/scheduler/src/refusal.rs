@@ -89,8 +89,8 @@ impl PlacementRequest<'_> {
             ),
             Some(Exclusion::MissingPath(path)) => refused(format!("{path} does not exist there"), "create it"),
             Some(Exclusion::OlderCopy(volume)) => refused(
-                format!("it has an older copy of the volume {volume}"),
-                "`jaco volume remove` deletes it, `jaco volume use` takes it",
+                format!("it has an older copy of the volume {volume}, or a diverged one"),
+                "`jaco volume list` shows which, `jaco volume use` takes it",
             ),
             Some(Exclusion::DataWaits) => {
                 refused("it was put back, and its data is not accepted yet", format!("jaco node accept-data {host}"))

@@ -155,7 +155,7 @@ impl World {
     /// The same with the newest feature level.
     fn current(nodes: &[&str]) -> Self {
         let world = World::new(nodes);
-        world.put(ClusterMeta { feature_level: ClusterMeta::ONE_SHOTS_LEVEL, ..cluster_meta() });
+        world.put(ClusterMeta { feature_level: ClusterMeta::DIVERGENCE_LEVEL, ..cluster_meta() });
         world.facts.borrow_mut().wall_ms = world.view().now_ms();
         world
     }

@@ -251,6 +251,14 @@ impl View {
         member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname))
     }
 
+    /// When a node was last declared down, if the audit log still has that.
+    pub fn last_down_ms(&self, hostname: &str) -> Option<u64> {
+        let is_of_node = |record: &&AuditRecord| {
+            record.event == "node_down" && record.payload.get("hostname").is_some_and(|name| name == hostname)
+        };
+        self.audit().rfind(is_of_node).map(|record| record.time_ms)
+    }
+
     /// A path or the name of a volume, as the replica with this service and number would have it on a node.
     pub fn filled_on(
         &self,

@@ -62,5 +62,6 @@ pub use sandbox::Sandbox;
 pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};
 pub use volume::{
-    CopyKind, CopyState, DataOwner, LONGEST_FREEZE, OwnedData, OwnerIndex, VolumeCopy, Writer, is_random_name,
+    CopyKind, CopyState, DataOwner, Divergence, LONGEST_FREEZE, OwnedData, OwnerIndex, VolumeCopy, Writer,
+    is_random_name,
 };

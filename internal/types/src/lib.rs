@@ -23,6 +23,7 @@ mod size;
 mod spec;
 mod status;
 mod store_usage;
+mod time_text;
 mod unavailable_ports;
 mod urgency;
 
@@ -53,5 +54,6 @@ pub use size::size_text;
 pub use spec::*;
 pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState};
 pub use store_usage::StoreUsage;
+pub use time_text::time_text;
 pub use unavailable_ports::{PORTS_DETAIL, UnavailablePorts, read_unavailable_ports, write_unavailable_ports};
 pub use urgency::Urgency;

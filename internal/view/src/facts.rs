@@ -243,6 +243,11 @@ pub struct VolumeFacts {
     pub generation: u64,
     pub kind: String,
     pub bytes: Option<u64>,
+    /// The period of the writes that only a diverged copy has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diverged_from: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diverged_until: Option<String>,
 }
 
 /// Of `volume backup`, `restore`, `move`, `remove`, `use` and `start-empty`.

@@ -1,7 +1,7 @@
 //! Formats volumes, and the plan for the paths of a project.
 
 use jaco_proto::v1::{ListVolumesResponse, Volume};
-use jaco_types::size_text;
+use jaco_types::{Divergence, size_text};
 
 use super::facts::{Pruned, VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
@@ -14,6 +14,15 @@ pub fn name(volume: &Volume) -> String {
     }
     let time = (volume.replaced_at_ms > 0).then(|| format!("@{}", timestamp_seconds(volume.replaced_at_ms)));
     one_line(&format!("{}/{}{}", volume.deployment, volume.source, time.unwrap_or_default()))
+}
+
+fn divergence(volume: &Volume) -> Option<Divergence> {
+    volume.divergence.map(|period| Divergence { from_ms: period.from_ms, until_ms: period.until_ms })
+}
+
+fn diverged_note(volume: &Volume) -> Option<String> {
+    let (name, host) = (name(volume), one_line(&volume.host));
+    Some(format!("{name} of {host} has {}; {}", divergence(volume)?, Divergence::advice(&name, &host)))
 }
 
 pub fn list(all: &ListVolumesResponse) -> Listing {
@@ -39,7 +48,11 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
         all.volumes.iter().chain(&all.replaced).map(row),
     )
     .with_notes(
-        all.missing.iter().map(note).chain(all.paths.iter().filter(|path| !path.services.is_empty()).map(path_note)),
+        all.missing
+            .iter()
+            .map(note)
+            .chain(all.volumes.iter().filter_map(diverged_note).map(|note| (true, note)))
+            .chain(all.paths.iter().filter(|path| !path.services.is_empty()).map(path_note)),
     )
 }
 
@@ -66,6 +79,7 @@ pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
 fn state(volume: &Volume) -> &'static str {
     match (volume.is_older, volume.is_unassigned) {
         _ if volume.replaced_at_ms > 0 => "replaced",
+        _ if volume.divergence.is_some() => "diverged",
         (true, _) => "older",
         (false, true) => "unassigned",
         (false, false) => "valid",
@@ -83,6 +97,7 @@ pub fn detail(volume: &Volume) -> Sentence {
         ("Directory:", &mountpoint),
     ];
     let mut text = lines.map(|(label, value)| format!("{label:<11}{}", one_line(value))).join("\n");
+    text.extend(diverged_note(volume).map(|note| format!("\n{note}")));
     if !kept_files.is_empty() {
         text += "\nChanged by a container, so not updated from the project:";
         text.extend(kept_files.iter().map(|file| format!("\n  {}", one_line(file))));
@@ -111,6 +126,8 @@ fn facts(volume: &Volume) -> VolumeFacts {
         generation,
         kind,
         bytes,
+        diverged_from: divergence(volume).and_then(|period| period.from_ms).map(timestamp_seconds),
+        diverged_until: divergence(volume).map(|period| timestamp_seconds(period.until_ms)),
     }
 }
 

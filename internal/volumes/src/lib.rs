@@ -7,7 +7,7 @@
 //! # Records, ledgers and holds
 //!
 //! - The **record** ([`jaco_types::VolumeCopy`], in the store, from feature level 7) says which copy counts. A copy is
-//!   a volume on one node. It is *valid* or *older*, may be *written*, and names the replicas whose data it is. The
+//!   a volume on one node. It is *valid*, *older* or *diverged*, may be *written*, and names the replicas whose data it is. The
 //!   scheduler places a replica at its valid copy. The runtime checks the record again before each start, because a
 //!   move may have overtaken the scheduler's plan.
 //! - The **ledger** is a file that the runtime keeps for each volume. It says what is on this disk, also when the

@@ -93,7 +93,7 @@ replace_the_dead_server() {
 }
 
 the_old_copy_is_kept_and_not_used() {
-    soon says 'vault/data*host2*older' jaco volume list
+    soon says 'vault/data*host2*diverged' jaco volume list
     lacks host2 node_of_db
 }
 

@@ -56,4 +56,4 @@ exits 9 'ledger/data is on host2' apply
 jaco volume start-empty ledger/data
 is_on host1
 soon refuses 'relation "entries" does not exist' sql 'SELECT * FROM entries'
-says 'host1=valid host2=older' copies
+says 'host1=valid host2=diverged' copies

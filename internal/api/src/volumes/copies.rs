@@ -8,8 +8,8 @@ use jaco_controlplane::{
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
-    Deployment, DeploymentName, ErrorCode, Hostname, Node, NodeId, Placement, ReplicaDesired, Reschedule, UserError,
-    VolumeCopy, Writer,
+    Deployment, DeploymentName, Divergence, ErrorCode, Hostname, Node, NodeId, Placement, ReplicaDesired, Reschedule,
+    UserError, VolumeCopy, Writer,
 };
 
 use super::command::judge;
@@ -165,6 +165,8 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
     let copy = view.copy_on(&volume.engine_name, node);
     if let Some(copy) = copy {
         (volume.is_older, volume.generation) = (copy.is_superseded(), copy.generation);
+        volume.divergence =
+            copy.divergence().map(|Divergence { from_ms, until_ms }| v1::volume::Divergence { from_ms, until_ms });
     }
     if let Some(unnamed) = copy.filter(|copy| copy.owner().is_some()).or_else(|| view.unnamed_copy(&volume.engine_name))
     {

@@ -146,3 +146,20 @@ fn a_problem_is_as_old_as_its_open_alert() {
     scene.write(|transaction| _ = transaction.put(state));
     assert_eq!(scene.all()[0].since_ms, Some(7));
 }
+
+#[test]
+fn a_diverged_copy_is_a_problem_once_its_node_is_back() {
+    use jaco_types::{CopyState, Divergence, VolumeCopy};
+    let scene = Scene::new();
+    let copy = VolumeCopy::new("jaco_shop_db".into(), scene.node("b").id, "shop".parse().unwrap(), "db".into());
+    scene.write(|transaction| _ = transaction.put(copy.superseded()));
+    assert_eq!(scene.summary(), "");
+    let state = CopyState::Diverged(Divergence { from_ms: Some(60_000), until_ms: 94_999 });
+    scene.write(|transaction| _ = transaction.put(VolumeCopy { state, ..copy }));
+    assert_eq!(scene.summary(), "data_diverged:shop/db@b");
+    let problem = &scene.all()[0];
+    assert!(problem.what.contains("writes from 1970-01-01T00:01:00Z until 1970-01-01T00:01:34Z"), "{problem:?}");
+    assert!(problem.advice.starts_with("`jaco volume open shop/db --node b --as NAME`"), "{problem:?}");
+    scene.set_state("b", NodeState::Down);
+    assert!(scene.summary().contains("(data_diverged:shop/db@b)"), "{}", scene.summary());
+}

@@ -8,6 +8,7 @@ use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, Hostname, Node, NodeId, SavedVolume, UserError, VolumeCopy};
 
+use super::new_node::diverged_note;
 use super::{Plan, Step};
 use crate::catalog::{Catalog, SavedDeployment};
 use crate::copies::Found;
@@ -72,7 +73,7 @@ impl<'a> Facts<'a> {
         }
         if plan.steps.iter().any(|step| step.copy.node != step.node && self.is_member(step.copy.node)) {
             plan.notes.push(
-                "If the lost node comes back, its copy is kept as an older one, and no service starts on it."
+                "If the lost node comes back, its copy is kept with the later writes, and no service starts on it."
                     .to_owned(),
             );
         }
@@ -390,9 +391,10 @@ impl<'a> Facts<'a> {
                     plan.unmet.push(refusal);
                     return Ok(());
                 }
-                if node != copy.node
-                    && let Some(newest) = self.nodes_with_older(copy).first()
-                {
+                let superseded = if node == copy.node { Vec::new() } else { self.nodes_with_older(copy) };
+                if let Some(note) = diverged_note(self.view, copy, &superseded) {
+                    plan.notes.push(format!("{note}."));
+                } else if let Some(newest) = superseded.first() {
                     let host = copies::host_of(self.view, *newest);
                     let name = copy.name();
                     plan.notes.push(format!(

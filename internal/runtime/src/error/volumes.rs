@@ -16,7 +16,10 @@ pub(crate) enum VolumeError {
     #[error("{replica} mounts {volume}; stop or delete its service first")]
     Mounted { volume: String, replica: ReplicaId },
     /// The target of a move has data under that name.
-    #[error("the new node has earlier data in {volume}; `jaco volume remove {volume} --node {host}` deletes it")]
+    #[error(
+        "the new node has earlier data in {volume}, which no other copy may have; move to another node, or save it \
+         with `jaco volume backup` and run `jaco volume remove {volume} --node {host}`"
+    )]
     EarlierData { volume: String, host: String },
     #[error(
         "{task} has not ended within {} hours, so nothing was stopped or copied; \

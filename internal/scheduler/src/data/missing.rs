@@ -82,8 +82,8 @@ impl Missing {
             }
             Missing::Apart(copy) => elsewhere(copy, "and the replica's other data is not"),
             Missing::OnlyOlder(copy) => format!(
-                "each node that could take the replica has an older copy of the volume {}; take one with `jaco volume use`, or \
-                 delete one with `jaco volume remove`",
+                "each node that could take the replica has an older copy of the volume {}, or a diverged one; add a node, \
+                 or take one with `jaco volume use`. `jaco volume list` shows which have writes of their own",
                 copy.name()
             ),
             Missing::Ambiguous(copies) => {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use jaco_state::View;
 use jaco_types::{DataOwner, DeploymentSpec, NodeId, Reschedule, ServiceName, ServiceSpec, VolumeCopy};
 
+use super::divergence::diverged;
 use crate::cluster::Cluster;
 use crate::service_plan::{Change, ServicePlan};
 
@@ -58,7 +59,12 @@ pub(crate) fn leave_behind(
             // A node without a leader reports a copy late. By then the replica may work with another one.
             let is_overtaken = copies.iter().any(|(_, other)| Some(other.node) == elsewhere && other.is_rival_of(copy));
             if (is_gone && is_chosen) || is_overtaken {
-                left.insert((&copy.volume, copy.node), copy.superseded());
+                // `reschedule: always` declares the data disposable.
+                let is_disposable = service.reschedule == Reschedule::Always;
+                left.insert(
+                    (&copy.volume, copy.node),
+                    if is_disposable { copy.superseded() } else { diverged(view, copy, None) },
+                );
             }
         }
     }

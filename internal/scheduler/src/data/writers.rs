@@ -9,6 +9,7 @@ use jaco_types::{
 
 use super::data_mounts::{DataMount, Numbered, Recorded, data_mounts};
 use super::data_nodes::{DataNodes, own_key};
+use super::divergence::diverged;
 use super::homes::{exchanges, is_left_behind};
 use super::precedence::{Ownership, without_writers};
 use crate::cluster::{Availability, Cluster};
@@ -195,7 +196,7 @@ impl Edit<'_> {
         };
         copy.writers.retain(|writer| !leaves(writer) && !follows(writer));
         if copy.writers.is_empty() && !self.stays_valid(service) {
-            copy = copy.superseded();
+            copy = diverged(view, &copy, None);
             for other in self.copies.values_mut().filter(|other| is_left_behind(view, other)) {
                 *other = other.superseded();
             }

@@ -1,6 +1,6 @@
 //! Says why a volume is not moved, a copy is not chosen, or a one-off container finds no node with its data.
 
-use jaco_types::{DeploymentName, ErrorCode, Hostname, NodeMark, ReplicaId, ServiceName, UserError};
+use jaco_types::{DeploymentName, Divergence, ErrorCode, Hostname, NodeMark, ReplicaId, ServiceName, UserError};
 
 /// Why a move would lose data, or leave a replica without a node.
 #[derive(Debug, thiserror::Error)]
@@ -15,7 +15,15 @@ pub(crate) enum MoveError {
     CannotFollow { service: ServiceName, to: Hostname, obstacle: MoveObstacle },
     #[error("{to} has data in {volume} already")]
     AlreadyThere { to: Hostname, volume: String },
-    #[error("{to} has other data of {name}; if you do not need it, run `jaco volume remove {volume} --node {to}`")]
+    #[error(
+        "{to} has a diverged copy of {name}, with {writes}; move to another node. {}",
+        Divergence::advice(name, to.as_str())
+    )]
+    Diverged { to: Hostname, name: String, writes: Divergence },
+    #[error(
+        "{to} has other data of {name}; move to another node, or save that data with `jaco volume backup` and run \
+         `jaco volume remove {volume} --node {to}`"
+    )]
     OtherDataThere { to: Hostname, name: String, volume: String },
     #[error("{0} of another deployment would stay on the old copy; stop its service first")]
     ForeignReplica(ReplicaId),

@@ -10,7 +10,9 @@ use jaco_types::{
 
 use crate::cluster::{Availability, Cluster};
 use crate::data::awaited::heir_on;
-use crate::data::{has_filled_name, is_left_behind, is_listed, mounts, node_name, renamed_on, writers_without_home};
+use crate::data::{
+    diverged, has_filled_name, is_left_behind, is_listed, mounts, node_name, renamed_on, writers_without_home,
+};
 use crate::error::{CopyError, MissingFeature};
 use crate::facts::Facts;
 
@@ -30,8 +32,13 @@ pub struct CopyChoice {
 /// The node of the copy that a [`CopyChoice`] gives up.
 #[derive(Debug, Clone)]
 pub enum GivenUp {
-    /// This node.
-    Node(NodeId),
+    /// The copy is replaced by its backup.
+    Restored {
+        /// The copy's node.
+        node: NodeId,
+        /// The time of the backup, in milliseconds since the Unix epoch.
+        saved_at_ms: u64,
+    },
     /// The node that an operator means by this name.
     Typed(String),
 }
@@ -203,7 +210,7 @@ impl CopyChoice {
     fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, CopyError> {
         let is_named = |copy: &VolumeCopy| match &self.instead_of {
             None => true,
-            Some(GivenUp::Node(node)) => *node == copy.node,
+            Some(GivenUp::Restored { node, .. }) => *node == copy.node,
             // A removed node and its namesake differ only in how `volume list` shows them.
             Some(GivenUp::Typed(text)) => {
                 *text == node_name(view, copy.node)
@@ -280,7 +287,11 @@ impl CopyChoice {
                 .check_unchanged::<VolumeCopy>(old.key(), view.version::<VolumeCopy>(&old.key()))
                 .delete::<VolumeCopy>(old.key());
         } else {
-            put(transaction, view, old.superseded());
+            let backup_ms = match self.instead_of {
+                Some(GivenUp::Restored { saved_at_ms, .. }) => Some(saved_at_ms),
+                Some(GivenUp::Typed(_)) | None => None,
+            };
+            put(transaction, view, diverged(view, old, backup_ms));
         }
         for replica in replicas {
             transaction.delete::<ReplicaDesired>(replica.id.as_str());

@@ -144,6 +144,10 @@ impl VolumeMove {
         if planned.has_data_on(view, to.id) {
             return Err(MoveError::AlreadyThere { to: to.hostname.clone(), volume: volume.to_owned() });
         }
+        let mut in_the_way = planned.volumes.iter().filter_map(|volume| view.copy_on(volume, to.id));
+        if let Some((name, writes)) = in_the_way.find_map(|copy| Some((copy.name(), copy.divergence()?))) {
+            return Err(MoveError::Diverged { to: to.hostname.clone(), name, writes });
+        }
         if let Some(rival) = planned.rivals(view).find(|rival| rival.is_written) {
             return Err(MoveError::OtherDataThere {
                 to: to.hostname.clone(),

@@ -72,6 +72,33 @@ fn a_moved_volume_has_one_valid_copy_whichever_service_asks_for_it() {
 }
 
 #[test]
+fn a_copy_that_a_backup_replaces_is_diverged_once_every_node_knows_that_state() {
+    for (feature_level, is_diverged) in [(7, false), (8, true)] {
+        let world = running();
+        world.put(ClusterMeta { feature_level, ..cluster_meta() });
+        let copy = || world.view().copy_on(VOLUME, node_id("a")).unwrap().clone();
+        world.put(VolumeCopy { is_written: true, ..copy() });
+        world.set_node("a", NodeState::Down);
+        world.commit(Transaction::new("test").audit("node_down", [("hostname", "a")]).clone()).unwrap();
+        let until_ms = world.view().now_ms();
+        world.wait(600);
+        world.set_node("b", NodeState::Ready);
+        let instead_of = Some(intent::GivenUp::Restored { node: node_id("a"), saved_at_ms: 7 });
+        choose(&world, &CopyChoice { instead_of, ..choice(Some("b")) }).unwrap();
+        let diverged = CopyState::Diverged(Divergence { from_ms: Some(7), until_ms });
+        assert_eq!(copy().state, if is_diverged { diverged } else { CopyState::Older });
+
+        world.set_node("a", NodeState::Ready);
+        world.settle();
+        let refusal = move_volume(&world, "b", "a").err().map(|error| error.message);
+        assert_eq!(
+            refusal.is_some_and(|text| text.contains("jaco volume open") && !text.contains("remove")),
+            is_diverged
+        );
+    }
+}
+
+#[test]
 fn a_forced_removal_ends_and_leaves_the_database_and_its_sidecar_waiting() {
     let world = running();
     let mut sidecar = service(1);

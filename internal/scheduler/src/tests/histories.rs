@@ -43,6 +43,8 @@ struct History {
     drained: BTreeSet<NodeId>,
     /// The node of the last row.
     home: Option<NodeId>,
+    /// The nodes with rows that no move has taken elsewhere.
+    only_there: BTreeSet<NodeId>,
 }
 
 impl History {
@@ -93,6 +95,7 @@ impl History {
             let disk = self.disks.entry(replica.node).or_default();
             assert_eq!(*disk, self.rows, "{} on {}", replica.id, replica.hostname);
             disk.push(row);
+            self.only_there.insert(replica.node);
             self.rows.push(row);
             self.home = Some(replica.node);
             self.report(replica.node);
@@ -108,12 +111,15 @@ impl History {
                 if let Some((from, rows)) = from.and_then(|from| Some((from, self.disks.get(&node_id(from))?.clone())))
                     && move_volume(world, from, to).is_ok()
                 {
+                    assert!(!self.only_there.contains(&node_id(to)), "a move overwrites the only rows on {to}");
+                    self.only_there.remove(&node_id(from));
                     self.disks.insert(node_id(to), rows);
                     self.home = Some(node_id(to));
                 }
             }
             Event::Prune(name) if view.on_node::<ReplicaObserved>(node_id(name)).next().is_none() => {
-                drop(self.disks.remove(&node_id(name)))
+                self.disks.remove(&node_id(name));
+                self.only_there.remove(&node_id(name));
             }
             // The backup has all rows. It goes where the volume was, or replaces a copy on a lost node.
             Event::Restore(name) if self.is_up(name) && intent::check_keeps_volumes(&view, node_id(name)).is_ok() => {
@@ -145,8 +151,9 @@ impl History {
 
 #[test]
 fn a_copy_that_is_named_after_its_node_is_taken_only_while_a_spec_says_whose_it_is() {
-    let (disks, rows, drained) = Default::default();
-    let mut history = History { world: World::current(&NODES), volume: VOLUMES[2], disks, rows, drained, home: None };
+    let (disks, rows, drained, only_there) = Default::default();
+    let mut history =
+        History { world: World::current(&NODES), volume: VOLUMES[2], disks, rows, drained, home: None, only_there };
     let apply = |replicas| Event::Store(StoreEvent::Apply { service: "db", replicas, pin: None });
     let [plan, down, delete] =
         [StoreEvent::Plan, StoreEvent::Node("a", NodeState::Down), StoreEvent::Delete].map(Event::Store);
@@ -174,10 +181,14 @@ proptest! {
 
     #[test]
     fn a_database_starts_only_on_its_rows(volume in prop::sample::select(&VOLUMES[..]), events in events()) {
-        let (disks, rows, drained) = Default::default();
-        let mut history = History { world: World::current(&NODES), volume, disks, rows, drained, home: None };
+        let (disks, rows, drained, only_there) = Default::default();
+        let mut history = History { world: World::current(&NODES), volume, disks, rows, drained, home: None, only_there };
         for (row, event) in events.into_iter().enumerate() {
             history.happen(event, row);
+            let view = history.world.view();
+            for copy in history.only_there.iter().filter_map(|node| view.copy_on(&volume.on(*node), *node)) {
+                prop_assert_ne!(copy.state, CopyState::Older, "its rows are in no other copy: {:?}", copy);
+            }
             // No command would take such a copy, or give it up.
             prop_assert!(history.world.view().list::<VolumeCopy>().all(|copy| !copy.is_superseded() || copy.writers.is_empty()));
         }

@@ -83,6 +83,13 @@ impl ClusterMeta {
     pub const PREVIEWS_LEVEL: u32 = 7;
     /// First feature level with sandboxes and their role.
     pub const SANDBOXES_LEVEL: u32 = 7;
+    /// First feature level with diverged copies. A node of a lower level would take them for older ones.
+    pub const DIVERGENCE_LEVEL: u32 = 8;
+
+    /// Whether every node supports [`Self::DIVERGENCE_LEVEL`].
+    pub fn records_divergence(&self) -> bool {
+        self.feature_level >= Self::DIVERGENCE_LEVEL
+    }
 
     /// Whether every node supports [`Self::DASHBOARD_LEVEL`].
     pub fn has_dashboard_site(&self) -> bool {

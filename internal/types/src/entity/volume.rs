@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 pub use self::owner::{DataOwner, OwnedData, OwnerIndex};
-use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ServiceName, VolumeName};
+use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ServiceName, VolumeName, time_text};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
 /// up. A volume has several valid copies when several replicas write to it, each on its own node.
@@ -61,8 +61,36 @@ pub enum CopyState {
     Valid,
     /// The copy was lost with its cluster, and the repository has it. Even global services and those with `reschedule: always` wait for it.
     AwaitsRestore,
-    /// Another copy has taken its place, and no container starts on it.
+    /// Another copy has taken its place, as after a move. No container starts on it.
     Older,
+    /// The same, but that copy lacks some of its writes. Since feature level 8; below that such a copy is an older one.
+    Diverged(Divergence),
+}
+
+/// The period of the writes that only a diverged copy has, in milliseconds since the Unix epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Divergence {
+    /// The time of the backup that has replaced it. `None` if no common state is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_ms: Option<u64>,
+    /// When it was given up, or its node was declared down before that.
+    pub until_ms: u64,
+}
+
+impl std::fmt::Display for Divergence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let from = self.from_ms.map(|from_ms| format!("from {} ", time_text(from_ms))).unwrap_or_default();
+        write!(f, "writes {from}until {} that no other copy has", time_text(self.until_ms))
+    }
+}
+
+impl Divergence {
+    /// What to do about the diverged copy with this name and host. No hint advises deleting such a copy.
+    pub fn advice(name: &str, host: &str) -> String {
+        format!(
+            "`jaco volume open {name} --node {host} --as NAME` runs it as a second deployment, to copy the data back"
+        )
+    }
 }
 
 /// Whether a name has the form that the engine makes up for anonymous volumes: 64 hexadecimal digits.
@@ -148,7 +176,15 @@ impl VolumeCopy {
     pub fn is_superseded(&self) -> bool {
         match self.state {
             CopyState::Valid | CopyState::AwaitsRestore => false,
-            CopyState::Older => true,
+            CopyState::Older | CopyState::Diverged(_) => true,
+        }
+    }
+
+    /// Present for a diverged copy.
+    pub fn divergence(&self) -> Option<Divergence> {
+        match self.state {
+            CopyState::Diverged(divergence) => Some(divergence),
+            CopyState::Valid | CopyState::AwaitsRestore | CopyState::Older => None,
         }
     }
 
@@ -240,7 +276,12 @@ impl VolumeCopy {
     /// Why no container may start on it. `is_there` says whether the node still has its content.
     pub fn objection(&self, is_there: bool) -> Option<String> {
         let name = self.name();
-        if self.is_superseded() {
+        if let Some(writes) = self.divergence() {
+            Some(format!(
+                "the volume {name} on this node is diverged: it has {writes}; {}",
+                Divergence::advice(&name, "NODE")
+            ))
+        } else if self.is_superseded() {
             Some(format!(
                 "the volume {name} on this node is an older copy; take it with `jaco volume use {name} --node NODE`, or delete it \
                  with `jaco volume remove`"

@@ -20,13 +20,16 @@ pub struct Arguments {
     dry_run: bool,
 }
 
-/// Named volumes and files are never among them. Nor is a copy that may have to stand in for one that a replica misses.
+/// Named volumes, files and diverged copies are never among them. Nor is a copy that may have to stand in for one that a replica misses.
 fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
     let is_missed = |volume: &Volume| {
         let mut missed = listed.missing.iter().filter(|missing| !missing.services.is_empty());
         missed.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
-    let unused = listed.volumes.iter().filter(|volume| volume.is_anonymous && volume.services.is_empty());
+    let unused = listed
+        .volumes
+        .iter()
+        .filter(|volume| volume.is_anonymous && volume.services.is_empty() && volume.divergence.is_none());
     let is_meant = |volume: &&Volume| deployment.is_none_or(|deployment| deployment == volume.deployment);
     unused.chain(&listed.replaced).filter(|volume| !is_missed(volume)).filter(is_meant).collect()
 }
@@ -79,6 +82,7 @@ mod tests {
                 volume("used", true, true),
                 volume("left", true, false),
                 volume("lost", true, false),
+                Volume { divergence: Some(Default::default()), ..volume("diverged", true, false) },
             ],
             missing: vec![volume("lost", true, true)],
             replaced: vec![volume("replaced", false, false), volume("lost", false, false)],

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::owner::{DataOwner, OwnedData, OwnerIndex};
-use super::{CopyKind, CopyState, VolumeCopy, Writer};
+use super::{CopyKind, CopyState, Divergence, VolumeCopy, Writer};
 use crate::spec::serde_help::is_default;
 use crate::{BlobId, DeploymentName, Hostname, NodeId, ReplicaIndex, ServiceName};
 
@@ -32,6 +32,9 @@ pub(super) struct StoredCopy {
     writers: BTreeSet<Writer>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<StoredOwner>,
+    /// Only beside `is_older`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    divergence: Option<Divergence>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -70,7 +73,7 @@ impl From<StoredCopy> for VolumeCopy {
             None => CopyKind::Named,
         };
         let state = match (stored.is_older, stored.awaits_restore) {
-            (true, _) => CopyState::Older,
+            (true, _) => stored.divergence.map_or(CopyState::Older, CopyState::Diverged),
             (false, true) => CopyState::AwaitsRestore,
             (false, false) => CopyState::Valid,
         };
@@ -86,6 +89,7 @@ impl From<VolumeCopy> for StoredCopy {
             is_external: copy.is_external(),
             awaits_restore: copy.awaits_restore(),
             owner: copy.owner().map(StoredOwner::from),
+            divergence: copy.divergence(),
             volume: copy.volume,
             node: copy.node,
             deployment: copy.deployment,
@@ -141,6 +145,11 @@ mod tests {
             (r#""source":"data""#, CopyKind::Named, CopyState::Valid),
             (r#""source":"data","generation":2,"is_older":true,"is_written":true"#, CopyKind::Named, CopyState::Older),
             (r#""source":"data","is_written":true,"awaits_restore":true"#, CopyKind::Named, CopyState::AwaitsRestore),
+            (
+                r#""source":"data","is_older":true,"divergence":{"from_ms":1,"until_ms":2}"#,
+                CopyKind::Named,
+                CopyState::Diverged(Divergence { from_ms: Some(1), until_ms: 2 }),
+            ),
             (r#""source":"data","is_external":true"#, CopyKind::External, CopyState::Valid),
             (r#""source":"/srv/db","is_written":true,"is_external":true"#, CopyKind::HostPath, CopyState::Valid),
         ];

@@ -1,0 +1,28 @@
+//! Finds the diverged copies of volumes. Pure.
+
+use jaco_state::View;
+use jaco_types::{Divergence, NodeStatus, VolumeCopy};
+
+use crate::problem::{Kind, Problem};
+
+pub(crate) fn find(view: &View) -> Vec<Problem> {
+    let problem = |copy: &VolumeCopy| {
+        let writes = copy.divergence()?;
+        let status = view.get::<NodeStatus>(&copy.node.to_string())?;
+        let (name, host) = (copy.name(), view.hostname(copy.node)?);
+        let what = format!("the copy of {name} on {host} is diverged: it has {writes}");
+        Some(Problem {
+            deployment: Some(copy.deployment.clone()),
+            since_ms: Some(writes.until_ms),
+            // Nothing can be done with the copy until its node is back.
+            is_expected: status.is_silent(),
+            ..Problem::new(
+                Kind::DataDiverged,
+                format!("{name}@{host}"),
+                &what,
+                &Divergence::advice(&name, host.as_str()),
+            )
+        })
+    };
+    view.list::<VolumeCopy>().filter_map(problem).collect()
+}

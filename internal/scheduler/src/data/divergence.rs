@@ -1,0 +1,16 @@
+//! Makes the record of a copy that is given up while no other copy has all of its data. Pure.
+
+use jaco_state::View;
+use jaco_types::{ClusterMeta, CopyState, Divergence, NodeState, NodeStatus, VolumeCopy};
+
+/// `backup_ms` is the time of the backup that takes its place, if one does.
+pub(crate) fn diverged(view: &View, copy: &VolumeCopy, backup_ms: Option<u64>) -> VolumeCopy {
+    let has_own_data = copy.is_written && !copy.is_external();
+    if !has_own_data || !view.cluster().is_some_and(ClusterMeta::records_divergence) {
+        return copy.superseded();
+    }
+    let is_down = view.get::<NodeStatus>(&copy.node.to_string()).is_some_and(|status| status.state == NodeState::Down);
+    let down_ms = view.hostname(copy.node).filter(|_| is_down).and_then(|host| view.last_down_ms(host.as_str()));
+    let divergence = Divergence { from_ms: backup_ms, until_ms: down_ms.unwrap_or_else(|| view.now_ms()) };
+    VolumeCopy { state: CopyState::Diverged(divergence), ..copy.superseded() }
+}
