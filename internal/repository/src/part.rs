@@ -2,6 +2,7 @@
 //!
 //! Invariant: when the orders end early, no volume is changed and no service stays stopped or frozen.
 
+mod duplicate;
 mod fetch;
 mod save;
 
@@ -54,18 +55,22 @@ pub(crate) async fn carry_out(
 ) -> Result<PartAnswer, UserError> {
     let mut orders = Orders { orders, output };
     let first = orders.next().await?;
-    let access = backups.access(&backups.current_view().await?)?;
+    let view = backups.current_view().await?;
+    // A duplicate needs no repository.
+    let access = backups.access(&view);
+    drop(view);
     let reached = match first {
         Order::Probe(_) => {
-            output.while_wanted(backups.write(&access, &Command::Lock, &|_| {})).await.map(|_| Reached::default())
+            output.while_wanted(backups.write(&access?, &Command::Lock, &|_| {})).await.map(|_| Reached::default())
         }
         Order::AllowPrune(_) => match backups.0.restores.try_write() {
             Ok(_) => Ok(Reached::default()),
             Err(_) => Err(PartError::RestoreRuns.into()),
         },
-        Order::Save(order) => save::save(backups, &access, &order, orders).await,
-        Order::Fetch(order) => fetch::restore(backups, &access, &order, orders).await,
-        Order::Drill(order) => fetch::drill(backups, &access, &order, output).await,
+        Order::Save(order) => save::save(backups, &access?, &order, orders).await,
+        Order::Fetch(order) => fetch::restore(backups, &access?, &order, orders).await,
+        Order::Drill(order) => fetch::drill(backups, &access?, &order, output).await,
+        Order::Duplicate(order) => output.while_wanted(duplicate::duplicate(backups, &order, output)).await,
         Order::CatchUp(_)
         | Order::Settle(_)
         | Order::Freeze(_)

@@ -6,6 +6,7 @@
 mod new_node;
 mod plan;
 mod second;
+mod superseded;
 
 use std::collections::BTreeMap;
 
@@ -88,10 +89,13 @@ impl Restore<'_> {
         // A prune is recorded before it asks the nodes, so at least one of the two sees the other.
         let _no_prune = backups.0.restores.read().await;
         let view = backups.current_view().await?;
-        if view.get::<BackupResult>(&BackupSubject::Prune.key()).is_some_and(|prune| prune.is_running) {
+        let catalog = if request.from_copies {
+            Catalog::default()
+        } else if view.get::<BackupResult>(&BackupSubject::Prune.key()).is_some_and(|prune| prune.is_running) {
             return Err(RestoreError::PruneRuns.into());
-        }
-        let catalog = backups.catalog(&view, &backups.access(&view)?).await?;
+        } else {
+            backups.catalog(&view, &backups.access(&view)?).await?
+        };
         let labels = Labels::of(&self.listed.volumes);
         let with_data = corrected_copies(&view, &labels, &catalog);
         let facts = plan::Facts {
@@ -102,7 +106,8 @@ impl Restore<'_> {
             with_data: &with_data,
             request,
         };
-        let second = (!request.second.is_empty()).then(|| second::Second::plan(&facts, backups, self.by));
+        let second =
+            (!request.second.is_empty() || request.from_copies).then(|| second::Second::plan(&facts, backups, self.by));
         let second = second.transpose().map_err(|error| catalog.qualified(error))?;
         let in_place =
             if second.is_some() { Plan::default() } else { facts.plan().map_err(|error| catalog.qualified(error))? };
@@ -132,7 +137,9 @@ impl Restore<'_> {
         }
 
         self.audit(&view, plan).await?;
-        results::learn(backups, &view, &catalog).await?;
+        if !request.from_copies {
+            results::learn(backups, &view, &catalog).await?;
+        }
         if let Some(second) = &second {
             second.apply(backups).await?;
         }
@@ -147,7 +154,7 @@ impl Restore<'_> {
         let mut errors = Vec::new();
         for (name, steps) in by_deployment {
             match self.restore(view, name, &steps, report).await {
-                Ok(()) => lines.extend(steps.iter().map(|step| restored(view, step))),
+                Ok(()) => lines.extend(steps.iter().map(|step| self.done_line(view, step))),
                 Err(error) => {
                     errors.push(UserError { message: format!("{name} was not restored: {}", error.message), ..error })
                 }
@@ -170,15 +177,25 @@ impl Restore<'_> {
         }
     }
 
+    fn done_line(&self, view: &View, step: &Step) -> String {
+        let (name, host) = (step.copy.name(), copies::host_of(view, step.node));
+        if self.request.from_copies {
+            format!("Copied {}/{} of {host} to {name}.", self.request.name, step.saved.source)
+        } else {
+            format!("Restored {name} on {host} as of {}.", time_text(step.saved.saved_at_ms))
+        }
+    }
+
     async fn audit(&self, view: &View, plan: &Plan) -> Result<(), UserError> {
         let mut transaction = Transaction::new(self.by.identity.as_str());
         for step in &plan.steps {
             let host = copies::host_of(view, step.node);
-            let saved_at = time_text(step.saved.saved_at_ms);
-            transaction.audit(
-                "backup_restore",
-                [("volume", step.copy.volume.clone()), ("host", host), ("saved_at", saved_at)],
-            );
+            let (event, source) = if self.request.from_copies {
+                ("volume_open", ("from", step.saved.volume.clone()))
+            } else {
+                ("backup_restore", ("saved_at", time_text(step.saved.saved_at_ms)))
+            };
+            transaction.audit(event, [("volume", step.copy.volume.clone()), ("host", host), source]);
         }
         if plan.steps.is_empty() {
             return Ok(());
@@ -205,14 +222,18 @@ impl Restore<'_> {
                 deployment: made_for(view, &step.copy).map(ToString::to_string).unwrap_or_default(),
             });
         }
+        let first_order = if self.request.from_copies { Order::Duplicate } else { Order::Fetch };
         let mut fetches = Vec::new();
         for (node, order) in by_node {
             fetches.push(async move {
                 let mut call = PartCall::open(self.backups, view, node, name.as_str()).await?;
-                call.step(Order::Fetch(order), report).await.map(|_| call)
+                call.step(first_order(order), report).await.map(|_| call)
             });
         }
         let mut calls = try_join_all(fetches).await?;
+        if self.request.from_copies {
+            return self.commit(|view| Ok(superseded::end_divergence(view, steps, self.by.identity.as_str()))).await;
+        }
         self.check_is_unchanged(view, steps).await?;
         try_join_all(calls.iter_mut().map(|call| call.step(Order::Hold(Default::default()), report))).await?;
         // One node's failure must not cut off the others here.
@@ -236,9 +257,16 @@ impl Restore<'_> {
         if steps.is_empty() {
             return Ok(());
         }
-        self.backups.current_view().await?;
         let restored = Vec::from_iter(steps.iter().map(|step| (&step.copy, step.node)));
-        let plan = |view: &View| take_restored(view, &restored, self.by.identity.as_str()).map(Some);
+        self.commit(|view| take_restored(view, &restored, self.by.identity.as_str()).map(Some)).await
+    }
+
+    /// Plans on a view that has the reports of the nodes.
+    async fn commit(
+        &self,
+        plan: impl FnMut(&View) -> Result<Option<Transaction>, UserError> + Send,
+    ) -> Result<(), UserError> {
+        self.backups.current_view().await?;
         update(&*self.backups.parts().store, Retry::default(), plan)
             .await
             .map(drop)
@@ -264,7 +292,6 @@ impl Restore<'_> {
 
     /// Makes the restored copy the valid one. That of a node which may come back becomes a diverged copy.
     async fn make_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
-        self.backups.current_view().await?;
         let plan = |view: &View| {
             let own = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
             let taken = namesake_on(view, &copy.volume, *node).unwrap_or_else(own);
@@ -278,10 +305,7 @@ impl Restore<'_> {
             };
             choice.plan(view, self.by.identity.as_str()).map(|(transaction, _)| Some(transaction))
         };
-        update(&*self.backups.parts().store, Retry::default(), plan)
-            .await
-            .map(drop)
-            .map_err(UpdateError::into_user_error)
+        self.commit(plan).await
     }
 }
 
@@ -302,13 +326,4 @@ fn made_for<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName>
         return None;
     }
     [holder(view, copy), &copy.deployment].into_iter().find(|name| makes_volume(view, name, &copy.volume))
-}
-
-fn restored(view: &View, step: &Step) -> String {
-    format!(
-        "Restored {} on {} as of {}.",
-        step.copy.name(),
-        copies::host_of(view, step.node),
-        time_text(step.saved.saved_at_ms)
-    )
 }

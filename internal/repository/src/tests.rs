@@ -2,6 +2,7 @@
 
 mod backups;
 mod disk;
+mod diverged;
 mod labels;
 mod lost_cluster;
 mod program;

@@ -136,6 +136,8 @@ pub struct RestorePlan {
     pub second: String,
     #[serde(skip)]
     pub discards_content: bool,
+    #[serde(skip)]
+    pub from_copies: bool,
 }
 
 /// One volume of a [`RestorePlan`].
@@ -171,6 +173,7 @@ impl RestorePlan {
             lines: Vec::new(),
             second: request.second.clone(),
             discards_content: request.discards_content,
+            from_copies: request.from_copies,
         }
     }
 
@@ -206,7 +209,7 @@ impl RestorePlan {
         if self.volumes.is_empty() && self.unmet.is_empty() && self.second.is_empty() {
             texts.push("No volume is missing.".to_owned());
         }
-        let table = if self.volumes.is_empty() { String::new() } else { table.text(screen) };
+        let table = if self.volumes.is_empty() || self.from_copies { String::new() } else { table.text(screen) };
         let unmet = String::from_iter(self.unmet.iter().map(|text| marked(true, text, screen)));
         table + &paragraphs(texts.iter().chain(&self.notes), screen) + &unmet
     }

@@ -7,7 +7,7 @@ mod restore;
 
 use clap::Subcommand;
 use jaco_client::Client;
-use jaco_proto::v1::{ChooseCopyRequest, ListRequest, ListVolumesResponse, Volume};
+use jaco_proto::v1::{ChooseCopyRequest, ListRequest, ListVolumesResponse, RestoreBackupRequest, Volume};
 use jaco_types::{ErrorCode, UserError};
 
 use self::choice::Choice;
@@ -40,6 +40,16 @@ pub enum Command {
         /// The node whose copy it replaces, if replicas have several.
         #[arg(long, value_name = "NODE")]
         instead_of: Option<String>,
+    },
+    /// Run a diverged or older copy as a second deployment, to copy data back from it.
+    ///
+    /// The second deployment has no routes, ports or jobs, but the same secrets. The copy itself stays.
+    Open {
+        #[command(flatten)]
+        volume: Choice,
+        /// The name of the second deployment.
+        #[arg(long = "as", value_name = "NAME")]
+        second: String,
     },
     /// Give up the valid copy, so that its replicas start on an empty volume. Nothing is deleted.
     StartEmpty(Choice),
@@ -123,6 +133,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Use { volume, instead_of } => {
             use_copy(volume, instead_of.as_deref(), &client, &listed, invocation).await
         }
+        Command::Open { volume, second } => open(volume, second, &client, &listed, invocation).await,
         Command::StartEmpty(volume) => start_empty(volume, &client, &listed, invocation).await,
         Command::Move { volume, to } => move_to(volume, to, &client, &listed, invocation).await,
         Command::Prune(arguments) => prune::run(arguments, &client, &listed, invocation).await,
@@ -147,6 +158,24 @@ async fn use_copy(
     let replaced = if old_host.is_empty() { String::new() } else { format!(", in place of that of {old_host}") };
     let name = name(&copy);
     done(format!("The copy of {name} on {} is the valid one now{replaced}.", copy.host), &name, &copy.host, invocation)
+}
+
+async fn open(
+    choice: &Choice,
+    second: &str,
+    client: &Client,
+    listed: &ListVolumesResponse,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let copy = choice.find_superseded(&listed.volumes)?;
+    let request = RestoreBackupRequest {
+        name: copy.deployment.clone(),
+        node: copy.host.clone(),
+        second: second.to_owned(),
+        from_copies: true,
+        ..Default::default()
+    };
+    invocation.printer().show(&super::backup::restore::call(client, request, invocation).await?)
 }
 
 async fn start_empty(

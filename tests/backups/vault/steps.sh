@@ -95,6 +95,13 @@ replace_the_dead_server() {
 the_old_copy_is_kept_and_not_used() {
     soon says 'vault/data*host2*diverged' jaco volume list
     lacks host2 node_of_db
+    says 'vault/data on host2 is diverged*jaco volume open vault/data' jaco status
+    refuses 'diverged copy*jaco volume open' jaco volume move vault/data host2
+    says 'Copied vault/data of host2' jaco volume open vault/data --as lost
+    soon says "$(cat saved)" sql lost "SELECT max(id) FROM entries WHERE id <= $(cat saved)"
+    lacks diverged jaco status
+    jaco delete lost --wait
+    for name in $(jaco volume list -o json | jq -r '.volumes[].volume | select(startswith("lost/"))'); do soon jaco volume remove "$name"; done
 }
 
 back_up_roamers() {

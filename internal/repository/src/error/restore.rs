@@ -113,6 +113,10 @@ pub(crate) enum SecondError {
     CopiesOnOneNode { volume: String },
     #[error("no node may run the services of {volume} now; see `jaco node list`, and their placement")]
     NoNode { volume: String },
+    #[error("{host} has no diverged or older copy of a volume that {name} mounts; see `jaco volume list`")]
+    NoCopy { name: DeploymentName, host: jaco_types::Hostname },
+    #[error("a node runs a version that cannot open a copy; upgrade every node first")]
+    OlderNodes,
 }
 
 impl From<SecondError> for UserError {
@@ -120,6 +124,8 @@ impl From<SecondError> for UserError {
         let coded = |code| UserError::new(code, error.to_string());
         match &error {
             SecondError::NoDeploymentNamed => coded(ErrorCode::Usage),
+            SecondError::NoCopy { .. } => coded(ErrorCode::VolumeNotFound),
+            SecondError::OlderNodes => coded(ErrorCode::VersionIncompatible),
             SecondError::FirstDeleted(_) => coded(ErrorCode::DeploymentNotFound),
             SecondError::NameTaken(_)
             | SecondError::NameTakenMeanwhile(_)

@@ -182,7 +182,7 @@ async fn download(
 }
 
 /// A full disk would make the other services of the node fail.
-fn check_room(bytes: u64, free_bytes: u64) -> Result<(), PartError> {
+pub(super) fn check_room(bytes: u64, free_bytes: u64) -> Result<(), PartError> {
     let needed_bytes = Room::needed_for(bytes);
     if needed_bytes > free_bytes {
         return Err(PartError::NoRoom { needed_bytes, free_bytes });

@@ -1,4 +1,4 @@
-//! Plans and applies a second deployment beside the first, with the data of a backup.
+//! Plans and applies a second deployment beside the first, with the data of a backup or of superseded copies.
 //!
 //! Invariant: it shares nothing with the first that it could write to or take requests from: no volume, path, network, name, route or port.
 
@@ -6,13 +6,13 @@ use jaco_controlplane::ApplyCommand;
 use jaco_scheduler::intent::{is_left_to, is_own_in, new_homes};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
-    DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, NodeId, OwnedData,
-    Placeholder, ReplicaIndex, Requester, SavedVolume, Stored, UserError, VolumeCopy, VolumeSpec, Writer,
-    derived_volume_name, is_random_name, is_socket_path,
+    DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Mount, NetworkMode, Node, NodeId,
+    OwnedData, Placeholder, Placement, ReplicaIndex, Requester, SavedVolume, Stored, UserError, VolumeCopy, VolumeSpec,
+    Writer, derived_volume_name, is_random_name, is_socket_path,
 };
 
 use super::plan::Facts;
-use super::{Plan, Step};
+use super::{Plan, Step, superseded};
 use crate::error::{RestoreError, SecondError};
 use crate::ownership::{Claimant, Ownership, is_named_in};
 use crate::{Backups, copies, settings};
@@ -22,38 +22,91 @@ pub(super) struct Second {
     command: ApplyCommand,
 }
 
-impl Second {
-    pub(super) fn plan(facts: &Facts<'_>, backups: &Backups, by: &Requester) -> Result<Second, UserError> {
-        let view = facts.view;
-        let request = facts.request;
-        let mut plan = Plan::default();
+/// The services and the data that a second deployment begins with.
+struct Source<'a> {
+    revision: &'a DeploymentRevision,
+    /// Each with its snapshot, if it is in one.
+    volumes: Vec<(String, SavedVolume)>,
+    /// The node that has the data, unless the repository has.
+    node: Option<&'a Node>,
+}
+
+impl<'a> Source<'a> {
+    fn of_backup(facts: &Facts<'a>, plan: &mut Plan) -> Result<Self, UserError> {
+        let Facts { view, request, .. } = *facts;
         if request.name.is_empty() || request.name.contains('/') || !request.node.is_empty() {
             return Err(SecondError::NoDeploymentNamed.into());
         }
         let first = settings::known_deployment(view, settings::settings(view)?, &request.name)?;
-        let name = DeploymentName::new(&request.second)?;
-        check_is_free(facts, &name)?;
-        let saved = facts.whole_backup(&first, &mut plan)?;
-        let stored = |number| view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&first, number));
-        let active = view.get::<Deployment>(first.as_str()).and_then(|deployment| stored(deployment.active_revision));
-        let revision = stored(saved.revision).or(active).ok_or_else(|| SecondError::FirstDeleted(first.clone()))?;
-        let revision = backups.parts().deployments.open(view, revision)?;
-        let spec = beside(&revision.spec, &name)?;
+        let saved = facts.whole_backup(&first, plan)?;
+        let stored = view.get(&DeploymentRevision::key_of(&first, saved.revision));
+        let revision = stored.map_or_else(|| active_revision(view, &first), Ok)?;
+        Ok(Source { revision, volumes: saved.volumes.clone(), node: None })
+    }
 
-        for (snapshot, volume) in &saved.volumes {
-            if let Some(note) = foreign_data(facts, &revision.spec, snapshot, volume)? {
+    fn of_copies(facts: &Facts<'a>) -> Result<Self, UserError> {
+        let revision = active_revision(facts.view, &DeploymentName::new(&facts.request.name)?)?;
+        let (node, volumes) = superseded::find(facts, &revision.spec)?;
+        Ok(Source {
+            revision,
+            volumes: volumes.into_iter().map(|saved| (String::new(), saved)).collect(),
+            node: Some(node),
+        })
+    }
+}
+
+fn active_revision<'v>(view: &'v View, name: &DeploymentName) -> Result<&'v DeploymentRevision, SecondError> {
+    let number = view.get::<Deployment>(name.as_str()).map(|deployment| deployment.active_revision);
+    let revision = number.and_then(|number| view.get(&DeploymentRevision::key_of(name, number)));
+    revision.ok_or_else(|| SecondError::FirstDeleted(name.clone()))
+}
+
+/// Lets all services run on the node with the data. After the loss of that node, the first deployment may have been pinned to another.
+fn allow_on(spec: &mut DeploymentSpec, node: &Node) {
+    for service in spec.services.values_mut() {
+        if matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(&node.hostname)) {
+            service.placement = Placement::Spread;
+        }
+        if service.node_rules.unmet_by(node).is_some() {
+            service.node_rules.constraints.clear();
+        }
+    }
+}
+
+impl Second {
+    pub(super) fn plan(facts: &Facts<'_>, backups: &Backups, by: &Requester) -> Result<Second, UserError> {
+        let view = facts.view;
+        let name = DeploymentName::new(&facts.request.second)?;
+        let mut plan = Plan::default();
+        let source =
+            if facts.request.from_copies { Source::of_copies(facts)? } else { Source::of_backup(facts, &mut plan)? };
+        check_is_free(facts, &name)?;
+        let revision = backups.parts().deployments.open(view, source.revision)?;
+        let first = &revision.spec.name;
+        let mut spec = beside(&revision.spec, &name)?;
+        if let Some(node) = source.node {
+            allow_on(&mut spec, node);
+        }
+
+        for (snapshot, saved) in source.volumes {
+            if let Some(note) = foreign_data(facts, &revision.spec, &snapshot, &saved)? {
                 plan.notes.push(note);
                 continue;
             }
-            let Some(copy) = copy_for(facts, &plan, (&revision.spec, &spec), volume)? else { continue };
-            let node = copy.node;
-            let snapshot = snapshot.clone();
-            let saved = volume.clone();
-            plan.steps.push(Step { copy, node, snapshot, saved, replaces_content: false });
+            let node =
+                || source.node.map_or_else(|| node_for(facts, &plan, &revision.spec, &saved), |node| Ok(node.id));
+            let Some(copy) = copy_for(view, &plan, (&revision.spec, &spec), &saved, node)? else { continue };
+            plan.steps.push(Step { node: copy.node, copy, snapshot, saved, replaces_content: false });
         }
+        if let Some(node) = source.node.filter(|_| plan.steps.is_empty()) {
+            return Err(SecondError::NoCopy { name: first.clone(), host: node.hostname.clone() }.into());
+        }
+        let lack = source
+            .node
+            .map_or("is not in that backup".to_owned(), |node| format!("has no such copy on {}", node.hostname));
         for key in spec.volumes.keys() {
             if !plan.steps.iter().any(|step| spec.is_volume_of(key, &step.copy.volume)) {
-                plan.notes.push(format!("{name}/{} is not in that backup, and starts empty.", spec.volume_source(key)));
+                plan.notes.push(format!("{name}/{} {lack}, and starts empty.", spec.volume_source(key)));
             }
         }
         plan.notes.push(format!(
@@ -203,10 +256,11 @@ fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpe
 
 /// The record that a saved volume has in the second deployment; `None` if none of its services mounts it.
 fn copy_for(
-    facts: &Facts<'_>,
+    view: &View,
     plan: &Plan,
     (first, spec): (&DeploymentSpec, &DeploymentSpec),
     saved: &SavedVolume,
+    node: impl FnOnce() -> Result<NodeId, UserError>,
 ) -> Result<Option<VolumeCopy>, UserError> {
     let writers = saved.writers.iter().filter(|(service, _)| spec.services.contains_key(service));
     let writers = Vec::from_iter(writers.map(|(service, number)| Writer {
@@ -221,16 +275,18 @@ fn copy_for(
         let data = if path.starts_with('/') { OwnedData::AnonymousVolume } else { OwnedData::File };
         let owner = DataOwner { service, index: index.into(), data: data(path.to_owned()) };
         let volume = derived_volume_name(&format!("{}/{}", spec.name, saved.source));
-        let copy = VolumeCopy::unnamed(volume, node_for(facts, plan, first, saved)?, spec.name.clone(), owner);
-        return Ok(Some(VolumeCopy { is_written: true, generation: 1, ..copy }.attached()));
+        let copy = VolumeCopy::unnamed(volume, node()?, spec.name.clone(), owner);
+        // A node may have several superseded copies of one owner.
+        let is_first = plan.steps.iter().all(|step| step.copy.key() != copy.key());
+        return Ok(is_first.then(|| VolumeCopy { is_written: true, generation: 1, ..copy }.attached()));
     }
     let keys = first.volumes.keys().filter(|key| first.is_volume_of(key, &saved.volume));
     let Some(key) = keys.min_by_key(|key| first.engine_volume(key) != saved.volume) else { return Ok(None) };
-    let mut copy = VolumeCopy::of_spec(spec, key, node_for(facts, plan, first, saved)?);
+    let mut copy = VolumeCopy::of_spec(spec, key, node()?);
     if Placeholder::is_in(&copy.volume)
         && let Some(writer) = writers.first()
     {
-        copy.volume = facts.view.filled_on(copy.node, &copy.volume, spec, (&writer.service, writer.number));
+        copy.volume = view.filled_on(copy.node, &copy.volume, spec, (&writer.service, writer.number));
         copy.source.clone_from(&copy.volume);
     }
     let is_planned = plan.steps.iter().any(|step| step.copy.key() == copy.key());

@@ -246,7 +246,7 @@ impl OpenVolume for Volume {
     }
 
     fn pack(&mut self) -> Call<'_, Pieces<'_>> {
-        unreachable!()
+        done(stream::iter([Ok(Bytes::from(self.disk.lock().volumes[&self.name].clone()))]).boxed())
     }
 
     fn changes(&mut self) -> Call<'_, Pieces<'_>> {

@@ -64,7 +64,7 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         to,
         discards_content: arguments.discard,
         dry_run: true,
-        plan: String::new(),
+        ..Default::default()
     };
     let client = invocation.connect().await?;
     if arguments.dry_run {

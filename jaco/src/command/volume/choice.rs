@@ -77,6 +77,18 @@ impl Choice {
         Ok(only)
     }
 
+    /// The same among the diverged and older copies.
+    pub(super) fn find_superseded<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
+        let found = self.candidates(all);
+        let superseded = Vec::from_iter(found.iter().copied().filter(|volume| volume.is_older));
+        if superseded.is_empty() && !found.is_empty() {
+            let text =
+                format!("{} has no diverged or older copy on {}; see `jaco volume list`", self.volume, hosts(&found));
+            return Err(UserError::new(ErrorCode::VolumeNotFound, text));
+        }
+        self.only(&superseded)
+    }
+
     fn candidates<'a>(&self, all: &'a [Volume]) -> Vec<&'a Volume> {
         let mut found = self.copies(all.iter());
         found.retain(|volume| is_on(volume, self.node.as_deref()));

@@ -1,0 +1,32 @@
+//! Fills new volumes from superseded copies on this node.
+
+use jaco_proto::v1::PartAnswer;
+use jaco_proto::v1::part_answer::Reached;
+use jaco_proto::v1::part_order::Fetch;
+use jaco_types::{DeploymentName, UserError};
+use jaco_volumes::Output;
+
+use super::fetch::check_room;
+use super::progress;
+use crate::Backups;
+
+pub(super) async fn duplicate(
+    backups: &Backups,
+    order: &Fetch,
+    output: &Output<PartAnswer>,
+) -> Result<Reached, UserError> {
+    let volumes = &backups.parts().volumes;
+    let report = |doing: &str| progress(output, doing, 0);
+    for wanted in &order.volumes {
+        let mut source = volumes.disk().open(&wanted.saved_name).await?;
+        let deployment = DeploymentName::new(&wanted.deployment).ok();
+        let (name, mut target) = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref()).await?;
+        check_room(source.measure().await?.used_bytes, target.measure().await?.free_bytes)?;
+        // A node that has just come back may still run a container on the source.
+        let held = [wanted.saved_name.clone(), name];
+        let _hold = volumes.disk().hold(&held, &report).await?;
+        report("copying");
+        target.restore(source.pack().await?).await?;
+    }
+    Ok(Reached::default())
+}

@@ -1,0 +1,60 @@
+//! Describes the diverged and older copies of a deployment on one node as if they were a backup, for `volume open`. Pure.
+
+use std::cmp::Reverse;
+
+use jaco_scheduler::intent::find_node;
+use jaco_state::{Transaction, View};
+use jaco_types::{ClusterMeta, DeploymentSpec, Hostname, Node, SavedVolume, Stored, UserError, VolumeCopy};
+
+use super::Step;
+use super::plan::Facts;
+use crate::error::SecondError;
+
+/// Returns the node, and its copies with the newest of each volume first.
+pub(super) fn find<'a>(facts: &Facts<'a>, spec: &DeploymentSpec) -> Result<(&'a Node, Vec<SavedVolume>), UserError> {
+    let view = facts.view;
+    if !view.cluster().is_some_and(ClusterMeta::records_divergence) {
+        return Err(SecondError::OlderNodes.into());
+    }
+    let node = find_node(view, &Hostname::new(&facts.request.node)?)?;
+    facts.check_has_answered(spec.name.as_str(), node.hostname.as_str())?;
+    let is_meant = |copy: &&VolumeCopy| {
+        copy.deployment == spec.name && copy.is_superseded() && facts.has_content(&copy.volume, node.id)
+    };
+    let mut copies = Vec::from_iter(view.on_node::<VolumeCopy>(node.id).filter(is_meant));
+    copies.sort_by_key(|copy| Reverse((copy.divergence().map(|writes| writes.until_ms), copy.generation)));
+    let saved = |copy: &VolumeCopy| SavedVolume {
+        volume: copy.volume.clone(),
+        source: copy.source.clone(),
+        host: node.hostname.to_string(),
+        writers: first_writer(view, spec, copy).into_iter().collect(),
+        bytes: 0,
+        saved_at_ms: copy.divergence().map_or(0, |writes| writes.until_ms),
+    };
+    Ok((node, copies.into_iter().map(saved).collect()))
+}
+
+/// The first replica that would mount a copy. Its record has lost its writers.
+fn first_writer(view: &View, spec: &DeploymentSpec, copy: &VolumeCopy) -> Option<(jaco_types::ServiceName, u32)> {
+    if let Some(owner) = copy.owner() {
+        return Some((owner.service.clone(), owner.index.number()?));
+    }
+    spec.services.iter().filter(|(_, service)| service.job.is_none()).find_map(|(name, service)| {
+        let mounts_it = |number: &u32| {
+            let mut names = service.container.volumes().map(|key| spec.engine_volume(key));
+            names.any(|pattern| view.filled_on(copy.node, &pattern, spec, (name, *number)) == copy.volume)
+        };
+        Some((name.clone(), (0..service.replicas.max(1)).find(mounts_it)?))
+    })
+}
+
+/// Makes the sources of these steps older copies, as the second deployment has their writes now.
+pub(super) fn end_divergence(view: &View, steps: &[&Step], actor: &str) -> Option<Transaction> {
+    let mut transaction = Transaction::new(actor);
+    let sources = steps.iter().filter_map(|step| view.copy_on(&step.saved.volume, step.node));
+    for copy in sources.filter(|copy| copy.divergence().is_some()) {
+        transaction.check_unchanged::<VolumeCopy>(copy.key(), view.version::<VolumeCopy>(&copy.key()));
+        transaction.put(copy.superseded());
+    }
+    (!transaction.writes.is_empty()).then_some(transaction)
+}
