@@ -1,11 +1,41 @@
-//! Asks the user before a step that replaces data.
+//! Asks or warns the user before a step that replaces or deletes data.
 
 use std::io::{self, IsTerminal};
+use std::time::Duration;
 
+use clap::Args;
 use jaco_types::{ErrorCode, UserError};
 
 use crate::blocking::in_thread;
-use crate::terminal::prompt;
+use crate::invocation::Invocation;
+use crate::terminal::{prompt, write_stderr_verbatim};
+
+const COUNTDOWN_SECONDS: u32 = 5;
+
+/// The flag of a command that counts down. A question would hang the scripts that were written before it.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct Countdown {
+    /// Skip the countdown on a terminal.
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Countdown {
+    /// Warns of each loss. On a terminal it then leaves time for Ctrl-C.
+    pub async fn after(self, losses: &[String], invocation: &Invocation<'_>) {
+        losses.iter().for_each(|loss| invocation.warn(loss));
+        if self.yes || losses.is_empty() || !io::stderr().is_terminal() || !invocation.speaks_text() {
+            return;
+        }
+        // A terminal that takes no output must not fail the command.
+        prompt("Press Ctrl-C to cancel; --yes skips this wait:").ok();
+        for left in (1..=COUNTDOWN_SECONDS).rev() {
+            prompt(&left.to_string()).ok();
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        write_stderr_verbatim("");
+    }
+}
 
 /// Errors: `usage` without a terminal, and `conflict` for any answer but yes.
 pub async fn confirm(question: &str) -> Result<(), UserError> {

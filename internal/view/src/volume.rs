@@ -20,7 +20,8 @@ fn divergence(volume: &Volume) -> Option<Divergence> {
     volume.divergence.map(|period| Divergence { from_ms: period.from_ms, until_ms: period.until_ms })
 }
 
-fn diverged_note(volume: &Volume) -> Option<String> {
+/// The writes that only a diverged copy has, and how to get at them.
+pub fn diverged_note(volume: &Volume) -> Option<String> {
     let (name, host) = (name(volume), one_line(&volume.host));
     Some(format!("{name} of {host} has {}; {}", divergence(volume)?, Divergence::advice(&name, &host)))
 }

@@ -17,6 +17,7 @@ use self::join::{JoinArguments, parse_validity};
 use super::{SHORT, WAIT};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::question::Countdown;
 use crate::view::facts::{Cordoned, NamedNode};
 use crate::view::node::{LogLevel, Node};
 use crate::view::node_list::{NodeList, Uncordoned};
@@ -63,6 +64,8 @@ pub enum Command {
         /// Do not wait until it is empty.
         #[arg(long)]
         no_wait: bool,
+        #[command(flatten)]
+        countdown: Countdown,
     },
     /// Let a node take replicas again.
     Uncordon {
@@ -155,8 +158,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let facts = Cordoned { hostname: hostname.clone(), schedulable: false };
             invocation.printer().show(&Sentence::new(text, hostname, &facts))
         }
-        Command::Drain { hostname, force, no_wait } => {
-            drain::run(hostname, Leaving { force: *force, waits: !no_wait }, invocation).await
+        Command::Drain { hostname, force, no_wait, countdown } => {
+            drain::run(hostname, Leaving { force: *force, waits: !no_wait }, *countdown, invocation).await
         }
         Command::Uncordon { hostname, no_wait: _ } => {
             let request = NodeUncordonRequest { hostname: hostname.clone(), request_id: None };

@@ -2,6 +2,7 @@
 
 pub(super) mod backup;
 mod choice;
+mod losses;
 mod prune;
 mod restore;
 
@@ -14,6 +15,7 @@ use self::choice::Choice;
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::question::Countdown;
 use crate::transfer::{Transfer, VolumeCommand};
 use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
@@ -52,7 +54,12 @@ pub enum Command {
         second: String,
     },
     /// Give up the valid copy, so that its replicas start on an empty volume. Nothing is deleted.
-    StartEmpty(Choice),
+    StartEmpty {
+        #[command(flatten)]
+        volume: Choice,
+        #[command(flatten)]
+        countdown: Countdown,
+    },
     /// Move a volume and its services. They stop only for the last changes.
     #[command(alias = "mv")]
     Move {
@@ -64,7 +71,12 @@ pub enum Command {
     },
     /// Delete a volume that no replica mounts, with its data.
     #[command(alias = "rm")]
-    Remove(Choice),
+    Remove {
+        #[command(flatten)]
+        volume: Choice,
+        #[command(flatten)]
+        countdown: Countdown,
+    },
     /// Delete the anonymous volumes that no replica has, also those of jobs and runs, and the content that restores have replaced.
     Prune(prune::Arguments),
 }
@@ -134,10 +146,12 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             use_copy(volume, instead_of.as_deref(), &client, &listed, invocation).await
         }
         Command::Open { volume, second } => open(volume, second, &client, &listed, invocation).await,
-        Command::StartEmpty(volume) => start_empty(volume, &client, &listed, invocation).await,
+        Command::StartEmpty { volume, countdown } => {
+            start_empty(volume, *countdown, &client, &listed, invocation).await
+        }
         Command::Move { volume, to } => move_to(volume, to, &client, &listed, invocation).await,
         Command::Prune(arguments) => prune::run(arguments, &client, &listed, invocation).await,
-        Command::Remove(volume) => remove(volume, &client, &listed, invocation).await,
+        Command::Remove { volume, countdown } => remove(volume, *countdown, &client, &listed, invocation).await,
     }
 }
 
@@ -180,11 +194,13 @@ async fn open(
 
 async fn start_empty(
     choice: &Choice,
+    countdown: Countdown,
     client: &Client,
     listed: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let copy = choice.any_copy(listed)?;
+    countdown.after(&[losses::of_start_empty(copy)], invocation).await;
     let request = ChooseCopyRequest {
         engine_name: copy.engine_name.clone(),
         take: String::new(),
@@ -229,16 +245,14 @@ async fn move_to(
 
 async fn remove(
     choice: &Choice,
+    countdown: Countdown,
     client: &Client,
     listed: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let volume = find_for(choice, listed, VolumeCommand::Remove, invocation)?;
+    countdown.after(&[losses::of_removal(volume, listed)], invocation).await;
     Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await?;
-    // The node refuses a volume that is mounted, so the warning waits for its answer.
-    if !volume.services.is_empty() {
-        invocation.warn(&format!("that was the valid copy; without it {} starts empty", volume.services.join(", ")));
-    }
     let name = name(volume);
     done(format!("Removed {name} from {}.", volume.host), &name, &volume.host, invocation)
 }

@@ -8,13 +8,14 @@ use super::Leaving;
 use crate::command::{SHORT, WAIT};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::question::Countdown;
 use crate::view::node_list::Drained;
 use crate::wait::node::{Goal, until_done};
 
 /// The volumes and paths of a node that services use.
 fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
     let copies = listed.volumes.iter().chain(&listed.missing).chain(&listed.paths);
-    copies.filter(|copy| copy.host == hostname && !copy.services.is_empty()).collect()
+    copies.filter(|copy| copy.host.eq_ignore_ascii_case(hostname) && !copy.services.is_empty()).collect()
 }
 
 /// Those of them that a later list shows without a service.
@@ -23,6 +24,15 @@ fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Ite
         let mut unused = after.volumes.iter().filter(|now| now.services.is_empty());
         unused.any(|now| now.engine_name == copy.engine_name && now.host == copy.host)
     })
+}
+
+fn going_without(copy: &Volume) -> String {
+    let (name, host) = (crate::view::volume::name(copy), &copy.host);
+    format!(
+        "{} goes on without {name} of {host}. To go back to that data, run `jaco node uncordon {host}` and \
+         `jaco volume use {name} --node {host}`",
+        copy.services.join(", ")
+    )
 }
 
 fn not_listed(hostname: &str, reason: &str) -> String {
@@ -35,46 +45,41 @@ fn not_listed(hostname: &str, reason: &str) -> String {
 pub(super) async fn run(
     hostname: &str,
     Leaving { force, waits }: Leaving,
+    countdown: Countdown,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     // Afterwards no service uses the node's volumes, so the list would not tell which of them were given up.
     let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await;
     let before = if force || waits { list().await } else { Ok(Default::default()) };
+    // A list that fails must not keep an operator from draining a node.
+    let or_warn = |listed: Result<ListVolumesResponse, UserError>| {
+        listed.unwrap_or_else(|error| {
+            invocation.warn(&not_listed(hostname, &error.message));
+            ListVolumesResponse::default()
+        })
+    };
+    let mut losses = Vec::from_iter(before.as_ref().err().map(|error| not_listed(hostname, &error.message)));
+    let before = before.unwrap_or_default();
+    let used = used_copies(&before, hostname);
+    // The volumes of a silent node are listed as missing only once it counts as down.
+    let mut unanswered =
+        before.unanswered.iter().filter(|(host, _)| used.is_empty() && host.eq_ignore_ascii_case(hostname));
+    losses.extend(unanswered.next().map(|(_, reason)| not_listed(hostname, reason)));
+    if force {
+        losses.extend(used.iter().map(|copy| going_without(copy)));
+        countdown.after(&losses, invocation).await;
+    } else {
+        losses.iter().for_each(|text| invocation.warn(text));
+    }
     // A node that hangs delays the list, which must not use up the time of the drain.
     let deadline = invocation.deadline(if waits { WAIT } else { SHORT });
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
-    // The drain has begun, so a list that fails is no error of the command.
-    let or_warn = |listed: Result<ListVolumesResponse, UserError>| {
-        listed.unwrap_or_else(|error| {
-            invocation.warn(&not_listed(&hostname, &error.message));
-            ListVolumesResponse::default()
-        })
-    };
-    let before = or_warn(before);
-    let used = used_copies(&before, &hostname);
-    // The volumes of a silent node are listed as missing only once it counts as down.
-    if used.is_empty()
-        && let Some(reason) = before.unanswered.get(&hostname)
-    {
-        invocation.warn(&not_listed(&hostname, reason));
-    }
-    let warn_of = |copy: &Volume| {
-        let name = crate::view::volume::name(copy);
-        let services = copy.services.join(", ");
-        invocation.warn(&format!(
-            "{services} goes on without {name} of {hostname}. To go back to that data, run \
-             `jaco node uncordon {hostname}` and `jaco volume use {name} --node {hostname}`"
-        ));
-    };
-    if force {
-        used.iter().copied().for_each(warn_of);
-    }
     let progress = if waits { Some(until_done(&client, &hostname, Goal::Drained, deadline).await?) } else { None };
     // Without --force only the services with `reschedule: always` leave their data.
     if !force && !used.is_empty() {
-        left_copies(&used, &or_warn(list().await)).for_each(warn_of);
+        left_copies(&used, &or_warn(list().await)).for_each(|copy| invocation.warn(&going_without(copy)));
     }
     let mut view = Drained::new(hostname.clone(), progress);
     if force {
@@ -103,9 +108,11 @@ async fn still_runs(
     let way_out = if force {
         ""
     } else if is_down {
-        "; it is down, so `jaco volume restore --node` brings a backup to another node, and --force starts on empty volumes"
+        "; it is down. Start it again, or restore a backup on another node with `jaco backup restore --node` or \
+         `jaco volume restore --node`. --force starts on empty volumes"
     } else {
-        "; `jaco volume move` brings data to another node, and --force starts on empty volumes"
+        ". A reboot is safe: they pause until the node is back, and keep their data. To keep them running, use \
+         `jaco volume move`. --force starts on empty volumes"
     };
     UserError::new(
         ErrorCode::DrainNoPlacement,

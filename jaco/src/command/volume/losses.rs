@@ -1,0 +1,70 @@
+//! Says what a command on a volume will lose, and how to keep it. Pure.
+
+use jaco_proto::v1::{ListVolumesResponse, Volume};
+
+use crate::view::volume::{diverged_note, name};
+
+pub(super) fn of_removal(volume: &Volume, listed: &ListVolumesResponse) -> String {
+    let (name, host) = (name(volume), &volume.host);
+    if let Some(note) = diverged_note(volume) {
+        return format!("this deletes a diverged copy: {note}");
+    }
+    if volume.replaced_at_ms > 0 {
+        return format!("this deletes {name}, the content on {host} that a restore has replaced");
+    }
+    let is_other_in_use = |other: &&Volume| {
+        other.host != *host
+            && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)
+            && !other.services.is_empty()
+    };
+    let what = match listed.volumes.iter().find(is_other_in_use) {
+        _ if !volume.services.is_empty() => {
+            format!("the valid copy; without it {} starts empty", volume.services.join(", "))
+        }
+        Some(used) if volume.is_older => format!("an older copy; the one in use is on {}", used.host),
+        Some(used) => format!("which may have data that the copy on {} lacks", used.host),
+        None => "and no other copy of it is in use".to_owned(),
+    };
+    format!("this deletes {name} on {host}, {what}. `jaco volume backup {name} FILE --node {host}` saves it first")
+}
+
+pub(super) fn of_start_empty(volume: &Volume) -> String {
+    let name = name(volume);
+    let users = if volume.services.is_empty() { "its services".to_owned() } else { volume.services.join(", ") };
+    format!(
+        "{users} will start without the data in {name}. To keep it, wait for its node, restore a backup, or choose another \
+         copy with `jaco volume use`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_says_which_kind_of_copy_it_deletes() {
+        let on = |host: &str| Volume {
+            deployment: "shop".into(),
+            source: "db".into(),
+            host: host.into(),
+            ..Default::default()
+        };
+        let used = Volume { services: vec!["db".into()], ..on("a") };
+        let listed = ListVolumesResponse { volumes: vec![used.clone()], ..Default::default() };
+        let older = Volume { is_older: true, ..on("b") };
+        for (volume, expected) in [
+            (used, "on a, the valid copy; without it db starts empty"),
+            (
+                Volume { divergence: Some(Default::default()), ..older.clone() },
+                "that no other copy has; `jaco volume open",
+            ),
+            (older, "on b, an older copy; the one in use is on a"),
+            (on("b"), "may have data that the copy on a lacks"),
+            (Volume { source: "files".into(), ..on("b") }, "no other copy of it is in use"),
+            (Volume { replaced_at_ms: 1, ..on("a") }, "that a restore has replaced"),
+        ] {
+            let said = of_removal(&volume, &listed);
+            assert!(said.contains(expected), "{said}");
+        }
+    }
+}
