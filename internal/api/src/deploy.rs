@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use jaco_controlplane::{
     Applied, ApplyCommand, Deployments, Pinning, ServiceChange, ServicesCommand, confine_preview,
-    drop_unsupported_restarts, judge_image_names, judge_reach, judge_unpinned_images, spare_used_paths,
+    drop_unsupported_restarts, judge_image_names, judge_reach, judge_unpinned_images, refuse_split_database,
+    spare_used_paths,
 };
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
@@ -72,10 +73,15 @@ impl Deploy for Api {
             diff: Some(diff),
             index: applied.index,
             attempt: applied.attempt,
-            remarks: [render::certificate_remarks, render::left_data_remarks, render::unmounted_data_remarks]
-                .iter()
-                .flat_map(|remarks| remarks(&view, &applied.after))
-                .collect(),
+            remarks: [
+                render::certificate_remarks,
+                render::left_data_remarks,
+                render::unmounted_data_remarks,
+                render::scaling_remarks,
+            ]
+            .iter()
+            .flat_map(|remarks| remarks(&view, &applied.after))
+            .collect(),
         }))
     }
 
@@ -88,7 +94,7 @@ impl Deploy for Api {
         caller.check_deployment(&request.deployment)?;
         let view = self.current_view().await?;
         let change = service_change(&request).map_err(|error| to_status(&error))?;
-        let (lookups, remarks) =
+        let (lookups, mut remarks) =
             self.look_up_restarted(&view, &request.deployment, &change).await.map_err(|error| to_status(&error))?;
         let command = ServicesCommand {
             change,
@@ -98,7 +104,8 @@ impl Deploy for Api {
             by: caller.requester(),
             request_id: request_id(request.request_id)?,
         };
-        refuse_scale_to_taken_names(&view, &command).map_err(|error| to_status(&caller.without_owner(error)))?;
+        let of_scale = check_scale(&view, &command, request.split_data);
+        remarks.extend(of_scale.map_err(|error| to_status(&caller.without_owner(error)))?);
         let change = self.commit_revision(&view, async move |deployments| deployments.change_services(&command).await);
         let (changed, diff) = change.await.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(Response::new(apply_response(&changed, diff, remarks)))
@@ -257,6 +264,9 @@ impl Api {
         remarks.extend(of_compose.remarks);
         // Only here are the names final: a volume may have made way for one of compose.
         refuse_taken_names(&view, &resolved.spec).map_err(|error| to_status(&caller.without_owner(error)))?;
+        if !request.split_data {
+            refuse_split_database(&view, &resolved.spec).map_err(|error| to_status(&error))?;
+        }
         let needed_builds =
             self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
@@ -322,19 +332,25 @@ fn remarks_on_spec(view: &View, known: &View, spec: &DeploymentSpec) -> Vec<v1::
     remarks.extend(render::left_data_remarks(known, spec));
     remarks.extend(render::unmounted_data_remarks(known, spec));
     remarks.extend(render::shared_data_remarks(known, spec));
+    remarks.extend(render::scaling_remarks(known, spec));
     remarks.extend(shared_name_remark(view, known, spec));
     remarks
 }
 
-/// Refuses a scale whose new replicas would get volumes of another deployment. The change reports its own refusals.
-fn refuse_scale_to_taken_names(view: &View, command: &ServicesCommand) -> Result<(), UserError> {
+/// Refuses a scale that would split a database, or whose new replicas would get volumes of another deployment. Returns its warnings.
+/// The change reports its own refusals.
+fn check_scale(view: &View, command: &ServicesCommand, may_split: bool) -> Result<Vec<v1::Remark>, UserError> {
     if !matches!(command.change, ServiceChange::Scale(_)) {
-        return Ok(());
+        return Ok(Vec::new());
     }
-    let deployment = view.get::<Deployment>(&command.deployment);
-    let Some(active) = deployment.and_then(|deployment| view.active_spec(&deployment.name)) else { return Ok(()) };
-    let Ok(scaled) = command.change.apply_to(active, &BTreeMap::new(), command.max_replicas) else { return Ok(()) };
-    refuse_taken_names(view, &scaled)
+    let active = view.get::<Deployment>(&command.deployment).and_then(|deployment| view.active_spec(&deployment.name));
+    let scaled = active.and_then(|active| command.change.apply_to(active, &BTreeMap::new(), command.max_replicas).ok());
+    let Some(scaled) = scaled else { return Ok(Vec::new()) };
+    refuse_taken_names(view, &scaled)?;
+    if !may_split {
+        refuse_split_database(view, &scaled)?;
+    }
+    Ok(render::scaling_remarks(view, &scaled))
 }
 
 fn with_diff(view: &View, applied: Applied) -> (Applied, v1::Diff) {

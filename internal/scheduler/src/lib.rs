@@ -69,6 +69,7 @@ mod rollout;
 mod service;
 mod service_plan;
 mod shared_data;
+mod split_data;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -89,6 +90,7 @@ pub use plan::{Plan, Planner, plan};
 pub use rebalancer::Rebalancer;
 pub use refusal::Refusal;
 pub use shared_data::shared_data_warnings;
+pub use split_data::{refuse_split_database, scaling_warnings};
 pub use tombstone::replace_by_tombstone;
 pub use usage::{Answers, Pressure, ReplicaUsage, Requests, RouteAnswers, Usage};
 pub use voters::{MembershipStep, NodeRaftState, Suffrage, membership_step, voters_for};

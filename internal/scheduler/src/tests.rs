@@ -153,14 +153,14 @@ impl World {
     }
 
     /// The same with the newest feature level.
-    fn current(nodes: &[&str]) -> Self {
+    pub(crate) fn current(nodes: &[&str]) -> Self {
         let world = World::new(nodes);
         world.put(ClusterMeta { feature_level: ClusterMeta::DIVERGENCE_LEVEL, ..cluster_meta() });
         world.facts.borrow_mut().wall_ms = world.view().now_ms();
         world
     }
 
-    fn put(&self, record: impl Stored) {
+    pub(crate) fn put(&self, record: impl Stored) {
         let mut transaction = Transaction::new("test");
         transaction.put(record);
         self.commit(transaction).unwrap();

@@ -50,6 +50,9 @@ pub struct Arguments {
     /// Take the images that the tags have now.
     #[arg(long)]
     pull: bool,
+    /// Allow a database more replicas, which lack its data.
+    #[arg(long)]
+    split_data: bool,
     /// Build all services, changed or not; =local: on this machine.
     #[arg(long, value_name = "WHERE", num_args = 0..=1, require_equals = true, default_missing_value = "node")]
     #[arg(hide_possible_values = true)]
@@ -272,6 +275,7 @@ async fn request(
         is_preview: arguments.preview.is_some(),
         ttl_ms: arguments.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         pull: arguments.pull,
+        split_data: arguments.split_data,
         compose_data: compose_data.into(),
         build: arguments.build.is_some(),
         builds: Default::default(),

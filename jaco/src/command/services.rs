@@ -25,6 +25,9 @@ pub struct ScaleArguments {
     /// Number of replicas, for a service that is given without one.
     #[arg(long, value_name = "NUMBER")]
     replicas: Option<u32>,
+    /// Allow a database more replicas, which lack its data.
+    #[arg(long)]
+    split_data: bool,
     /// Wait until every replica runs.
     #[arg(long)]
     wait: bool,
@@ -45,7 +48,8 @@ pub async fn scale(arguments: &ScaleArguments, invocation: &Invocation<'_>) -> R
     let (deployment, replicas) = numbers(&arguments.services, arguments.replicas)?;
     let names = replicas.iter().map(|(service, count)| format!("{deployment}/{service} to {count}")).collect();
     let change = ServiceChange::Scale.into();
-    let request = ChangeServicesRequest { deployment, change, replicas, services: Vec::new(), request_id: None };
+    let request =
+        ChangeServicesRequest { deployment, change, replicas, split_data: arguments.split_data, ..Default::default() };
     carry_out(request, (Verb::Scale, names), arguments.wait, invocation).await
 }
 
@@ -62,13 +66,7 @@ pub async fn change(arguments: &Arguments, verb: Verb, invocation: &Invocation<'
             false => services.iter().map(|service| format!("{deployment}/{service}")).collect(),
         };
         let services = services.into_iter().collect();
-        let request = ChangeServicesRequest {
-            deployment,
-            change: change.into(),
-            replicas: BTreeMap::new(),
-            services,
-            request_id: None,
-        };
+        let request = ChangeServicesRequest { deployment, change: change.into(), services, ..Default::default() };
         carry_out(request, (verb, names), arguments.wait, invocation).await?;
     }
     Ok(())

@@ -125,10 +125,16 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
 
 /// Warnings about services that share a volume or a path of the node.
 pub(crate) fn shared_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
-    let remark = |text| {
-        jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::ValidationFailed, text))
-    };
-    jaco_controlplane::shared_data_warnings(view, spec).into_iter().map(remark).collect()
+    jaco_controlplane::shared_data_warnings(view, spec).into_iter().map(warning).collect()
+}
+
+/// Warnings about services with data whose number of replicas changes.
+pub(crate) fn scaling_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    jaco_controlplane::scaling_warnings(view, spec).into_iter().map(warning).collect()
+}
+
+fn warning(text: String) -> v1::Remark {
+    jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::ValidationFailed, text))
 }
 
 /// Warnings about the volumes that the active revision mounts and this spec does not, such as one that was renamed.

@@ -38,6 +38,37 @@ async fn restart_of_a_dependency_is_stored_only_when_every_node_knows_it() {
 }
 
 #[tokio::test]
+async fn a_database_grows_by_scale_or_apply_only_with_split_data_and_then_with_a_warning() {
+    let server = Server::cluster().await;
+    server.write(|transaction| {
+        _ = transaction.put(ClusterMeta { feature_level: 2, ..server.store.view().cluster().unwrap().clone() })
+    });
+    let apply = async |replicas: u32, split_data, dry_run| {
+        let jaco_yaml = format!("{{deployment: shop, services: [{{name: db, replicas: {replicas}}}]}}");
+        let compose_yaml = "{services: {db: {image: postgres, volumes: ['db:/data']}}, volumes: {db: {}}}".into();
+        let request = v1::ApplyRequest { jaco_yaml, compose_yaml, split_data, dry_run, ..Default::default() };
+        server.deploy().apply(request).await.map(tonic::Response::into_inner)
+    };
+    let scale = async |split_data| {
+        let (change, replicas) = (v1::ServiceChange::Scale.into(), [("db".to_owned(), 2)].into());
+        let request =
+            v1::ChangeServicesRequest { deployment: "shop".into(), change, replicas, split_data, ..Default::default() };
+        server.deploy().change_services(request).await.map(tonic::Response::into_inner)
+    };
+    apply(1, false, false).await.unwrap();
+    let before = server.store.view().index();
+    for refused in [apply(2, false, true).await, apply(2, false, false).await, scale(false).await] {
+        assert_eq!(jaco_proto::from_status(&refused.unwrap_err()).details["reason"], "split_data");
+    }
+    assert_eq!(server.store.view().index(), before);
+    for allowed in [apply(2, true, true).await, scale(true).await] {
+        assert!(allowed.unwrap().remarks.iter().any(|remark| remark.message.contains("starts empty")));
+    }
+    apply(2, false, false).await.unwrap();
+    server.end().await;
+}
+
+#[tokio::test]
 async fn a_dry_run_leaves_no_trace() {
     let server = Server::cluster().await;
     let before = server.store.view().index();

@@ -133,3 +133,22 @@ impl From<OneOffError> for UserError {
         UserError::new(code, error.to_string())
     }
 }
+
+/// The refusal of a second replica for a database.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{service} keeps a database in {data}, and JACO does not replicate it. A second replica would start empty under the \
+     same DNS name, or run on the same files. Keep one replica; if the program replicates itself, pass --split-data"
+)]
+pub(crate) struct SplitDatabase {
+    pub(crate) service: ServiceName,
+    pub(crate) data: String,
+}
+
+impl From<SplitDatabase> for UserError {
+    fn from(error: SplitDatabase) -> Self {
+        UserError::new(ErrorCode::Conflict, error.to_string())
+            .with("service", &error.service)
+            .with("reason", "split_data")
+    }
+}

@@ -55,6 +55,7 @@ impl Command {
             ("logs", 1..=2) => Command::Logs(v1::LogsRequest { deployment, service, ..logs(&mut options)? }),
             ("scale", 2) => {
                 let count = options.number("replicas")?;
+                let split_data = options.switch("split_data")?;
                 options.finish()?;
                 let replicas = [(service, count.ok_or_else(misuse)?)].into();
                 let change = ServiceChange::Scale.into();
@@ -62,6 +63,7 @@ impl Command {
                     deployment,
                     change,
                     replicas,
+                    split_data,
                     ..Default::default()
                 })
             }

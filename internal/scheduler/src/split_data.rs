@@ -1,0 +1,218 @@
+//! Says what a change of the number of replicas does to a service's data, and refuses one that would split a database. Pure.
+//!
+//! Each node has its own volume of a name. So a further replica starts empty on another node, or shares the files on the same one.
+
+#[cfg(test)]
+mod tests;
+
+use jaco_state::View;
+use jaco_types::{
+    DeploymentSpec, Mount, Placeholder, Placement, ServiceName, ServiceSpec, UserError, VolumeCopy, Writer,
+    is_data_path, repository_and_tag,
+};
+
+use crate::data::node_name;
+use crate::error::SplitDatabase;
+
+/// The last part of the repository of images that keep a database in their volume.
+const DATABASE_IMAGES: &str = "cassandra clickhouse clickhouse-server cockroach couchdb elasticsearch etcd influxdb keydb mariadb \
+    meilisearch minio mongo mongodb mysql neo4j opensearch percona percona-server pgvector postgis postgres postgresql qdrant \
+    rabbitmq redis timescaledb valkey";
+/// A volume at or below one of these paths has a database, whatever the image is called.
+const DATABASE_DIRECTORIES: &str = "/bitnami/mariadb /bitnami/mongodb /bitnami/mysql /bitnami/postgresql /bitnami/redis /data/db \
+    /usr/share/elasticsearch/data /usr/share/opensearch/data /var/lib/cassandra /var/lib/clickhouse /var/lib/influxdb2 \
+    /var/lib/mysql /var/lib/postgresql /var/lib/rabbitmq /var/lib/redis /var/opt/mssql";
+
+/// A volume or a host path that a service writes to.
+struct Written {
+    /// As a message names it.
+    name: String,
+    /// Its path in the container.
+    target: String,
+    kind: WrittenKind,
+}
+
+#[derive(PartialEq, Eq)]
+enum WrittenKind {
+    /// It has one name for all replicas.
+    Volume,
+    Anonymous,
+    /// A placeholder gives each replica its own.
+    PerReplica,
+    /// A host path, an external volume or a share, which may be the same on all nodes.
+    Outside,
+}
+
+/// A service in a new revision.
+struct Change<'a> {
+    view: &'a View,
+    spec: &'a DeploymentSpec,
+    name: &'a ServiceName,
+    service: &'a ServiceSpec,
+}
+
+/// Errors: `conflict` if this spec gives an existing database with one replica a second one.
+pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    for change in changes(view, spec).filter(|change| change.grows() && change.exists()) {
+        let is_split = |data: &Written| data.kind != WrittenKind::PerReplica && change.is_database(data);
+        if let Some(data) = change.written().into_iter().find(is_split) {
+            return Err(SplitDatabase { service: change.name.clone(), data: data.name }.into());
+        }
+    }
+    Ok(())
+}
+
+/// The warnings for services with data that this spec grows beyond one replica, or shrinks.
+pub fn scaling_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
+    changes(view, spec).flat_map(|change| change.on_growth().into_iter().chain(change.on_shrinking())).collect()
+}
+
+fn changes<'a>(view: &'a View, spec: &'a DeploymentSpec) -> impl Iterator<Item = Change<'a>> {
+    let services = spec.services.iter().filter(|(_, service)| service.job.is_none() && service.sandbox.is_none());
+    services.map(move |(name, service)| Change { view, spec, name, service })
+}
+
+/// The most replicas that a service may get, also after a `start` or by autoscaling.
+fn max_replicas(service: &ServiceSpec) -> u32 {
+    let (replicas, placement) = match &service.stopped {
+        Some(stopped) => (stopped.replicas, &stopped.placement),
+        None => (service.replicas, &service.placement),
+    };
+    if *placement == Placement::Global {
+        return u32::MAX;
+    }
+    service.autoscale.as_ref().map_or(replicas, |autoscale| autoscale.max)
+}
+
+impl Change<'_> {
+    fn active(&self) -> Option<&ServiceSpec> {
+        self.view.active_spec(&self.spec.name)?.services.get(self.name)
+    }
+
+    /// The written copies that the service would mount, also those from a former name or a deleted deployment.
+    fn copies(&self) -> impl Iterator<Item = &VolumeCopy> {
+        self.view.list::<VolumeCopy>().filter(|copy| {
+            copy.deployment == self.spec.name
+                && copy.is_written
+                && !copy.is_superseded()
+                && self.view.has_data_in(self.spec, self.name, &copy.volume)
+        })
+    }
+
+    fn exists(&self) -> bool {
+        self.active().is_some_and(|active| max_replicas(active) > 0) || self.copies().next().is_some()
+    }
+
+    fn grows(&self) -> bool {
+        if max_replicas(self.service) <= 1 {
+            return false;
+        }
+        match self.active().map(max_replicas) {
+            Some(before @ 1..) => before == 1,
+            // It comes back from 0 replicas, another name or a deletion.
+            Some(0) | None => self.copies().flat_map(|copy| &copy.writers).all(|writer| writer.number == 0),
+        }
+    }
+
+    fn written(&self) -> Vec<Written> {
+        let of_mount = |mount: &Mount| {
+            let (name, kind) = match mount {
+                Mount::Volume { source, .. } => {
+                    let kind = match Placeholder::is_numbered(&self.spec.engine_volume(source)) {
+                        true => WrittenKind::PerReplica,
+                        false if self.spec.holds_its_data(source) => WrittenKind::Volume,
+                        false => WrittenKind::Outside,
+                    };
+                    (format!("the volume {}", self.spec.volume_source(source)), kind)
+                }
+                Mount::Bind { source, .. } if is_data_path(source) => {
+                    let kind =
+                        if Placeholder::is_numbered(source) { WrittenKind::PerReplica } else { WrittenKind::Outside };
+                    (format!("the path {source}"), kind)
+                }
+                Mount::Anonymous { .. } => return Some(anonymous(mount.target())),
+                Mount::Bind { .. } | Mount::Tmpfs(_) | Mount::Project(_) => return None,
+            };
+            Some(Written { name, target: mount.target().to_owned(), kind })
+        };
+        let mounts = self.service.container.mounts.iter().filter(|mount| mount.is_writable_state());
+        let mut written = Vec::from_iter(mounts.filter_map(of_mount));
+        // Only the records know the volumes that the image declares.
+        for copy in self.copies().filter(|copy| !copy.is_file() && !copy.writers.is_empty()) {
+            let path = copy.owner().map(|owner| owner.data.path());
+            let is_new = |path: &&str| written.iter().all(|known| known.target != *path);
+            written.extend(path.filter(is_new).map(anonymous));
+        }
+        written
+    }
+
+    fn is_database(&self, data: &Written) -> bool {
+        let (repository, _) = repository_and_tag(&self.service.container.image);
+        let program = repository.rsplit('/').next().unwrap_or(repository);
+        let is_below = |directory| std::path::Path::new(&data.target).starts_with(directory);
+        // With a numbered volume the program is meant to replicate itself, and its other mounts hold sockets or scripts.
+        let is_replicated = self.written().iter().any(|other| other.kind == WrittenKind::PerReplica);
+        DATABASE_DIRECTORIES.split_whitespace().any(is_below)
+            || (DATABASE_IMAGES.split_whitespace().any(|known| known == program) && !is_replicated)
+    }
+
+    fn on_growth(&self) -> Option<String> {
+        if !self.grows() {
+            return None;
+        }
+        let (name, exists) = (self.name, self.exists());
+        let is_global = max_replicas(self.service) == u32::MAX;
+        let warning = |data: Written| {
+            let what = &data.name;
+            let is_database = self.is_database(&data);
+            match data.kind {
+                WrittenKind::Volume | WrittenKind::Outside if is_database && !exists && !is_global => Some(format!(
+                    "the replicas of {name} do not form one database: each node has its own copy of {what}, and replicas on \
+                     one node share its files. Run one replica. If the program replicates itself, give each replica a volume \
+                     by a `name:` with `{{{{ .Replica.Index }}}}`"
+                )),
+                // A new global service, or one with placeholders or anonymous volumes, is written to have data of its own.
+                WrittenKind::PerReplica | WrittenKind::Anonymous | WrittenKind::Outside if !exists => None,
+                WrittenKind::Volume if !exists && is_global => None,
+                WrittenKind::PerReplica | WrittenKind::Anonymous => Some(format!(
+                    "each new replica of {name} starts empty in {what}; JACO copies no data between replicas"
+                )),
+                WrittenKind::Volume => Some(format!(
+                    "the replicas of {name} share {what} only on one node. On any other it starts empty, and JACO copies no \
+                     data between them"
+                )),
+                WrittenKind::Outside => Some(format!(
+                    "the replicas of {name} all write to {what}. Unless that is a network share, each node has other files there"
+                )),
+            }
+        };
+        self.written().into_iter().find_map(warning)
+    }
+
+    /// A scale to 0 hides no data from clients, as the service has none then.
+    fn on_shrinking(&self) -> Vec<String> {
+        let (now, before) = (max_replicas(self.service), self.active().map_or(0, max_replicas));
+        if now == 0 || now >= before {
+            return Vec::new();
+        }
+        let is_removed = |writer: &Writer| writer.service == *self.name && (now..before).contains(&writer.number);
+        let is_left = |copy: &&VolumeCopy| {
+            !copy.is_external()
+                && copy.writers.iter().any(is_removed)
+                && copy.writers.iter().all(|writer| writer.number >= now)
+        };
+        let warning = |copy: &VolumeCopy| {
+            format!(
+                "no replica of {} will see what was written to {} on {}; the data stays there, and is used again after a scale up",
+                self.name,
+                copy.name(),
+                node_name(self.view, copy.node)
+            )
+        };
+        self.copies().filter(is_left).map(warning).collect()
+    }
+}
+
+fn anonymous(path: &str) -> Written {
+    Written { name: format!("the anonymous volume at {path}"), target: path.to_owned(), kind: WrittenKind::Anonymous }
+}

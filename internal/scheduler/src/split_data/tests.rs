@@ -1,0 +1,122 @@
+//! Tests the refusals and warnings for changes of the number of replicas.
+
+use jaco_types::{Autoscale, DataOwner, ErrorCode, ReplicaIndex, VolumeName, VolumeSpec};
+
+use super::*;
+use crate::tests::{World, node_id, service, spec, with_volume};
+
+fn shop(image: &str, replicas: u32, change: impl FnOnce(&mut ServiceSpec, &mut VolumeSpec)) -> DeploymentSpec {
+    let (mut db, mut volume) = (with_volume(service(replicas)), VolumeSpec::default());
+    db.container.image = image.to_owned();
+    change(&mut db, &mut volume);
+    DeploymentSpec { volumes: [(VolumeName::new("data").unwrap(), volume)].into(), ..spec("shop", [("db", db)]) }
+}
+
+fn plain(image: &str, replicas: u32) -> DeploymentSpec {
+    shop(image, replicas, |_, _| {})
+}
+
+/// Applies a spec, and reports its volumes as written.
+fn deploy(world: &World, spec: DeploymentSpec) {
+    world.apply(spec);
+    world.settle();
+    for copy in world.view().list::<VolumeCopy>() {
+        world.put(VolumeCopy { is_written: true, ..copy.clone() });
+    }
+}
+
+fn running(spec: DeploymentSpec) -> World {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, spec);
+    world
+}
+
+fn is_refused(world: &World, spec: &DeploymentSpec) -> bool {
+    refuse_split_database(&world.view(), spec).inspect_err(|error| assert_eq!(error.code, ErrorCode::Conflict)).is_err()
+}
+
+fn warnings(world: &World, spec: &DeploymentSpec) -> String {
+    scaling_warnings(&world.view(), spec).join("\n")
+}
+
+#[test]
+fn a_database_gets_no_second_replica_by_a_number_by_autoscaling_or_as_a_global_service() {
+    let world = running(plain("postgres:17", 1));
+    let autoscaled = shop("postgres:17", 1, |db, _| db.autoscale = Some(Autoscale { max: 3, ..Default::default() }));
+    let global = shop("postgres:17", 0, |db, _| db.placement = Placement::Global);
+    for grown in [plain("postgres:17", 2), autoscaled, global] {
+        assert!(is_refused(&world, &grown));
+        assert!(!warnings(&world, &grown).contains("Replica.Index"), "a placeholder would rename the volume");
+    }
+    assert!(!is_refused(&world, &plain("postgres:18", 1)));
+}
+
+#[test]
+fn a_database_is_known_by_its_image_or_its_directory() {
+    let at = |image, path: &str, replicas| {
+        shop(image, replicas, |db, _| {
+            let Mount::Volume { target, .. } = &mut db.container.mounts[0] else { unreachable!() };
+            *target = path.to_owned();
+        })
+    };
+    for (image, path, is_database) in [
+        ("registry.test:5000/library/mariadb:11", "/data", true),
+        ("redis@sha256:0123", "/data", true),
+        ("own-db:1", "/var/lib/postgresql/data", true),
+        ("postgres-exporter:1", "/data", false),
+        ("app:1", "/var/lib/mysql-files", false),
+    ] {
+        let world = running(at(image, path, 1));
+        assert_eq!(is_refused(&world, &at(image, path, 2)), is_database, "{image}");
+        assert!(warnings(&world, &at(image, path, 2)).contains("On any other it starts empty"), "{image}");
+    }
+}
+
+#[test]
+fn a_detour_over_zero_replicas_or_another_name_does_not_pass() {
+    let world = running(plain("postgres:17", 1));
+    let mut renamed = plain("postgres:17", 2);
+    renamed.services = renamed.services.into_values().map(|db| ("postgres".parse().unwrap(), db)).collect();
+    assert!(is_refused(&world, &renamed));
+    deploy(&world, plain("postgres:17", 0));
+    assert!(is_refused(&world, &plain("postgres:17", 2)));
+}
+
+#[test]
+fn a_volume_that_only_the_image_declares_counts() {
+    let bare = |replicas| shop("postgres:17", replicas, |db, _| db.container.mounts.clear());
+    let world = running(bare(1));
+    assert!(!is_refused(&world, &bare(2)));
+    let owner = DataOwner::of_volume("db".parse().unwrap(), ReplicaIndex::Index(0), "/var/lib/postgresql/data");
+    let copy = VolumeCopy::unnamed("e".repeat(64), node_id("a"), "shop".parse().unwrap(), owner).attached();
+    world.put(VolumeCopy { is_written: true, ..copy });
+    assert!(is_refused(&world, &bare(2)));
+}
+
+#[test]
+fn placeholders_are_recommended_only_for_a_new_database_and_allow_growth() {
+    let numbered =
+        |replicas| shop("etcd:3", replicas, |_, volume| volume.literal_name = Some("etcd-{{.Task.Slot}}".into()));
+    let world = World::current(&["a", "b", "c"]);
+    assert!(!is_refused(&world, &plain("etcd:3", 3)));
+    assert!(warnings(&world, &plain("etcd:3", 3)).contains("{{ .Replica.Index }}"));
+    assert!(!warnings(&world, &plain("app:1", 3)).contains("Replica.Index"));
+    assert_eq!(warnings(&world, &numbered(3)), "");
+    deploy(&world, numbered(1));
+    assert!(!is_refused(&world, &numbered(3)));
+    assert!(warnings(&world, &numbered(3)).starts_with("each new replica of db starts empty"));
+}
+
+#[test]
+fn a_deployment_with_several_replicas_is_left_alone_until_it_shrinks() {
+    let world = running(plain("postgres:17", 2));
+    for replicas in [0, 2, 3] {
+        let changed = plain("postgres:17", replicas);
+        assert_eq!((is_refused(&world, &changed), warnings(&world, &changed)), (false, String::new()), "{replicas}");
+    }
+    let shrunk = warnings(&world, &plain("postgres:17", 1));
+    assert!(
+        shrunk.starts_with("no replica of db will see what was written to shop/data on b;") && !shrunk.contains('\n'),
+        "{shrunk}"
+    );
+}
