@@ -295,6 +295,7 @@ impl Api {
             self.commit_revision(&view, async move |deployments| deployments.apply(command).await).await
         };
         let (applied, diff) = outcome.map_err(|error| to_status(&caller.without_owner(error)))?;
+        remarks.extend(render::downtime_remarks(&view, &applied.after));
         Ok(v1::ApplyResponse {
             compose_volumes: of_compose.volumes,
             needed_builds,

@@ -3,6 +3,7 @@
 mod autoscaling;
 mod certificate;
 mod deployment;
+mod downtime;
 mod left_data;
 mod network;
 mod outcome;
@@ -16,6 +17,7 @@ pub(crate) use certificate::{certificate_remarks, certificates};
 pub(crate) use deployment::{
     deployment, history, left_data_remarks, scaling_remarks, services, shared_data_remarks, unmounted_data_remarks,
 };
+pub(crate) use downtime::downtime_remarks;
 pub(crate) use network::{connection, networks, pool_remark};
 pub(crate) use preview::preview;
 pub(crate) use replica::{ReplicaFilter, nodes_of, replicas};
