@@ -19,6 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::{Identity, operator};
+use crate::pins::Pinned;
 use crate::volume_names::{refuse_taken_names, shared_name_remark};
 use crate::{manifest, render};
 
@@ -94,11 +95,12 @@ impl Deploy for Api {
         caller.check_deployment(&request.deployment)?;
         let view = self.current_view().await?;
         let change = service_change(&request).map_err(|error| to_status(&error))?;
-        let (lookups, mut remarks) =
+        let Pinned { lookups, configs, mut remarks } =
             self.look_up_restarted(&view, &request.deployment, &change).await.map_err(|error| to_status(&error))?;
         let command = ServicesCommand {
             change,
             lookups,
+            configs,
             deployment: request.deployment,
             max_replicas: self.parts().limits.deployment_replicas,
             by: caller.requester(),
@@ -270,7 +272,7 @@ impl Api {
         let needed_builds =
             self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
-        let (lookups, of_pins) =
+        let Pinned { lookups, remarks: of_pins, .. } =
             self.pin_images(&view, &mut resolved.spec, pinning).await.map_err(|error| to_status(&error))?;
         judge_unpinned_images(&view, &resolved.spec, &by, &lookups).map_err(|error| to_status(&error))?;
         remarks.extend(of_pins);

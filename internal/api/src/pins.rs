@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use jaco_controlplane::{Lookups, Pinning, ServiceChange};
-use jaco_proto::v1;
+use jaco_controlplane::{Configs, Lookups, Pinning, ServiceChange, image_changes};
+use jaco_images::Image;
+use jaco_proto::v1::remark::Severity;
+use jaco_proto::{remark_to_wire, v1};
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentSpec, UserError};
+use jaco_types::{Deployment, DeploymentSpec, ErrorCode, ServiceSpec, UserError};
 use tokio::time::{Instant, timeout_at};
 
 use crate::Api;
@@ -15,6 +17,16 @@ use crate::Api;
 /// The time for all lookups of one call. It lets a registry answer after a dead name server or two, and is within the client's 30 s.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);
 const LOOKUPS_AT_ONCE: usize = 16;
+/// The time for the configurations of all images of one call.
+const CONFIGS_LIMIT: Duration = Duration::from_secs(8);
+
+/// What the registries have answered for a new revision, and the remarks on its pins.
+#[derive(Default)]
+pub(crate) struct Pinned {
+    pub(crate) lookups: Lookups,
+    pub(crate) configs: Configs,
+    pub(crate) remarks: Vec<v1::Remark>,
+}
 
 impl Api {
     /// Asks the registries for these tags, within one limit for all.
@@ -28,25 +40,50 @@ impl Api {
         stream::iter(tags).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
     }
 
-    /// Pins the images of a spec, and returns the answers of the registries and the warnings.
+    async fn read_configs(&self, services: Vec<ServiceSpec>) -> Configs {
+        let deadline = Instant::now() + CONFIGS_LIMIT;
+        let read = |image: Image| async move {
+            let config = async { Ok::<_, UserError>(self.parts().images()?.config(&image).await?) };
+            let config =
+                timeout_at(deadline, config).await.map_err(|_| "its registry has not answered in time".to_owned());
+            (image.digest.to_string(), config.and_then(|config| config.map_err(|error| error.message)))
+        };
+        let images = Vec::from_iter(services.iter().filter_map(Image::of));
+        stream::iter(images).map(read).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
+    }
+
+    /// Pins the images of a spec.
     pub(crate) async fn pin_images(
         &self,
         view: &View,
         spec: &mut DeploymentSpec,
         pinning: Pinning,
-    ) -> Result<(Lookups, Vec<v1::Remark>), UserError> {
-        // Both steps hash every service.
+    ) -> Result<Pinned, UserError> {
+        // These steps hash every service.
         let (view, mut pinned) = (view.clone(), spec.clone());
         let tags = {
             let (view, spec) = (view.clone(), spec.clone());
             self.offload(move |_| Ok(pinning.tags(&view, &spec)))
         };
         let lookups = self.look_up_tags(tags.await?, LOOKUPS_LIMIT).await;
-        let pin = self.offload(move |_| Ok((pinning.pin(&view, &mut pinned, &lookups)?, pinned, lookups)));
-        let (warnings, pinned, lookups) = pin.await?;
-        *spec = pinned;
-        let remark = |warning| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning);
-        Ok((lookups, warnings.into_iter().map(remark).collect()))
+        let compared = {
+            let (view, spec, lookups) = (view.clone(), spec.clone(), lookups.clone());
+            self.offload(move |_| Ok(pinning.images_to_compare(&view, &spec, &lookups)))
+        };
+        let configs = self.read_configs(compared.await?).await;
+        let pin = self.offload(move |_| {
+            let warnings = pinning.pin(&view, &mut pinned, &lookups, &configs)?;
+            let mut remarks =
+                Vec::from_iter(warnings.into_iter().map(|warning| remark_to_wire(Severity::Warning, warning)));
+            for change in image_changes(&view, &pinned, &configs) {
+                let severity = if change.is_hazardous { Severity::Warning } else { Severity::Note };
+                remarks.push(remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, change.text)));
+            }
+            Ok((pinned, Pinned { lookups, configs, remarks }))
+        });
+        let answers;
+        (*spec, answers) = pin.await?;
+        Ok(answers)
     }
 
     /// The same for the services that a change restarts. The change itself reports what is wrong with it.
@@ -55,7 +92,7 @@ impl Api {
         view: &View,
         deployment: &str,
         change: &ServiceChange,
-    ) -> Result<(Lookups, Vec<v1::Remark>), UserError> {
+    ) -> Result<Pinned, UserError> {
         let restarted = || {
             let deployment = view.get::<Deployment>(deployment)?;
             change.apply_to(view.active_spec(&deployment.name)?, &deployment.outcomes.skipped, u64::MAX).ok()
@@ -65,6 +102,6 @@ impl Api {
         {
             return self.pin_images(view, &mut spec, Pinning::Restart).await;
         }
-        Ok(Default::default())
+        Ok(Pinned::default())
     }
 }

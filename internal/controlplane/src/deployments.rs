@@ -59,6 +59,8 @@ pub struct ServicesCommand {
     pub max_replicas: u64,
     /// For a restart: what the registries say of the tags of its services.
     pub lookups: intent::Lookups,
+    /// The configurations of the images that it would exchange.
+    pub configs: intent::Configs,
     /// The identity that makes the change.
     pub by: Requester,
     /// The client's request id.
@@ -223,6 +225,7 @@ impl Deployments {
                 change: ServiceChange::NewSecrets,
                 max_replicas: u64::MAX,
                 lookups: intent::Lookups::new(),
+                configs: intent::Configs::new(),
                 by: by.clone(),
                 request_id: None,
             };
@@ -251,7 +254,7 @@ impl Deployments {
         if command.change == ServiceChange::NewSecrets {
             update_versions(view, &mut spec);
         }
-        intent::Pinning::Restart.pin(view, &mut spec, &command.lookups)?;
+        intent::Pinning::Restart.pin(view, &mut spec, &command.lookups, &command.configs)?;
         Ok(ApplyRequest {
             spec: Arc::new(spec),
             jaco_yaml: active.jaco_yaml,

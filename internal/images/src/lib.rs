@@ -13,6 +13,7 @@
 mod backup;
 mod cleanup;
 mod cluster;
+mod config;
 mod copies;
 mod digest;
 mod disk;

@@ -149,7 +149,8 @@ struct Sample {
 
 impl Sample {
     fn new(text: &str) -> Self {
-        let config = json!({"architecture": own_architecture(), "os": "linux", "author": text}).to_string();
+        let settings = json!({"Env": [format!("TEXT={text}")], "Volumes": {"/data": {}}});
+        let config = json!({"architecture": own_architecture(), "os": "linux", "config": settings}).to_string();
         let base = Vec::from_iter((0..700_000u32).map(|number| (number % 251) as u8));
         let blobs = [Bytes::from(config), base.into(), text.to_owned().into()];
         let [config, base, own] = blobs.each_ref().map(|blob| descriptor(blob));

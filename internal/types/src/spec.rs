@@ -47,7 +47,7 @@ pub use files::{
 };
 pub use hash::SpecHash;
 pub use host_path::{is_data_path, is_socket_path, paths_overlap};
-pub use image::{ImageInfo, OWN_IMAGES, also_runs, own_architecture, repository_and_tag};
+pub use image::{ImageConfig, ImageInfo, OWN_IMAGES, also_runs, own_architecture, repository_and_tag};
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};

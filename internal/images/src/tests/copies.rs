@@ -224,3 +224,14 @@ fn the_second_node_of_a_cluster_keeps_built_images_without_a_vote() {
     let (view, built) = (cluster_store(&["a", "b"]).store.view(), Image { digest: Digest::of(b""), repository: None });
     assert!(crate::needs::is_keeper(&view, NodeId(2), &[NodeId(1)], &built));
 }
+
+#[tokio::test]
+async fn the_configuration_is_read_without_a_layer_and_later_without_the_origin() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let image = origin.add(&sample);
+    let expected = jaco_types::ImageConfig { environment: vec!["TEXT=one".into()], volumes: ["/data".into()].into() };
+    assert_eq!(fixture.nodes[0].config(&image).await.unwrap(), expected);
+    assert_eq!(origin.content.lock().unwrap().sent.len(), 3, "the index, the manifest and the configuration");
+    drop(origin);
+    assert_eq!(fixture.nodes[3].config(&image).await.unwrap(), expected);
+}

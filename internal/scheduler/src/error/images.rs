@@ -18,6 +18,12 @@ pub(crate) enum ImageError {
          node's own copy: {why}"
     )]
     Unpinned { noun: &'static str, service: ServiceName, image: String, why: String },
+    /// Only a warning.
+    #[error(
+        "{service} has data, and keeps its image although the tag {image} has moved to another: {hazard}. Back the data \
+         up, and take the new image with `jaco apply --pull`"
+    )]
+    HeldBack { service: ServiceName, image: String, hazard: String },
     #[error(
         "image {image:?} of service {service:?} is made for {}, and {misfit}; build it for that architecture, or set \
          `platform` if there is an emulator",
@@ -56,7 +62,7 @@ impl From<ImageError> for UserError {
             | ImageError::Unpinned { service, image, .. } => {
                 coded(ErrorCode::ImagePullFailed).with("service", service).with("image", image)
             }
-            ImageError::OtherArchitecture { service, image, .. } => {
+            ImageError::HeldBack { service, image, .. } | ImageError::OtherArchitecture { service, image, .. } => {
                 coded(ErrorCode::ValidationFailed).with("service", service).with("image", image)
             }
             ImageError::NoTag(_) | ImageError::NothingToRemove { .. } => {

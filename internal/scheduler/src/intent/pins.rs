@@ -2,7 +2,9 @@
 //!
 //! A service keeps its pin unless its containers are replaced anyway, or somebody asks for the tag's newer image. So scaling, failover
 //! and the way back never change an image, and an upgrade of the cluster restarts nothing. The caller asks the registries for the tags of
-//! [`Pinning::tags`], and gives their answers to [`Pinning::pin`].
+//! [`Pinning::tags`], reads the configurations of [`Pinning::images_to_compare`], and gives both to [`Pinning::pin`].
+//!
+//! A service with data follows its tag unasked only to an image that is [known to fit](super::data_images) that data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +14,7 @@ use jaco_types::{
     Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
+use super::data_images::{Configs, before_with_data, hazard};
 use super::pushes::pushed_for;
 use crate::data::written_by;
 use crate::error::{ImageError, Misfit};
@@ -37,10 +40,33 @@ impl Pinning {
         looking.map(|(_, service)| service.container.image.clone()).collect()
     }
 
-    /// Writes the pins into the spec, and returns a warning for each service whose tag could not be looked up.
+    /// The services with data whose image would change, each with its old pin and with its new one.
+    pub fn images_to_compare(self, view: &View, spec: &DeploymentSpec, lookups: &Lookups) -> Vec<ServiceSpec> {
+        let mut spec = spec.clone();
+        self.take_pushed_images(view, &mut spec);
+        let pair = |(name, service): (&ServiceName, &ServiceSpec)| {
+            let before = before_with_data(view, &spec, name)?.into_owned();
+            let mut service = service.clone();
+            if let Some(Ok(found)) = lookups.get(&service.container.image)
+                && self.looks_up(view, &spec, name, &service)
+            {
+                set_pin(&mut service, Some(found.clone()));
+            }
+            (before.container.pin()? != service.container.pin()?).then_some([before, service])
+        };
+        spec.services.iter().filter_map(pair).flatten().collect()
+    }
+
+    /// Writes the pins into the spec, and returns a warning for each service that does not get the image of its tag.
     ///
     /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that fits no node.
-    pub fn pin(self, view: &View, spec: &mut DeploymentSpec, lookups: &Lookups) -> Result<Vec<UserError>, UserError> {
+    pub fn pin(
+        self,
+        view: &View,
+        spec: &mut DeploymentSpec,
+        lookups: &Lookups,
+        configs: &Configs,
+    ) -> Result<Vec<UserError>, UserError> {
         self.take_pushed_images(view, spec);
         let asked = spec.clone();
         let mut warnings = Vec::new();
@@ -57,6 +83,11 @@ impl Pinning {
             }
             match lookup {
                 Some(Ok(found)) => {
+                    if let Some((kept, warning)) = self.held_back(view, (&asked, name), &found.digest, configs) {
+                        set_pin(service, Some(kept));
+                        warnings.push(warning.into());
+                        continue;
+                    }
                     set_pin(service, Some(found.clone()));
                     check_fits(view, (&asked.name, name), service)?;
                 }
@@ -73,6 +104,21 @@ impl Pinning {
         }
         follow_services(view, &asked, spec);
         Ok(warnings)
+    }
+
+    /// The pin that a service with data keeps although its tag has moved to `digest`, and the warning.
+    fn held_back(
+        self,
+        view: &View,
+        (spec, name): (&DeploymentSpec, &ServiceName),
+        digest: &str,
+        configs: &Configs,
+    ) -> Option<(ImageInfo, ImageError)> {
+        let service = spec.services.get(name).filter(|service| service.pull_policy != PullPolicy::Always)?;
+        let before = before_with_data(view, spec, name).filter(|_| self != Pinning::Pull)?;
+        let kept = pin_for(service, &before).filter(|kept| kept.digest != digest)?;
+        let hazard = hazard(configs, &kept.digest, digest)?.to_string();
+        Some((kept, ImageError::HeldBack { service: name.clone(), image: service.container.image.clone(), hazard }))
     }
 
     /// A push is a request for that image, so every apply takes it. A restart takes it for the services that it restarts, and their jobs.

@@ -17,6 +17,19 @@ fn away() -> Result<ImageInfo, String> {
     Err("no such host".to_owned())
 }
 
+/// The digest `pg17.2` stands for that version of Postgres. The configuration of `unread` is not known.
+fn config(service: &ServiceSpec) -> (String, Result<ImageConfig, String>) {
+    let digest = service.container.digest.clone().unwrap();
+    let major = digest.strip_prefix("pg").and_then(|version| version.split('.').next());
+    let environment = Vec::from_iter(major.map(|major| format!("PG_MAJOR={major}")));
+    let config = if digest == "unread" {
+        Err("no such host".into())
+    } else {
+        Ok(ImageConfig { environment, ..Default::default() })
+    };
+    (digest, config)
+}
+
 /// Applies a spec while every tag has this answer. Returns the digests of its services, and the warnings.
 fn apply(
     world: &World,
@@ -26,7 +39,10 @@ fn apply(
 ) -> Result<(String, Vec<UserError>), UserError> {
     let view = world.view();
     let lookups = Lookups::from_iter(pinning.tags(&view, &spec).into_iter().map(|tag| (tag, answer.clone())));
-    let warnings = pinning.pin(&view, &mut spec, &lookups)?;
+    let configs = pinning.images_to_compare(&view, &spec, &lookups).iter().map(config).collect();
+    let mut warnings = pinning.pin(&view, &mut spec, &lookups, &configs)?;
+    let changes = intent::image_changes(&view, &spec, &configs).into_iter();
+    warnings.extend(changes.map(|change| UserError::new(ErrorCode::ValidationFailed, change.text)));
     let digests =
         Vec::from_iter(spec.services.values().map(|service| service.container.digest.as_deref().unwrap_or("-")));
     let digests = digests.join(" ");
@@ -309,4 +325,42 @@ fn the_pin_of_a_first_pull_restarts_nothing_and_stays_while_the_registry_is_away
     let (deployment, name, digest) = ("shop".parse().unwrap(), "web".parse().unwrap(), "first".to_owned());
     world.put(jaco_types::LatePin { deployment, service: name, spec_hash: service.hash(), digest });
     assert_eq!([applied(service.clone()), applied(edited(service))], ["-", "first"]);
+}
+
+#[test]
+fn a_database_follows_its_tag_to_another_major_version_only_when_asked() {
+    let db = |policy| with_volume(web(policy));
+    let usual = db(PullPolicy::PreferRemote);
+    let restarted = ServiceSpec { restarts: 1, ..usual.clone() };
+    let held = "keeps its image";
+    for (pinning, service, tag, expected, said) in [
+        (Pinning::Restart, restarted.clone(), "pg18.0", "pg17.1", held),
+        (Pinning::Apply, edited(usual.clone()), "pg18.0", "pg17.1", "from 17 to 18"),
+        (Pinning::Apply, edited(usual.clone()), "unread", "pg17.1", "could not be compared"),
+        (Pinning::Restart, restarted, "pg17.2", "pg17.2", "has data, and gets another image"),
+        (Pinning::Pull, usual.clone(), "pg18.0", "pg18.0", "gets another image of app; it changes the major version"),
+        (Pinning::Apply, db(PullPolicy::Always), "pg18.0", "pg18.0", "from 17 to 18"),
+        (Pinning::Apply, with_image(usual.clone(), "app:18"), "pg18.0", "pg18.0", "from 17 to 18"),
+    ] {
+        let world = World::current(&["a"]);
+        assert_eq!(apply(&world, Pinning::Apply, shop([("db", usual.clone())]), &image("pg17.1", &[])).unwrap().1, []);
+        let (digests, warnings) = apply(&world, pinning, shop([("db", service)]), &image(tag, &[])).unwrap();
+        assert!(
+            digests == expected && warnings.len() == 1 && warnings[0].message.contains(said),
+            "{digests} {warnings:?}"
+        );
+    }
+}
+
+#[test]
+fn only_the_service_with_data_keeps_its_image_and_its_job_stays_with_it() {
+    let spec = |edit: fn(ServiceSpec) -> ServiceSpec| {
+        let app = edit(web(PullPolicy::PreferRemote));
+        let job = Some(JobSpec { copy_of: Some(service_name("db")), ..Default::default() });
+        let dump = ServiceSpec { job, replicas: 0, ..app.clone() };
+        shop([("client", app.clone()), ("db", with_volume(app)), ("dump", dump)])
+    };
+    let world = World::current(&["a"]);
+    apply(&world, Pinning::Apply, spec(|service| service), &image("pg17", &[])).unwrap();
+    assert_eq!(apply(&world, Pinning::Apply, spec(edited), &image("pg18", &[])).unwrap().0, "pg18 pg17 pg17");
 }

@@ -16,6 +16,15 @@ pub struct ImageInfo {
     pub architectures: BTreeSet<String>,
 }
 
+/// The parts of an image's configuration that concern the data of its containers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageConfig {
+    /// Each as `NAME=value`.
+    pub environment: Vec<String>,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: BTreeSet<String>,
+}
+
 /// Splits a reference without a digest into repository and tag. The tag is `latest` if none is written.
 pub fn repository_and_tag(image: &str) -> (&str, &str) {
     image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((image, "latest"))

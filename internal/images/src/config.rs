@@ -1,0 +1,62 @@
+//! Reads the configuration of an image, without its layers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use jaco_types::ImageConfig;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::digest::Digest;
+use crate::error::ImageError;
+use crate::fetch::Wanted;
+use crate::images::Images;
+use crate::manifest::MAX_MANIFEST_BYTES;
+use crate::needs::{Image, architectures};
+
+#[derive(Deserialize)]
+struct Document {
+    config: Option<Config>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Config {
+    env: Option<Vec<String>>,
+    volumes: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+impl Images {
+    /// The configuration for the architecture of a node. It comes from this disk, another node or the registry.
+    pub async fn config(self: &Arc<Self>, image: &Image) -> Result<ImageConfig, ImageError> {
+        let mut result = self.read_config(image).await;
+        for architecture in architectures(&self.store.view()) {
+            if result.is_err()
+                && let Ok(digest) = self.stand_in(image.digest, &architecture).await
+            {
+                result = self.read_config(&Image { digest, repository: None }).await;
+            }
+        }
+        result
+    }
+
+    async fn read_config(self: &Arc<Self>, image: &Image) -> Result<ImageConfig, ImageError> {
+        let invalid = || ImageError::Invalid("it has no readable configuration for these nodes".to_owned());
+        let repository = image.repository.as_ref();
+        let (mut manifest, _) = self.manifest(image.digest, repository).await?;
+        let child: Option<Digest> =
+            manifest.children_for(&architectures(&self.store.view())).first().map(|child| child.digest);
+        if let Some(child) = child {
+            (manifest, _) = self.manifest(child, repository).await?;
+        }
+        let blob = manifest.config.filter(|blob| blob.size <= MAX_MANIFEST_BYTES).ok_or_else(invalid)?;
+        self.fetch(&Wanted { digest: blob.digest, size: Some(blob.size), repository: repository.cloned() }).await?;
+        let bytes = self.on_disk(move |disk| disk.read_small(blob.digest).ok_or(ImageError::Missing)).await?;
+        let document: Document = serde_json::from_slice(&bytes).map_err(|_| invalid())?;
+        let Config { env, volumes } = document.config.unwrap_or_default();
+        Ok(ImageConfig {
+            environment: env.unwrap_or_default(),
+            volumes: volumes.unwrap_or_default().into_keys().collect(),
+        })
+    }
+}

@@ -1,0 +1,166 @@
+//! Compares the old and the new image of a service with data. Pure.
+//!
+//! A database upgrades its files at its first start, or refuses them, and a rollback does not undo that. An image that declares its
+//! volume at another path starts empty.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, ImageConfig, ImageSource, Reschedule, ServiceName, ServiceSpec, VolumeCopy};
+
+/// For each digest the configuration of its image, or why that is not known.
+pub type Configs = BTreeMap<String, Result<ImageConfig, String>>;
+
+/// The variables in which the official images state their version, each with the number of its parts that a change of format goes with.
+const VERSIONS: [(&str, usize); 10] = [
+    ("PG_MAJOR", 2),
+    ("MYSQL_VERSION", 2),
+    ("MARIADB_VERSION", 2),
+    ("MONGO_VERSION", 2),
+    ("REDIS_VERSION", 1),
+    ("VALKEY_VERSION", 1),
+    ("RABBITMQ_VERSION", 2),
+    ("CASSANDRA_VERSION", 1),
+    ("INFLUXDB_VERSION", 1),
+    ("COUCHDB_VERSION", 1),
+];
+
+/// Why a new image may not work on the data of the old one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Hazard {
+    MajorVersion { variable: &'static str, old: String, new: String },
+    VolumePaths { old: Vec<String>, new: Vec<String> },
+    Unknown { why: String },
+}
+
+impl fmt::Display for Hazard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let listed = |paths: &[String]| if paths.is_empty() { "none".to_owned() } else { paths.join(", ") };
+        match self {
+            Hazard::MajorVersion { variable, old, new } => write!(
+                f,
+                "it changes the major version from {old} to {new} ({variable}), and a rollback does not restore the data"
+            ),
+            Hazard::VolumePaths { old, new } => write!(
+                f,
+                "it changes the paths of its volumes from {} to {}, so the service may start empty",
+                listed(old),
+                listed(new)
+            ),
+            Hazard::Unknown { why } => write!(f, "it could not be compared with the old one: {why}"),
+        }
+    }
+}
+
+/// A service as the active revision has it, with its pin, if it has data that the new revision takes over.
+pub(crate) fn before_with_data<'v>(
+    view: &'v View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+) -> Option<Cow<'v, ServiceSpec>> {
+    let (before, service) = (view.active_spec(&spec.name)?.services.get(name)?, spec.services.get(name)?);
+    let is_own = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty() && copy.is_for(spec, name);
+    let has_unnamed = || service.reschedule != Reschedule::Always && view.list::<VolumeCopy>().any(is_own);
+    let has_data = service.job.is_none() && service.sandbox.is_none() && (service.keeps_data() || has_unnamed());
+    has_data.then(|| view.with_late_pin((&spec.name, name), before))
+}
+
+pub(crate) fn hazard(configs: &Configs, old: &str, new: &str) -> Option<Hazard> {
+    let config = |digest: &str| match configs.get(digest) {
+        Some(Ok(config)) => Ok(config),
+        Some(Err(why)) => Err(Hazard::Unknown { why: why.clone() }),
+        None => Err(Hazard::Unknown { why: "the service has changed meanwhile".to_owned() }),
+    };
+    let (old, new) = match (config(old), config(new)) {
+        (Ok(old), Ok(new)) => (old, new),
+        (Err(unknown), _) | (_, Err(unknown)) => return Some(unknown),
+    };
+    let of_version = |(variable, parts): (&'static str, usize)| {
+        let (old, new) = (version(old, variable, parts)?, version(new, variable, parts)?);
+        (old != new).then_some(Hazard::MajorVersion { variable, old, new })
+    };
+    let (old_paths, new_paths) = (paths(old), paths(new));
+    let of_paths = (old_paths != new_paths).then_some(Hazard::VolumePaths { old: old_paths, new: new_paths });
+    // Of the two, an empty start is the harder one to notice.
+    of_paths.or_else(|| VERSIONS.into_iter().find_map(of_version))
+}
+
+/// The first parts of a version such as `17`, `8.4.3-1.el9` or `1:11.4.2+maria~ubu2404`.
+fn version(config: &ImageConfig, variable: &str, parts: usize) -> Option<String> {
+    let value = config.environment.iter().find_map(|entry| entry.strip_prefix(variable)?.strip_prefix('='))?;
+    let without_epoch = value.split_once(':').map_or(value, |(_, rest)| rest);
+    let numbers = without_epoch.split(|letter: char| !letter.is_ascii_digit()).take(parts);
+    Some(Vec::from_iter(numbers.map(|number| format!("{number:.9}"))).join("."))
+}
+
+/// The text of a stranger's image goes into a message, so it is cut.
+fn paths(config: &ImageConfig) -> Vec<String> {
+    const MAX_PATHS: usize = 16;
+    let shown = |path: &String| format!("{:.200}", path.trim_end_matches('/').escape_debug().to_string());
+    config.volumes.iter().take(MAX_PATHS).map(shown).collect()
+}
+
+/// The announcement that a service with data gets another image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageChange {
+    /// One line.
+    pub text: String,
+    /// The new image may not work on the data.
+    pub is_hazardous: bool,
+}
+
+/// The announcements for a spec with its pins.
+pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<ImageChange> {
+    let change = |(name, service): (&ServiceName, &ServiceSpec)| {
+        let before = before_with_data(view, spec, name)?;
+        let (old, new) = (&before.container, &service.container);
+        let hazard = match (old.pin(), new.pin()) {
+            (Some(old), Some(new)) if old == new => return None,
+            (Some(old), Some(new)) => hazard(configs, old, new),
+            // A dry run has not built the image yet.
+            (_, None) if old.image == new.image || service.image_source == ImageSource::Cluster => return None,
+            (None, _) | (_, None) => Some(Hazard::Unknown { why: "one of the two has no pin".to_owned() }),
+        };
+        let what = format!("{name} has data, and gets another image of {}", new.image);
+        let text = hazard.as_ref().map_or(what.clone(), |hazard| format!("{what}; {hazard}"));
+        Some(ImageChange { text, is_hazardous: hazard.is_some() })
+    };
+    spec.services.iter().filter_map(change).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_format_or_another_volume_path_is_a_hazard() {
+        let hazard = |[old, new]: [(&str, &str); 2]| {
+            let config = |(entry, volume): (&str, &str)| {
+                Ok(ImageConfig { environment: vec!["PATH=/bin".into(), entry.into()], volumes: [volume.into()].into() })
+            };
+            let configs = Configs::from([("old".into(), config(old)), ("new".into(), config(new))]);
+            hazard(&configs, "old", "new").map(|hazard| hazard.to_string()).unwrap_or_default()
+        };
+        for (old, new, expected) in [
+            ("PG_MAJOR=16", "PG_MAJOR=17", "from 16 to 17"),
+            ("PG_MAJOR=9.5", "PG_MAJOR=9.6", "from 9.5 to 9.6"),
+            ("MYSQL_VERSION=8.0.40-1.el9", "MYSQL_VERSION=8.4.3-1.el9", "from 8.0 to 8.4"),
+            ("MARIADB_VERSION=1:10.11.9+maria~ubu2204", "MARIADB_VERSION=1:11.4.2+maria~ubu2404", "from 10.11 to 11.4"),
+            ("REDIS_VERSION=7.4.1", "REDIS_VERSION=8.0.0", "from 7 to 8"),
+        ] {
+            assert!(hazard([(old, "/data"), (new, "/data")]).contains(expected), "{old}");
+        }
+        for (old, new) in [
+            ("PG_VERSION=17.1", "PG_VERSION=17.2"),
+            ("MARIADB_VERSION=1:11.4.2+maria~ubu2204", "MARIADB_VERSION=1:11.4.5+maria~ubu2404"),
+            ("REDIS_VERSION=7.2.5", "REDIS_VERSION=7.4.1"),
+            ("NODE_VERSION=20.1.0", "NODE_VERSION=22.1.0"),
+        ] {
+            assert_eq!(hazard([(old, "/data"), (new, "/data/")]), "", "{old}");
+        }
+        let of_18 = hazard([("PG_MAJOR=17", "/var/lib/postgresql/data"), ("PG_MAJOR=18", "/var/lib/postgresql")]);
+        assert!(of_18.contains("from /var/lib/postgresql/data to /var/lib/postgresql, so the service may start empty"));
+    }
+}
