@@ -29,7 +29,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct Tree {
     pub(crate) blobs: BTreeSet<Digest>,
-    /// Whether they are all here, for the image itself or for a stand-in.
+    /// Whether they are all here, for the image itself or for a stand-in. Attestations do not count: older engines need none, and a
+    /// copy of release 0.0.3 has none.
     pub(crate) is_whole: bool,
 }
 
@@ -43,6 +44,12 @@ impl Tree {
             let has_manifests = add_blobs(disk, top, architectures, &mut blobs);
             tree.is_whole |= has_manifests && blobs.iter().all(|blob| disk.size(*blob).is_some());
             tree.blobs.extend(blobs);
+        }
+        let index = disk.read_small(image).and_then(|bytes| Manifest::parse(&bytes).ok());
+        for attestation in index.iter().flat_map(|index| index.attestations_for(architectures)) {
+            let mut blobs = BTreeSet::new();
+            add_blobs(disk, attestation, architectures, &mut blobs);
+            tree.blobs.extend(blobs.into_iter().filter(|blob| disk.size(*blob).is_some()));
         }
         tree
     }
@@ -158,8 +165,13 @@ impl Images {
     pub async fn make_copy(self: &Arc<Self>, needed: &Needed) -> Result<(), ImageError> {
         // An origin is not asked for the images of old revisions: they were fetched in their time.
         let repository = if needed.is_active { needed.image.repository.clone() } else { None };
-        let Err(error) = self.fetch_tree(&Image { digest: needed.image.digest, repository }).await else {
-            return Ok(());
+        let image = Image { digest: needed.image.digest, repository };
+        let Err(error) = self.fetch_tree(&image).await else {
+            // Without an origin, attestations that no peer has can never be fetched.
+            return self
+                .fetch_attestations(&image)
+                .await
+                .or_else(|error| image.repository.map_or(Ok(()), |_| Err(error)));
         };
         let mut result = Err(error);
         for architecture in architectures(&self.store.view()) {
@@ -168,6 +180,15 @@ impl Images {
             }
         }
         result
+    }
+
+    /// A failure has the copy tried again, with backoff.
+    async fn fetch_attestations(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
+        let (index, _) = self.manifest(image.digest, image.repository.as_ref()).await?;
+        for digest in index.attestations_for(&architectures(&self.store.view())) {
+            self.fetch_tree(&Image { digest, repository: image.repository.clone() }).await?;
+        }
+        Ok(())
     }
 
     /// Gets all blobs of an image that the nodes' architectures use.

@@ -1,6 +1,6 @@
 //! Reads which blobs a manifest or an index names. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
@@ -27,6 +27,7 @@ pub(crate) struct Descriptor {
     pub(crate) size: u64,
     platform: Option<Platform>,
     urls: Option<Vec<String>>,
+    annotations: Option<BTreeMap<String, serde_json::Value>>,
 }
 
 /// A part of an index, and of an image's configuration.
@@ -80,5 +81,18 @@ impl Manifest {
             if native.is_empty() { made_for(jaco_types::also_runs(architecture)) } else { native }
         };
         architectures.iter().flat_map(of_node).collect()
+    }
+
+    /// The attestation manifests of [`Manifest::children_for`]. From version 29.1 on, the engine pulls them with the image, and fails
+    /// without them.
+    pub(crate) fn attestations_for(&self, architectures: &BTreeSet<String>) -> Vec<Digest> {
+        let images = Vec::from_iter(self.children_for(architectures).iter().map(|child| child.digest.to_string()));
+        let attests_image = |child: &&Descriptor| {
+            let annotation = |name: &str| child.annotations.as_ref()?.get(name)?.as_str();
+            annotation("vnd.docker.reference.type") == Some("attestation-manifest")
+                && annotation("vnd.docker.reference.digest")
+                    .is_some_and(|subject| images.iter().any(|image| image == subject))
+        };
+        self.children().iter().filter(attests_image).map(|child| child.digest).collect()
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::registry::{pull, push};
+use super::registry::{get, pull, push};
 use super::*;
 use crate::{Cleanup, Form, ImageError};
 
@@ -234,4 +234,60 @@ async fn the_configuration_is_read_without_a_layer_and_later_without_the_origin(
     assert_eq!(origin.content.lock().unwrap().sent.len(), 3, "the index, the manifest and the configuration");
     drop(origin);
     assert_eq!(fixture.nodes[3].config(&image).await.unwrap(), expected);
+}
+
+/// Offers an index as buildx writes it. Returns it, with the attestation's manifest and its blobs.
+fn with_attestation(origin: &MockOrigin, sample: &Sample) -> (Image, [Bytes; 3]) {
+    let [config, statement] = ["{}", "provenance"].map(Bytes::from);
+    let manifest = Bytes::from(json!({"config": descriptor(&config), "layers": [descriptor(&statement)]}).to_string());
+    let [mut image, mut attestation] = [&sample.manifest, &manifest].map(|child| descriptor(child));
+    image["platform"] = json!({"os": "linux", "architecture": own_architecture()});
+    attestation["platform"] = json!({"os": "unknown", "architecture": "unknown"});
+    attestation["annotations"] = json!({
+        "vnd.docker.reference.type": "attestation-manifest",
+        "vnd.docker.reference.digest": sample.digest().to_string(),
+    });
+    let index = Bytes::from(json!({"manifests": [attestation, image]}).to_string());
+    let image = Image { digest: Digest::of(&index), ..origin.add(sample) };
+    let all = [&index, &manifest, &config, &statement].map(|blob| (Digest::of(blob), blob.clone()));
+    origin.content.lock().unwrap().blobs.extend(all);
+    (image, [manifest, config, statement])
+}
+
+#[tokio::test]
+async fn the_pull_of_engine_29_gets_the_attestations_without_the_origin() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let (image, attestation) = with_attestation(&origin, &sample);
+    fixture.deploy("shop", &image);
+    fixture.copies(image.digest).await;
+    drop(origin);
+    fixture.store.clock.advance(2 * HOUR);
+    for node in &fixture.nodes {
+        node.clean_up(Cleanup::Routine).await.unwrap();
+    }
+    for node in &fixture.nodes {
+        assert_eq!(pull(node, &image, Form::Original).await.unwrap(), sample.blobs);
+        let registry = node.offer(&image, Form::Original).await.unwrap();
+        assert!(get(&registry, &format!("manifests/{}", image.digest)).await.status().is_success());
+        for (kind, content) in ["manifests", "blobs", "blobs"].into_iter().zip(&attestation) {
+            assert_eq!(get(&registry, &format!("{kind}/{}", Digest::of(content))).await.body(), content);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copy_without_its_attestations_stays_and_gets_them_when_the_origin_has_them() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let (image, [manifest, ..]) = with_attestation(&origin, &sample);
+    let digest = Digest::of(&manifest);
+    origin.content.lock().unwrap().blobs.remove(&digest);
+    fixture.deploy("shop", &image);
+    fixture.copies(image.digest).await;
+    fixture.store.clock.advance(2 * HOUR);
+    for node in &fixture.nodes {
+        node.clean_up(Cleanup::Routine).await.unwrap();
+    }
+    origin.content.lock().unwrap().blobs = [(digest, manifest)].into();
+    let keepers = fixture.copies(image.digest).await;
+    assert!(keepers.len() == 2 && keepers.iter().all(|node| fixture.path(*node, digest).exists()), "{keepers:?}");
 }
