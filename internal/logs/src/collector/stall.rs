@@ -2,6 +2,8 @@
 //!
 //! If engine 20.10 rotates a log while it sends the first lines, it stays with the old file until the next rotation, and then skips a whole
 //! one. So at each silence the engine is asked for its last line, until the reading was once seen to have it.
+//!
+//! A reading also stalls, on any engine, when an operator truncates the log's file. So the question is repeated after longer silences from then on.
 
 use std::time::Duration;
 
@@ -16,6 +18,9 @@ use crate::{Answers, Logs, Reading};
 const SILENCE: Duration = Duration::from_nanos(SHORTEST_FILE_NS);
 /// How long the engine may take for a line that it is known to have.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// The first and the longest silence after which a live reading is checked.
+const MIN_LIVE_SILENCE: Duration = Duration::from_secs(10);
+const MAX_LIVE_SILENCE: Duration = Duration::from_secs(60);
 
 /// Why a reading cannot go on.
 pub(super) enum Broken {
@@ -67,16 +72,22 @@ struct Watched {
 
 impl Watched {
     async fn next(&mut self) -> Option<Result<LogLine, Broken>> {
+        let mut live_silence = MIN_LIVE_SILENCE;
         let line = loop {
-            if self.is_live || self.last_ns.is_none() {
+            if self.last_ns.is_none() {
                 break self.lines.next().await;
             }
-            match timeout(self.patience, self.lines.next()).await {
+            match timeout(if self.is_live { live_silence } else { self.patience }, self.lines.next()).await {
                 Ok(line) => break line,
                 Err(_) if self.owed_ns.is_some() => return Some(Err(Broken::Stalled)),
+                Err(_) if self.is_live => live_silence = MAX_LIVE_SILENCE,
                 Err(_) => {}
             }
             let Ok(Ok(last)) = timeout(PATIENCE, engines_last(&self.logs, &self.container)).await else {
+                // A busy engine is no reason to give up a reading that has worked.
+                if self.is_live {
+                    continue;
+                }
                 return Some(Err(Broken::Stalled));
             };
             let owed = last.filter(|last| Some(last.time_ns) > self.last_ns);

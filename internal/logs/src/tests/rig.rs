@@ -36,6 +36,8 @@ pub(super) struct EngineLog {
     pub(super) replays: Arc<AtomicUsize>,
     /// A reading that follows passes over these lines, unless it begins among them.
     pub(super) skipped: std::ops::Range<usize>,
+    /// How often the file was truncated. A reading that follows gets no line after the next time.
+    pub(super) truncations: usize,
 }
 
 /// It counts the lines that it sends.
@@ -52,9 +54,12 @@ impl Engine for MemoryEngine {
         let Some(first) = first else {
             return stream::iter([Err(UserError::new(ErrorCode::DockerError, "no such container"))]).boxed();
         };
+        let truncations = logs.borrow()[&id].truncations;
         let next = move |(mut logs, id, at): (watch::Receiver<BTreeMap<String, EngineLog>>, String, Option<usize>)| async move {
             let at = at?;
-            let waits = |log: &EngineLog| reading.follow && log.container.is_up && log.lines.len() <= at;
+            let waits = |log: &EngineLog| {
+                reading.follow && log.container.is_up && (log.lines.len() <= at || log.truncations > truncations)
+            };
             let line =
                 logs.wait_for(|logs| !logs.get(&id).is_some_and(waits)).await.ok()?.get(&id)?.lines.get(at)?.clone();
             let is_at_end = |log: &&EngineLog| reading.follow && log.lines.len() == at + 1;
@@ -246,7 +251,14 @@ impl Rig {
         self.hosts[host].engine.0.send_modify(|logs| {
             _ = logs.insert(
                 id.clone(),
-                EngineLog { container, lines: Vec::new(), rotated: 0, replays: Arc::default(), skipped: 0..0 },
+                EngineLog {
+                    container,
+                    lines: Vec::new(),
+                    rotated: 0,
+                    replays: Arc::default(),
+                    skipped: 0..0,
+                    truncations: 0,
+                },
             )
         });
         self.tell_containers(host);

@@ -12,7 +12,8 @@ use crate::engine::{
 use crate::network::RESOLV_CONF;
 
 /// Log rotation where the spec sets no logging: 3 files of 10 MB, so that a container cannot fill the disk with its output.
-const DEFAULT_LOG: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
+const MAX_LOG_SIZE: (&str, &str) = ("max-size", "10m");
+const MAX_LOG_FILES: (&str, &str) = ("max-file", "3");
 
 /// TCP timestamps from one clock, instead of an offset for each destination. Two addresses may be redirected to one replica, which would
 /// then take a new connection for a late packet of an earlier one, and refuse it (ADR 27).
@@ -139,15 +140,20 @@ fn cgroup_namespace(mode: &str) -> Result<CgroupNamespace, CreateError> {
 }
 
 fn log(logging: Option<&Logging>) -> LogSettings {
-    match logging {
-        Some(logging) => {
-            LogSettings { driver: logging.driver.clone().unwrap_or_default(), options: Some(logging.options.clone()) }
-        }
-        None => LogSettings {
+    let entry = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
+    let Some(Logging { driver, options }) = logging else {
+        return LogSettings {
             driver: "json-file".to_owned(),
-            options: Some(DEFAULT_LOG.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()),
-        },
+            options: Some([MAX_LOG_SIZE, MAX_LOG_FILES].map(entry).into()),
+        };
+    };
+    let mut options = options.clone();
+    // By default `json-file` keeps one file, so each rotation deletes the lines that are not stored yet.
+    if options.contains_key(MAX_LOG_SIZE.0) && driver.as_deref().is_none_or(|driver| driver == "json-file") {
+        let (key, value) = entry(MAX_LOG_FILES);
+        options.entry(key).or_insert(value);
     }
+    LogSettings { driver: driver.clone().unwrap_or_default(), options: Some(options) }
 }
 
 fn volumes_from(input: CreateInput<'_>) -> Result<Vec<String>, CreateError> {
@@ -220,5 +226,25 @@ fn propagation_word(word: &str) -> Result<Propagation, CreateError> {
         "slave" => Ok(Propagation::Slave),
         "rslave" => Ok(Propagation::RecursiveSlave),
         other => Err(CreateError::UnknownWord { field: "bind propagation", value: other.to_owned() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_rotates_keeps_several_files_unless_the_service_says_otherwise() {
+        let max_files = |driver: Option<&str>, options: &[(&str, &str)]| {
+            let options = options.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+            log(Some(&Logging { driver: driver.map(str::to_owned), options })).options.unwrap().remove("max-file")
+        };
+        let size = ("max-size", "1m");
+        assert_eq!(
+            [max_files(None, &[size]), max_files(Some("json-file"), &[size])],
+            [Some("3".into()), Some("3".into())]
+        );
+        assert_eq!(max_files(None, &[size, ("max-file", "1")]), Some("1".into()));
+        assert_eq!([max_files(Some("local"), &[size]), max_files(Some("json-file"), &[])], [None, None]);
     }
 }
