@@ -36,7 +36,8 @@ impl backups_server::Backups for Api {
         answer(async {
             if !caller.requester().rights.allows_privileged {
                 let text = format!(
-                    "{} may not reach the host, and a repository gets the data of every deployment",
+                    "{} is not privileged, and a repository gets the data of every deployment; run this as root on a \
+                     node, or issue a token there with `--allow-privileged`",
                     caller.name
                 );
                 return Err(UserError::new(ErrorCode::PrivilegeDenied, text));

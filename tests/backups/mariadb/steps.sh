@@ -12,6 +12,7 @@ check() {
     jaco backup restore mariadb --yes
     soon says 'in mariadb' sql "-e 'SELECT * FROM shop.kept'"
     sql "-e 'DROP DATABASE shop'"
-    sql '</dump/all.sql'
+    # shellcheck disable=SC2016 # The container's shell expands it.
+    inside db 'MYSQL_PWD=$MARIADB_ROOT_PASSWORD mariadb </dump/all.sql'
     says 'in mariadb' sql "-e 'SELECT * FROM shop.kept'"
 }

@@ -88,12 +88,27 @@ fn for_discord(text: &str) -> String {
 pub(super) fn outcome(service: Service, reply: &Reply) -> Result<(), Undelivered> {
     let reason = reply.status_text();
     match reply.status.as_u16() {
+        // So does the hosted Healthchecks answer for a check that does not exist.
+        200 if service == Service::Heartbeat && reply.body.starts_with(b"OK (not found)") => {
+            Err(Undelivered::Refused("it knows no check with this URL".to_owned()))
+        }
         200..=299 => Ok(()),
+        400 if service == Service::Telegram
+            && let Some(chat) = new_chat(reply) =>
+        {
+            Err(Undelivered::Refused(format!(
+                "{reason}: the group has become a supergroup; add the target again with --chat={chat}"
+            )))
+        }
         408 | 429 | 500..=599 => Err(Undelivered::Later(reason, reply.pause.max(pause_in_body(reply)))),
         // Discord bars an address that keeps calling a deleted webhook.
         404 if service == Service::Discord => Err(Undelivered::Gone(format!("{reason}, so its webhook was deleted"))),
         _ => Err(Undelivered::Refused(reason)),
     }
+}
+
+fn new_chat(reply: &Reply) -> Option<i64> {
+    serde_json::from_slice::<Value>(&reply.body).ok()?.pointer("/parameters/migrate_to_chat_id")?.as_i64()
 }
 
 /// Discord has it at the top, with fractions. Telegram has it in `parameters`.
@@ -203,5 +218,9 @@ mod tests {
             answer(Service::Webhook, 302, None, "").contains("Refused(\"it answers 302 Found, and redirects are not")
         );
         assert_eq!(answer(Service::Discord, 204, None, ""), "Ok(())");
+        assert_eq!(answer(Service::Heartbeat, 200, None, "OK"), "Ok(())");
+        assert!(answer(Service::Heartbeat, 200, None, "OK (not found)").contains("Refused(\"it knows no check"));
+        let moved = r#"{"ok": false, "parameters": {"migrate_to_chat_id": -1001234}}"#;
+        assert!(answer(Service::Telegram, 400, None, moved).contains("--chat=-1001234"));
     }
 }

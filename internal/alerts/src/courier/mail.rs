@@ -54,7 +54,7 @@ fn undelivered(error: &lettre::transport::smtp::Error) -> Undelivered {
     };
     let meaning = match code {
         530 => ": it wants a login or TLS",
-        534 | 535 => ": it refuses the login",
+        534 | 535 => ": it refuses the login; a server that takes only OAuth needs an SMTP relay",
         550..=554 => ": it refuses the sender, a recipient or the mail",
         _ => "",
     };

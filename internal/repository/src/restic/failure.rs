@@ -8,7 +8,8 @@ use super::Command;
 
 const QUOTED_CHARACTERS: usize = 300;
 const ABSENT: [&str; 2] = ["no such file", "does not exist"];
-const REFUSED: [&str; 3] = ["signature we calculated does not match", "access key id you provided", "access denied"];
+const REFUSED: [&str; 4] =
+    ["signature we calculated does not match", "access key id you provided", "access denied", "unauthorized"];
 const FULL: [&str; 4] = ["no space left", "disk quota exceeded", "quota exceeded", "minimum free drive threshold"];
 const DAMAGED: [&str; 7] = [
     "ciphertext verification failed",
@@ -154,6 +155,7 @@ mod tests {
             ("refused", true, "Fatal: unable to open config file: Stat: Access Denied.\nIs there a repository at"),
             ("refused", true, "Stat(<config/>) returned error: The request signature we calculated does not match"),
             ("refused", true, "Fatal: unable to open config file: The Access Key Id you provided does not exist"),
+            ("refused", true, "Stat(<config/>) returned error, retrying after 1s: Stat: 401 Unauthorized"),
             ("other", false, "Stat(<config/>) returned error, retrying after 1s: Stat: connection refused"),
             ("wrong_key", false, "Fatal: wrong password or no key found"),
             (
