@@ -68,7 +68,7 @@ fn waiting_data(deployment: &Deployment) -> Option<Problem> {
     }
     let message = details.get("message")?;
     let what = format!("{name}/{} waits for its data: {message}", details.get("service")?);
-    let advice = format!("`jaco status {name}` has the ways on, and `jaco volume list` the copies");
+    let advice = format!("`jaco status {name}` lists your choices, and `jaco volume list` the copies");
     Some(Problem { is_critical: true, ..Problem::new(Kind::DataWaits, name.as_str(), &what, &advice) })
 }
 
@@ -84,8 +84,10 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
     // An operator who has aborted it knows.
     let aborted = deployment.outcomes.last_abort.as_deref().filter(|rollout| !rollout.is_aborted_manually())?;
     let revision = aborted.target_revision;
-    let what =
-        format!("revision {revision} of {name} was aborted, and {} runs again: {}", active.revision, aborted.reason);
+    let what = format!(
+        "revision {revision} of {name} was aborted, and revision {} is active again: {}",
+        active.revision, aborted.reason
+    );
     let advice = format!("`jaco logs {name} --revision {revision}` has what it printed; the next apply ends this");
     let since_ms = Some(active.applied_at_ms.max(aborted.started_at_ms));
     Some(Problem { since_ms, ..Problem::new(Kind::RolloutFailed, name.as_str(), &what, &advice) })

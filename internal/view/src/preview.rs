@@ -24,7 +24,7 @@ impl Preview {
     /// For the end of its apply. Each URL stands alone on its line, to be copied.
     pub(crate) fn lines(&self, name: &str) -> String {
         let urls = String::from_iter(self.urls.iter().map(|url| one_line(url) + "\n"));
-        format!("Preview {name}, deleted with its data at {}\n{urls}", self.expires_at)
+        format!("Preview {name} will be deleted with its data at {}\n{urls}", self.expires_at)
     }
 
     /// For a status.

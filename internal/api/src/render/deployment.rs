@@ -47,7 +47,9 @@ fn unplaced_replicas(view: &View, record: &Deployment, spec: &DeploymentSpec) ->
         service.placement != Placement::Global && service.job.is_none() && service.stopped.is_none()
     };
     let mut unplaced = BTreeMap::new();
-    for (name, service) in spec.services.iter().filter(|(_, service)| is_numbered(service)) {
+    // A one-shot service that a rollback has skipped counts as completed.
+    let wanted = spec.services.iter().filter(|(name, _)| !record.outcomes.skipped.contains_key(*name));
+    for (name, service) in wanted.filter(|(_, service)| is_numbered(service)) {
         let ids =
             (0..record.replicas_of(name, service)).flat_map(|number| ReplicaId::indexed(&record.name, name, number));
         for _ in ids.filter(|id| view.version::<ReplicaDesired>(id.as_str()).is_none()) {
@@ -248,7 +250,7 @@ fn result(deployment: &Deployment, revision: u64) -> &'static str {
 #[cfg(test)]
 mod tests {
     use jaco_state::Store;
-    use jaco_testkit::{cluster_store, deployment_name, deployment_spec, service};
+    use jaco_testkit::{cluster_store, deployed, deployment_name, deployment_spec, service, service_name};
     use jaco_types::{NodeId, VolumeCopy};
 
     use super::*;
@@ -265,5 +267,13 @@ mod tests {
             unmounted_data_remarks(&cluster.store.view(), &deployment_spec("shop", [("db", db)])).len()
         };
         assert_eq!(["data", "pgdata"].map(warnings), [0, 1]);
+    }
+
+    #[test]
+    fn a_migration_that_a_rollback_has_skipped_lacks_no_replica() {
+        let spec = deployment_spec("shop", [("migrate", service("app:1", 1)), ("web", service("app:1", 2))]);
+        let mut record = deployed(spec.clone()).deployment;
+        record.outcomes.skipped.insert(service_name("migrate"), spec.services["migrate"].hash());
+        assert_eq!(unplaced_replicas(&cluster_store(&["a"]).view(), &record, &spec), [("web".to_owned(), 2)].into());
     }
 }

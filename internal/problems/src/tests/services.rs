@@ -102,7 +102,10 @@ fn a_rollout_is_silent_until_it_fails_or_hangs() {
     scene.write(|transaction| _ = transaction.delete::<Rollout>("shop/web"));
     let aborted = rollout(&scene, RolloutState::Aborted);
     scene.change::<Deployment>("shop", |shop| shop.outcomes.last_abort = Some(aborted.clone().into()));
-    assert_eq!(scene.all()[0].what, "revision 2 of shop was aborted, and 1 runs again: shop-web-0 has exited");
+    assert_eq!(
+        scene.all()[0].what,
+        "revision 2 of shop was aborted, and revision 1 is active again: shop-web-0 has exited"
+    );
     assert!(!format!("{:?}", scene.all()).contains("hunter2"));
     let of_release_0_0_3 = Rollout { reason: "aborted by ann".into(), ..aborted.clone() };
     for by_hand in [Rollout { aborted_by: Some("ann".into()), ..aborted }, of_release_0_0_3] {
