@@ -27,7 +27,11 @@ pub fn evaluate(facts: &Facts) -> Vec<Check> {
     if let Engine::Answers { live_restore, .. } = facts.engine {
         checks.extend(live_restore_check(live_restore));
     }
-    checks.extend([apparmor(facts.apparmor), cgroup(facts.cgroup), pool::check(&facts.addresses, &facts.config)]);
+    checks.extend([
+        apparmor(facts.apparmor),
+        cgroup(facts.cgroup, &facts.missing_controllers),
+        pool::check(&facts.addresses, &facts.config),
+    ]);
     checks.extend(facts.ports.iter().map(|listed| port(listed, &facts.config)));
     checks.extend([sync(&facts.sync), clock(facts.clock), space(&facts.space), tun(facts.tun), nft(facts.nft)]);
     checks.push(builds(facts.can_build));
@@ -136,9 +140,15 @@ fn apparmor(apparmor: AppArmor) -> Check {
     }
 }
 
-fn cgroup(cgroup: Cgroup) -> Check {
+fn cgroup(cgroup: Cgroup, missing_controllers: &[&str]) -> Check {
     let name = "cgroup";
     match cgroup {
+        Cgroup::V1 | Cgroup::V2 | Cgroup::Hybrid if !missing_controllers.is_empty() => bad(
+            name,
+            Severity::Warning,
+            format!("no controller for {}: the engine cannot enforce such limits", missing_controllers.join(" and ")),
+            "enable it on the kernel's command line, on a Raspberry Pi with cgroup_enable=memory, and reboot",
+        ),
         Cgroup::V2 => ok(name, "version 2"),
         Cgroup::V1 => ok(name, "version 1"),
         Cgroup::Hybrid => ok(name, "version 1 with version 2 beside it"),

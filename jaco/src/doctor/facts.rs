@@ -12,6 +12,8 @@ pub struct Facts {
     pub engine: Engine,
     pub apparmor: AppArmor,
     pub cgroup: Cgroup,
+    /// Those of `memory` and `cpu` that the kernel lacks.
+    pub missing_controllers: Vec<&'static str>,
     pub ports: Vec<Port>,
     pub addresses: Addresses,
     pub sync: Result<Sync, String>,

@@ -16,6 +16,8 @@ use super::routes::routes;
 use super::{config, engine};
 use crate::{programs, systemd};
 
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+
 /// Number of samples of the sync measurement, and the time after which it ends with fewer.
 const SAMPLES: usize = 32;
 const SYNC_LIMIT: Duration = Duration::from_secs(3);
@@ -67,7 +69,8 @@ pub async fn gather(paths: &Paths) -> Facts {
                 .is_ok_and(|text| text.trim() == "Y"),
             has_parser: has_program("apparmor_parser"),
         },
-        cgroup: cgroup(Path::new("/sys/fs/cgroup")),
+        cgroup: cgroup(Path::new(CGROUP_ROOT)),
+        missing_controllers: missing_controllers(Path::new(CGROUP_ROOT)),
         ports: holders(&configured.ports),
         addresses: Addresses { pool: configured.pool, taken },
         sync: measure_sync(&directory).map_err(|error| format!("{}: {error}", directory.display())),
@@ -118,6 +121,15 @@ fn cgroup(root: &Path) -> Cgroup {
         (true, false) => Cgroup::V1,
         (false, _) => Cgroup::Absent,
     }
+}
+
+fn missing_controllers(root: &Path) -> Vec<&'static str> {
+    let of_v2 = fs::read_to_string(root.join("cgroup.controllers")).ok();
+    let has = |name: &str| match &of_v2 {
+        Some(listed) => listed.split_whitespace().any(|controller| controller == name),
+        None => root.join(name).is_dir(),
+    };
+    ["memory", "cpu"].into_iter().filter(|name| !has(name)).collect()
 }
 
 /// Appends and syncs records as the daemon's log does.
@@ -217,6 +229,15 @@ mod tests {
         assert_eq!(make(&["memory", "unified"]), Cgroup::Hybrid);
         assert_eq!(make(&["memory"]), Cgroup::V1);
         assert_eq!(make(&[]), Cgroup::Absent);
+    }
+
+    #[test]
+    fn a_missing_controller_is_found_in_both_versions() {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("memory")).unwrap();
+        assert_eq!(missing_controllers(root.path()), ["cpu"]);
+        fs::write(root.path().join("cgroup.controllers"), "cpuset cpu io pids\n").unwrap();
+        assert_eq!(missing_controllers(root.path()), ["memory"]);
     }
 
     #[test]

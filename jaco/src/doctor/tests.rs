@@ -13,6 +13,7 @@ fn healthy() -> Facts {
         engine: engine("1.41", LiveRestore::On),
         apparmor: AppArmor { in_kernel: false, has_parser: false },
         cgroup: Cgroup::V2,
+        missing_controllers: Vec::new(),
         ports: [
             (Listener::Http, 80),
             (Listener::Https, 443),
@@ -132,6 +133,7 @@ fn every_kind_of_cgroup_will_do() {
         assert_eq!(severity_of("cgroup", |facts| facts.cgroup = cgroup), Severity::Ok);
     }
     assert_eq!(severity_of("cgroup", |facts| facts.cgroup = Cgroup::Absent), Severity::Missing);
+    assert_eq!(severity_of("cgroup", |facts| facts.missing_controllers.push("memory")), Severity::Warning);
 }
 
 #[test]

@@ -37,7 +37,12 @@ impl EngineContainers for DockerEngine {
                 options = options.platform(platform);
             }
             let call = docker.create_container(Some(options.build()), requests::container(body));
-            self.bounded("create container", LONG, call).await.map(|created| created.id)
+            let created = self.bounded("create container", LONG, call).await?;
+            // Only these say that the engine has dropped a limit which the kernel lacks.
+            for warning in created.warnings {
+                tracing::warn!(container = name, warning, "the engine has created the container with a warning");
+            }
+            Ok(created.id)
         }
         .boxed()
     }
