@@ -81,6 +81,7 @@ fn state(volume: &Volume) -> &'static str {
     match (volume.is_older, volume.is_unassigned) {
         _ if volume.replaced_at_ms > 0 => "replaced",
         _ if volume.divergence.is_some() => "diverged",
+        _ if volume.is_scaled_down => "unused",
         (true, _) => "older",
         (false, true) => "unassigned",
         (false, false) => "valid",

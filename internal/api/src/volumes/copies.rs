@@ -165,6 +165,7 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
     let copy = view.copy_on(&volume.engine_name, node);
     if let Some(copy) = copy {
         (volume.is_older, volume.generation) = (copy.is_superseded(), copy.generation);
+        volume.is_scaled_down = is_scaled_down(view, copy);
         volume.divergence =
             copy.divergence().map(|Divergence { from_ms, until_ms }| v1::volume::Divergence { from_ms, until_ms });
     }
@@ -210,6 +211,18 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
     volume
 }
 
+/// A service with 0 replicas counts as stopped, and its first replica as still wanted.
+fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
+    let is_removed = |writer: &Writer| {
+        let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.present_writer(writer, copy));
+        present.is_some_and(|(deployment, service)| {
+            let stopped = service.stopped.as_ref().map(|stopped| stopped.replicas);
+            writer.number >= stopped.unwrap_or_else(|| deployment.replicas_of(&writer.service, service)).max(1)
+        })
+    };
+    !copy.writers.is_empty() && copy.writers.iter().all(is_removed)
+}
+
 /// The services whose replica has an anonymous volume or a file, also if they are stopped.
 fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<String> {
     if copy.writers.is_empty() {
@@ -235,4 +248,29 @@ fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<Strin
         users.extend(view.on_node::<ReplicaDesired>(copy.node).find(has_it).map(|replica| replica.service.to_string()));
     }
     users
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_state::Store;
+    use jaco_testkit::{cluster_store, deployed, deployment_spec, service, service_name};
+
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_replica_that_a_scale_down_has_removed_is_marked() {
+        let marks = |replicas| {
+            let mut db = service("db:1", replicas);
+            let mount = serde_json::json!({"type": "volume", "source": "data", "target": "/data"});
+            db.container.mounts.push(serde_json::from_value(mount).unwrap());
+            let (cluster, spec) = (cluster_store(&["a", "b"]), deployment_spec("shop", [("db", db)]));
+            cluster.write(|transaction| deployed(spec.clone()).put_into(transaction)).unwrap();
+            [0, 1].map(|number| {
+                let writers = [Writer { deployment: spec.name.clone(), service: service_name("db"), number }].into();
+                let copy = VolumeCopy::of_spec(&spec, &"data".parse().unwrap(), NodeId(1));
+                is_scaled_down(&cluster.view(), &VolumeCopy { writers, ..copy })
+            })
+        };
+        assert_eq!([2, 1, 0].map(marks), [[false, false], [false, true], [false, true]]);
+    }
 }
