@@ -1,6 +1,6 @@
 //! Says why a command on a volume has failed, and gives each failure its code, advice and details.
 
-use jaco_types::{DeploymentName, ErrorCode, UserError, size_text};
+use jaco_types::{DeploymentName, Divergence, ErrorCode, UserError, size_text};
 
 /// The error for data or a call that has ended too early.
 pub fn cut_off(text: impl Into<String>) -> UserError {
@@ -91,6 +91,11 @@ pub(crate) enum TargetError {
          `jaco volume remove {name}`"
     )]
     NamesakeHasData { name: String },
+    #[error(
+        "{host} has a diverged copy of {name}, with {writes}; name another node. {}",
+        Divergence::advice(name, host)
+    )]
+    Diverged { name: String, host: String, writes: Divergence },
     #[error("{name} cannot be restored: {ways_out}")]
     UnknownPath { name: String, ways_out: String },
     #[error("{name} is on {host}; restore it there, or remove that copy first")]

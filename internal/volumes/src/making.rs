@@ -30,6 +30,11 @@ pub(crate) fn target<'v>(
     deployment: Option<&DeploymentName>,
 ) -> Result<Target<'v>, TargetError> {
     let volume = namesake_on(view, named, node).map_or_else(|| named.to_owned(), |copy| copy.volume);
+    if let Some(copy) = view.copy_on(&volume, node)
+        && let Some(writes) = copy.divergence()
+    {
+        return Err(TargetError::Diverged { name: copy.name(), host: node_name(view, node), writes });
+    }
     let has_other_name_here = volume != named;
     if has_other_name_here
         && let Some(copy) = view.copy_on(&volume, node)
@@ -129,7 +134,7 @@ mod tests {
     use jaco_testkit::{
         cluster_meta, cluster_store, deployed, deployment_name, deployment_spec, service, service_name,
     };
-    use jaco_types::{ClusterMeta, ErrorCode, Mount, UserError, Writer};
+    use jaco_types::{ClusterMeta, CopyState, Divergence, ErrorCode, Mount, UserError, Writer};
 
     use super::*;
 
@@ -147,6 +152,18 @@ mod tests {
         cluster.write(|transaction| _ = transaction.put(newest)).unwrap();
         let cases = [("jaco_new_db", "new"), ("jaco_shop_db", "shop"), ("other", "new")];
         assert_eq!(cases.map(|(volume, name)| is_made(&cluster.store.view(), volume, name)), [true, false, false]);
+    }
+
+    #[test]
+    fn a_restore_replaces_an_older_copy_but_no_diverged_one() {
+        let cluster = cluster_store(&["a"]);
+        let is_refused = |state| {
+            let copy = VolumeCopy::new("jaco_shop_db".into(), NodeId(1), deployment_name("shop"), "db".into());
+            cluster.write(|transaction| _ = transaction.put(VolumeCopy { state, is_written: true, ..copy })).unwrap();
+            matches!(target(&cluster.store.view(), "jaco_shop_db", NodeId(1), None), Err(TargetError::Diverged { .. }))
+        };
+        let diverged = CopyState::Diverged(Divergence { from_ms: None, until_ms: 1 });
+        assert_eq!([CopyState::Older, diverged].map(is_refused), [false, true]);
     }
 
     #[test]

@@ -198,7 +198,7 @@ impl Edit<'_> {
         if copy.writers.is_empty() && !self.stays_valid(service) {
             copy = diverged(view, &copy, None);
             for other in self.copies.values_mut().filter(|other| is_left_behind(view, other)) {
-                *other = other.superseded();
+                *other = diverged(view, other, None);
             }
         }
         self.copies.insert(node, copy);

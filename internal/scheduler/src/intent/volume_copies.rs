@@ -169,7 +169,7 @@ impl CopyChoice {
         // Without a known writer the operator may mean one of several, and gives up the others one by one.
         if taken.is_some() || old.is_some_and(|old| !old.writers.is_empty()) {
             let left_behind = self.other_valid(view).filter(|other| is_left_behind(view, other));
-            left_behind.for_each(|other| put(&mut transaction, view, other.superseded()));
+            left_behind.for_each(|other| put(&mut transaction, view, diverged(view, other, None)));
         }
         if let Some(taken) = taken {
             let writers = old.map_or_else(|| first_writers(view, taken), |old| Ok(old.writers.clone()))?;

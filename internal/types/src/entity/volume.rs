@@ -88,7 +88,8 @@ impl Divergence {
     /// What to do about the diverged copy with this name and host. No hint advises deleting such a copy.
     pub fn advice(name: &str, host: &str) -> String {
         format!(
-            "`jaco volume open {name} --node {host} --as NAME` runs it as a second deployment, to copy the data back"
+            "`jaco volume open {name} --node {host} --as NAME` runs it as a second deployment, and `jaco volume backup \
+             {name} FILE --node {host}` saves it"
         )
     }
 }
