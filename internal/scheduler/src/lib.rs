@@ -44,6 +44,7 @@ mod changeover;
 mod cluster;
 mod counters;
 mod data;
+mod databases;
 mod dependencies;
 mod deployment;
 mod draft;

@@ -5,23 +5,17 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Mount, Placeholder, Placement, ServiceName, ServiceSpec, UserError, VolumeCopy, Writer,
-    is_data_path, repository_and_tag,
+    DeploymentSpec, Mount, Placeholder, Placement, Reschedule, ServiceName, ServiceSpec, UserError, VolumeCopy, Writer,
+    is_data_path,
 };
 
 use crate::data::node_name;
+use crate::databases::{is_database_directory, is_database_image};
 use crate::error::SplitDatabase;
-
-/// The last part of the repository of images that keep a database in their volume.
-const DATABASE_IMAGES: &str = "cassandra clickhouse clickhouse-server cockroach couchdb elasticsearch etcd influxdb keydb mariadb \
-    meilisearch minio mongo mongodb mysql neo4j opensearch percona percona-server pgvector postgis postgres postgresql qdrant \
-    rabbitmq redis timescaledb valkey";
-/// A volume at or below one of these paths has a database, whatever the image is called.
-const DATABASE_DIRECTORIES: &str = "/bitnami/mariadb /bitnami/mongodb /bitnami/mysql /bitnami/postgresql /bitnami/redis /data/db \
-    /usr/share/elasticsearch/data /usr/share/opensearch/data /var/lib/cassandra /var/lib/clickhouse /var/lib/influxdb2 \
-    /var/lib/mysql /var/lib/postgresql /var/lib/rabbitmq /var/lib/redis /var/opt/mssql";
 
 /// A volume or a host path that a service writes to.
 struct Written {
@@ -53,7 +47,9 @@ struct Change<'a> {
 
 /// Errors: `conflict` if this spec gives an existing database with one replica a second one.
 pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-    for change in changes(view, spec).filter(|change| change.grows() && change.exists()) {
+    // `reschedule: always` declares the data expendable, as that of a cache.
+    let keeps_data = |change: &Change<'_>| change.service.reschedule != Reschedule::Always;
+    for change in changes(view, spec).filter(|change| keeps_data(change) && change.grows() && change.exists()) {
         let is_split = |data: &Written| data.kind != WrittenKind::PerReplica && change.is_database(data);
         if let Some(data) = change.written().into_iter().find(is_split) {
             return Err(SplitDatabase { service: change.name.clone(), data: data.name }.into());
@@ -110,7 +106,11 @@ impl Change<'_> {
         match self.active().map(max_replicas) {
             Some(before @ 1..) => before == 1,
             // It comes back from 0 replicas, another name or a deletion.
-            Some(0) | None => self.copies().flat_map(|copy| &copy.writers).all(|writer| writer.number == 0),
+            Some(0) | None => {
+                let writers =
+                    self.copies().flat_map(|copy| copy.writers.iter().map(|writer| (copy.node, writer.number)));
+                BTreeSet::from_iter(writers).len() <= 1
+            }
         }
     }
 
@@ -147,13 +147,9 @@ impl Change<'_> {
     }
 
     fn is_database(&self, data: &Written) -> bool {
-        let (repository, _) = repository_and_tag(&self.service.container.image);
-        let program = repository.rsplit('/').next().unwrap_or(repository);
-        let is_below = |directory| std::path::Path::new(&data.target).starts_with(directory);
         // With a numbered volume the program is meant to replicate itself, and its other mounts hold sockets or scripts.
         let is_replicated = self.written().iter().any(|other| other.kind == WrittenKind::PerReplica);
-        DATABASE_DIRECTORIES.split_whitespace().any(is_below)
-            || (DATABASE_IMAGES.split_whitespace().any(|known| known == program) && !is_replicated)
+        is_database_directory(&data.target) || (is_database_image(&self.service.container.image) && !is_replicated)
     }
 
     fn on_growth(&self) -> Option<String> {

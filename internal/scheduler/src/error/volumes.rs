@@ -138,7 +138,8 @@ impl From<OneOffError> for UserError {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{service} keeps a database in {data}, and JACO does not replicate it. A second replica would start empty under the \
-     same DNS name, or run on the same files. Keep one replica; if the program replicates itself, pass --split-data"
+     same DNS name, or run on the same files. Keep one replica; if the program replicates itself, pass --split-data to \
+     `jaco scale` or `jaco apply`"
 )]
 pub(crate) struct SplitDatabase {
     pub(crate) service: ServiceName,

@@ -83,6 +83,16 @@ fn a_detour_over_zero_replicas_or_another_name_does_not_pass() {
 }
 
 #[test]
+fn a_global_service_that_returns_and_a_cache_are_not_refused() {
+    let global = || shop("redis:8", 0, |db, _| db.placement = Placement::Global);
+    let world = running(global());
+    deploy(&world, plain("redis:8", 0));
+    assert!(!is_refused(&world, &global()));
+    let cache = |replicas| shop("redis:8", replicas, |db, _| db.reschedule = Reschedule::Always);
+    assert!(!is_refused(&running(cache(1)), &cache(2)));
+}
+
+#[test]
 fn a_volume_that_only_the_image_declares_counts() {
     let bare = |replicas| shop("postgres:17", replicas, |db, _| db.container.mounts.clear());
     let world = running(bare(1));
