@@ -20,10 +20,10 @@ pub(crate) enum ImageError {
     Unpinned { noun: &'static str, service: ServiceName, image: String, why: String },
     /// Only a warning.
     #[error(
-        "{service} has data, and keeps its image although the tag {image} has moved to another: {hazard}. Back the data \
-         up, and take the new image with `jaco apply --pull`"
+        "{service} keeps its image although the tag {image} has moved to another, because {holder} has data: {hazard}. Back \
+         the data up, and take the new image with `jaco apply --pull`"
     )]
-    HeldBack { service: ServiceName, image: String, hazard: String },
+    HeldBack { service: ServiceName, holder: ServiceName, image: String, hazard: String },
     #[error(
         "image {image:?} of service {service:?} is made for {}, and {misfit}; build it for that architecture, or set \
          `platform` if there is an emulator",

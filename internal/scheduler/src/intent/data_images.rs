@@ -10,6 +10,8 @@ use std::fmt;
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, ImageConfig, ImageSource, Reschedule, ServiceName, ServiceSpec, VolumeCopy};
 
+use crate::databases::{is_database_directory, is_database_image};
+
 /// For each digest the configuration of its image, or why that is not known.
 pub type Configs = BTreeMap<String, Result<ImageConfig, String>>;
 
@@ -65,6 +67,17 @@ pub(crate) fn before_with_data<'v>(
     let has_unnamed = || service.reschedule != Reschedule::Always && view.list::<VolumeCopy>().any(is_own);
     let has_data = service.job.is_none() && service.sandbox.is_none() && (service.keeps_data() || has_unnamed());
     has_data.then(|| view.with_late_pin((&spec.name, name), before))
+}
+
+/// Whether a service with data shows a sign of a database. A written volume that only its image declares is one.
+pub(crate) fn may_be_database(service: &ServiceSpec, configs: &Configs) -> bool {
+    let config = service.container.pin().and_then(|pin| configs.get(pin)?.as_ref().ok());
+    let states_version =
+        |config| VERSIONS.into_iter().any(|(variable, parts)| version(config, variable, parts).is_some());
+    is_database_image(&service.container.image)
+        || service.container.mounts.iter().any(|mount| is_database_directory(mount.target()))
+        || !service.keeps_data()
+        || config.is_some_and(states_version)
 }
 
 pub(crate) fn hazard(configs: &Configs, old: &str, new: &str) -> Option<Hazard> {

@@ -14,7 +14,7 @@ use jaco_types::{
     Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
-use super::data_images::{Configs, before_with_data, hazard};
+use super::data_images::{Configs, Hazard, before_with_data, hazard, may_be_database};
 use super::pushes::pushed_for;
 use crate::data::written_by;
 use crate::error::{ImageError, Misfit};
@@ -106,7 +106,9 @@ impl Pinning {
         Ok(warnings)
     }
 
-    /// The pin that a service with data keeps although its tag has moved to `digest`, and the warning.
+    /// The pin that a service keeps although its tag has moved to `digest`, and the warning.
+    ///
+    /// The services that share a pin with a held one stay with it, so that a server and its clients have one version.
     fn held_back(
         self,
         view: &View,
@@ -114,11 +116,23 @@ impl Pinning {
         digest: &str,
         configs: &Configs,
     ) -> Option<(ImageInfo, ImageError)> {
-        let service = spec.services.get(name).filter(|service| service.pull_policy != PullPolicy::Always)?;
-        let before = before_with_data(view, spec, name).filter(|_| self != Pinning::Pull)?;
-        let kept = pin_for(service, &before).filter(|kept| kept.digest != digest)?;
-        let hazard = hazard(configs, &kept.digest, digest)?.to_string();
-        Some((kept, ImageError::HeldBack { service: name.clone(), image: service.container.image.clone(), hazard }))
+        let old_pin = |name: &ServiceName| {
+            let service = spec.services.get(name).filter(|service| self.looks_up(view, spec, name, service))?;
+            let before = view.with_late_pin((&spec.name, name), active_service(view, spec, name)?);
+            let is_asked = self == Pinning::Pull || service.pull_policy == PullPolicy::Always;
+            pin_for(service, &before).filter(|kept| !is_asked && kept.digest != digest)
+        };
+        let (kept, image) = (old_pin(name)?, &spec.services.get(name)?.container.image);
+        let held = |(holder, service): (&ServiceName, &ServiceSpec)| {
+            let before = before_with_data(view, spec, holder)?;
+            old_pin(holder).filter(|pin| pin.digest == kept.digest && service.container.image == *image)?;
+            let hazard = hazard(configs, &kept.digest, digest)?;
+            // An application behind a registry that only the engine reaches could never be updated.
+            let is_held = !matches!(hazard, Hazard::Unknown { .. }) || may_be_database(&before, configs);
+            is_held.then(|| (holder.clone(), hazard.to_string()))
+        };
+        let (holder, hazard) = spec.services.get_key_value(name).into_iter().chain(&spec.services).find_map(held)?;
+        Some((kept, ImageError::HeldBack { service: name.clone(), holder, image: image.clone(), hazard }))
     }
 
     /// A push is a request for that image, so every apply takes it. A restart takes it for the services that it restarts, and their jobs.

@@ -353,7 +353,7 @@ fn a_database_follows_its_tag_to_another_major_version_only_when_asked() {
 }
 
 #[test]
-fn only_the_service_with_data_keeps_its_image_and_its_job_stays_with_it() {
+fn the_services_and_jobs_with_the_pin_of_a_database_stay_with_it() {
     let spec = |edit: fn(ServiceSpec) -> ServiceSpec| {
         let app = edit(web(PullPolicy::PreferRemote));
         let job = Some(JobSpec { copy_of: Some(service_name("db")), ..Default::default() });
@@ -362,5 +362,16 @@ fn only_the_service_with_data_keeps_its_image_and_its_job_stays_with_it() {
     };
     let world = World::current(&["a"]);
     apply(&world, Pinning::Apply, spec(|service| service), &image("pg17", &[])).unwrap();
-    assert_eq!(apply(&world, Pinning::Apply, spec(edited), &image("pg18", &[])).unwrap().0, "pg18 pg17 pg17");
+    assert_eq!(apply(&world, Pinning::Apply, spec(edited), &image("pg18", &[])).unwrap().0, "pg17 pg17 pg17");
+}
+
+#[test]
+fn only_a_database_keeps_its_image_when_the_new_one_cannot_be_read() {
+    for (name, expected) in [("app", "unread"), ("mariadb", "old")] {
+        let service = with_volume(with_image(web(PullPolicy::PreferRemote), name));
+        let world = pinned_to_old(service.clone());
+        let (digests, warnings) =
+            apply(&world, Pinning::Apply, shop([("web", edited(service))]), &image("unread", &[])).unwrap();
+        assert!(digests == expected && warnings[0].message.contains("could not be compared"), "{digests} {warnings:?}");
+    }
 }
