@@ -203,9 +203,9 @@ impl Alerts {
             let reason = format!("{} cannot read its settings", self.0.hostname);
             return Box::pin(std::future::ready(Err(Undelivered::Later(reason, None))));
         };
-        self.0
-            .courier
-            .deliver(opened, Message { cluster: cluster_name(view), is_restored: is_restored(view), sender: self.0.hostname.to_string(), notices })
+        let sender = self.0.hostname.to_string();
+        let message = Message { cluster: cluster_name(view), is_restored: is_restored(view), sender, notices };
+        self.0.courier.deliver(opened, message)
     }
 
     /// Sends a test message from this node to one target, or with an empty name to all. The leader learns the results from the store.

@@ -35,7 +35,8 @@ impl Run {
             let notices = self.tracker.due("chat", &self.silences, now.wall_ms);
             self.tracker.told("chat", &notices, now.wall_ms);
             if !notices.is_empty() {
-                let title = Message { cluster: String::new(), is_restored: false, sender: String::new(), notices }.title();
+                let message = Message { cluster: String::new(), is_restored: false, sender: String::new(), notices };
+                let title = message.title();
                 messages.push(format!("{} {}", self.second, title.trim_start_matches("[] ")));
             }
             self.second += 5;

@@ -1,10 +1,10 @@
 //! Chooses the node for a copy whose own node is lost. Pure.
 
-use jaco_state::View;
 use std::cmp::Reverse;
 
 use jaco_scheduler::intent::{find_node, has_heir, heir_on, holder, is_of_host, new_homes};
 use jaco_scheduler::node_name;
+use jaco_state::View;
 use jaco_types::{Divergence, Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
 
 use super::Plan;
