@@ -14,7 +14,7 @@ const DATABASE_DIRECTORIES: &str = "/bitnami/mariadb /bitnami/mongodb /bitnami/m
     /var/lib/mysql /var/lib/postgresql /var/lib/rabbitmq /var/lib/redis /var/opt/mssql";
 
 pub(crate) fn is_database_image(image: &str) -> bool {
-    let (repository, _) = repository_and_tag(image);
+    let (repository, _) = repository_and_tag(image.split('@').next().unwrap_or(image));
     let program = repository.rsplit('/').next().unwrap_or(repository);
     DATABASE_IMAGES.split_whitespace().any(|known| known == program)
 }

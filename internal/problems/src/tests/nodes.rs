@@ -45,6 +45,8 @@ fn the_advice_for_a_dead_node_names_the_backups_before_its_removal() {
     let scene = Scene::new();
     scene.set_state("c", NodeState::Down);
     let advice = || scene.all().into_iter().find(|problem| problem.subject == "c").unwrap().advice;
+    let data = jaco_types::VolumeCopy::new("db".into(), scene.node("c").id, "shop".parse().unwrap(), "db".into());
+    scene.write(|transaction| _ = transaction.put(jaco_types::VolumeCopy { is_written: true, ..data }));
     assert!(!advice().contains("backup"), "{}", advice());
     scene.write(|transaction| _ = transaction.put(backup_settings("/backups")));
     let (restore, removal) = (advice().find("`jaco backup restore --node c`"), advice().find("node remove"));

@@ -21,7 +21,7 @@ async fn diverged() -> Rig {
     set_level(&rig, ClusterMeta::DIVERGENCE_LEVEL);
     assert_eq!(rig.restore(open).await.1.unwrap_err().code, ErrorCode::VolumeNotFound, "the copy is in use");
     rig.set_state("b", NodeState::Down);
-    let (plan, restored) = rig.restore(|request| request.node = "b".into()).await;
+    let (plan, restored) = rig.restore(|request| (request.node, request.to) = ("b".into(), "c".into())).await;
     restored.unwrap();
     rig.set_state("b", NodeState::Ready);
     let writes = rig.view().copy_on(DB, node("b")).unwrap().divergence().unwrap();

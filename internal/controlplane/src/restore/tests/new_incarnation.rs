@@ -318,7 +318,10 @@ fn a_restored_cluster_is_marked_and_has_no_alert_to_resolve() {
     use jaco_types::{AlertState, BackupSettings, CLUSTER_KEY};
     let mut old = old_cluster();
     let open = AlertState { alerts: [("node_down:h1".to_owned(), Default::default())].into(), ..Default::default() };
-    old.commit(Transaction::new("test").put(open).put(jaco_testkit::backup_settings("/backups")).clone());
+    let keys = open_with_recovery_key(&old.view(), &old.recovery).unwrap();
+    let secrets = keys.seal_text::<BackupSettings>(CLUSTER_KEY, &"{}".to_owned().into()).unwrap();
+    let settings = BackupSettings { secrets, ..jaco_testkit::backup_settings("/backups") };
+    old.commit(Transaction::new("test").put(open).put(settings).clone());
     let view = restored(&old, false).view;
     assert_eq!(view.count::<AlertState>(), 0);
     assert!(view.get::<BackupSettings>(CLUSTER_KEY).unwrap().is_restored);
