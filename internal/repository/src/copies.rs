@@ -7,8 +7,8 @@ use jaco_scheduler::intent::{
 };
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, DeploymentName, DeploymentRevision, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume,
-    ServiceName, ServiceSpec, Tombstone, VolumeCopy,
+    BackupSettings, DeploymentName, DeploymentRevision, Divergence, Node, NodeId, NodeState, NodeStatus, Reschedule,
+    SavedVolume, ServiceName, ServiceSpec, Tombstone, VolumeCopy,
 };
 
 use crate::catalog::{Catalog, SavedDeployment};
@@ -252,6 +252,14 @@ fn came_after(view: &View, name: &DeploymentName, saved: &SavedVolume) -> bool {
     let are_all_kept = revisions.last().is_some_and(|last| last.revision == revisions.len() as u64);
     let mut earlier = revisions.iter().filter(|revision| revision.applied_at_ms <= saved.saved_at_ms);
     are_all_kept && !earlier.any(|revision| is_own_in(&revision.spec, &saved.volume))
+}
+
+/// The note on the first of these nodes whose copy is diverged.
+pub(crate) fn diverged_note(view: &View, lost: &VolumeCopy, nodes: &[NodeId]) -> Option<String> {
+    let (node, writes) =
+        nodes.iter().find_map(|node| Some((*node, view.copy_on(&lost.volume, *node)?.divergence()?)))?;
+    let (name, host) = (lost.name(), host_of(view, node));
+    Some(format!("{host} has a diverged copy of {name}, with {writes}; {}", Divergence::advice(&name, &host)))
 }
 
 #[cfg(test)]

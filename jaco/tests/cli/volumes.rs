@@ -61,17 +61,19 @@ fn prune_names_what_it_deletes_and_says_when_a_rollback_would_start_empty() {
 }
 
 #[test]
-fn a_removal_warns_only_when_it_is_done() {
+fn a_removal_says_what_it_deletes_before_it_is_tried() {
     let fake = with_volumes(vec![used()], Vec::new());
     let remove = || run(&mut jaco_at(&fake.socket(), &["volume", "remove", "shop/data"]));
     let mounted = UserError::new(ErrorCode::Conflict, "shop-db-0 mounts it");
     *fake.script.volumes.remove_refusal.lock().unwrap() = Some(jaco_proto::to_status(&mounted));
-    assert_eq!(remove().stderr, "Error: conflict: shop-db-0 mounts it\n");
+    let warning = "Warning: this deletes shop/data on n2, the valid copy; without it db starts empty. `jaco volume \
+                   backup shop/data FILE --node n2` saves it first\n";
+    assert_eq!(remove().stderr, format!("{warning}Error: conflict: shop-db-0 mounts it\n"));
 
     *fake.script.volumes.remove_refusal.lock().unwrap() = None;
     let end = remove();
     assert_eq!((end.code, end.stdout.as_str()), (0, "Removed shop/data from n2.\n"));
-    assert_eq!(end.stderr, "Warning: that was the valid copy; without it db starts empty\n");
+    assert_eq!(end.stderr, warning);
 }
 
 #[test]

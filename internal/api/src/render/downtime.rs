@@ -40,8 +40,8 @@ fn cause_and_remedy(service: &ServiceSpec, running: u32) -> String {
     } else if service.update_config.order.is_some() {
         "it has `order: stop-first`. Use `start-first` to avoid that".to_owned()
     } else {
-        "the old one stops first, because it writes to a volume. To avoid that, mount the volume with `:ro`; or, if two \
-         containers may share its files, set `deploy.update_config.order: start-first`"
+        "the old one stops first, because it writes to a volume. To avoid that, mount the volume with `:ro`; or, \
+         if two containers may share its files, set `deploy.update_config.order: start-first`"
             .to_owned()
     }
 }

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 
 use jaco_scheduler::intent::{find_node, has_heir, heir_on, holder, is_of_host, new_homes};
 use jaco_scheduler::node_name;
-use jaco_state::View;
-use jaco_types::{Divergence, Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
+use jaco_types::{Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
 
 use super::Plan;
 use super::plan::Facts;
@@ -115,7 +114,7 @@ impl Facts<'_> {
             // Deleting a copy is advised only where that frees a node.
             let frees_node = |node: &NodeId| homes.with_older_copy.contains(node) && is_possible(node);
             let in_the_way = Vec::from_iter(self.nodes_with_older(copy).into_iter().filter(frees_node));
-            if let Some(note) = diverged_note(view, copy, &in_the_way) {
+            if let Some(note) = copies::diverged_note(view, copy, &in_the_way) {
                 return format!("let a node join. {note}");
             }
             let hosts = Vec::from_iter(in_the_way.into_iter().map(|node| copies::host_of(view, node)));
@@ -170,14 +169,6 @@ impl Facts<'_> {
             }
         }))
     }
-}
-
-/// The note on the first of these nodes whose copy is diverged.
-pub(super) fn diverged_note(view: &View, lost: &VolumeCopy, nodes: &[NodeId]) -> Option<String> {
-    let (node, writes) =
-        nodes.iter().find_map(|node| Some((*node, view.copy_on(&lost.volume, *node)?.divergence()?)))?;
-    let (name, host) = (lost.name(), copies::host_of(view, node));
-    Some(format!("{host} has a diverged copy of {name}, with {writes}; {}", Divergence::advice(&name, &host)))
 }
 
 /// What to do when older copies on these hosts, the newest first, leave no node for a lost one.

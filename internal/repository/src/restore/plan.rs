@@ -8,10 +8,9 @@ use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, Hostname, Node, NodeId, SavedVolume, UserError, VolumeCopy};
 
-use super::new_node::diverged_note;
 use super::{Plan, Step};
 use crate::catalog::{Catalog, SavedDeployment};
-use crate::copies::Found;
+use crate::copies::{Found, diverged_note};
 use crate::error::RestoreError;
 use crate::ownership::{Claimant, Labels, Ownership, is_named_in};
 use crate::{copies, settings, time_text};
