@@ -18,7 +18,7 @@ apply_the_original() {
 a_pull_request_gets_a_copy() {
     echo PASSWORD=throwaway >.env.preview
     echo changed >index.html
-    says 'no published ports*Preview notes--pr-42, deleted*http://pr-42.previews.test' preview
+    says 'no published ports*Preview notes--pr-42 will be deleted*http://pr-42.previews.test' preview
     soon says changed ask pr-42.previews.test /
     says main ask notes.test /
     refuses 404 ask pr-42.previews.test /.env

@@ -33,5 +33,5 @@ jaco volume restore steady/data sets/jaco-*/jaco_steady_data@host2.tar.gz --disc
 soon says "rows $last." sql "SELECT 'rows ' || count(*) || '.' FROM entries WHERE id <= $last"
 jaco exec steady/db pg_amcheck --host localhost --username postgres --install-missing --heapallindexed postgres
 
-# A large file that keeps changing makes the next freezes long enough to disturb the daemon in them.
-inside twin 'truncate --size 4G /left/lines'
+# A large file that keeps changing makes the next freezes long enough to disturb the daemon in them. Holes would not be read.
+inside twin 'head --bytes 1536M /dev/zero >>/left/lines'
