@@ -157,15 +157,22 @@ impl<'a> Reach<'a> {
         Ok(())
     }
 
-    /// A domain belongs to the deployments that serve it, or else the nearest domain above it.
+    /// A domain belongs to the deployments that serve it, or else the nearest domain above it. The domain of a deployment's previews counts as
+    /// served by it.
     fn route(&self, wanted: &RouteSpec) -> Result<(), Excess> {
         let is_own = |route: &Route| self.by.deployments.allows(&route.deployment);
         if self.view.get::<Route>(&Route::key_of(&wanted.domain, &wanted.path)).is_some_and(is_own) {
             return Ok(());
         }
-        let above = || self.view.list::<Route>().filter(|route| wanted.domain.is_within(zone(&route.domain)));
-        let nearest = above().map(|route| zone(&route.domain).len()).max();
-        let is_foreign = above().any(|route| Some(zone(&route.domain).len()) == nearest && !is_own(route));
+        let served = self.view.list::<Route>().map(|route| (zone(&route.domain), &route.deployment));
+        let of_previews = self.view.list::<Deployment>().filter_map(|deployment| {
+            let rules = self.view.active_spec(&deployment.name)?.preview_rules.as_ref()?;
+            Some((zone(rules.domain.as_ref()?), &deployment.name))
+        });
+        let above = Vec::from_iter(served.chain(of_previews).filter(|(zone, _)| wanted.domain.is_within(zone)));
+        let nearest = above.iter().map(|(zone, _)| zone.len()).max();
+        let is_foreign =
+            above.iter().any(|(zone, owner)| Some(zone.len()) == nearest && !self.by.deployments.allows(owner));
         // A wildcard would get a certificate for the names below it, and their requests whenever they have no route.
         let covers_foreign =
             self.view.list::<Route>().any(|route| !is_own(route) && wanted.domain.covers(&route.domain));

@@ -162,7 +162,9 @@ async fn a_domain_belongs_to_the_deployments_of_the_nearest_domain_at_or_above_i
     for (name, domain) in [("blog", "news.test"), ("blog-wild", "*.wild.test"), ("shop", "shop.news.test")] {
         scene.admin_applies(name, ["", "", &routes(domain, "/")]).await;
     }
+    scene.admin_applies("blog-next", ["", "", "previews: {domain: previews.test}"]).await;
     for (domain, path) in [
+        ("pr-2.previews.test", "/"),
         ("news.test", "/"),
         ("NEWS.test.", "/a"),
         ("a.news.test", "/"),
