@@ -103,7 +103,9 @@ impl EngineError {
 
     /// Whether a pull has failed because the registry wants a login, or another one.
     pub fn is_login_refused(&self) -> bool {
-        self.is_refusal_with(&NO_LOGIN)
+        // GHCR says only `denied`. Elsewhere in a text that word is also about files and sockets.
+        let is_bare = |message: &str| message.lines().any(|line| line.rsplit(": ").next() == Some("denied"));
+        self.is_refusal_with(&NO_LOGIN) || matches!(self, EngineError::Refused { message, .. } if is_bare(message))
     }
 
     /// Whether a creation or a start has failed because of the container's settings, so that it will fail again.
@@ -149,6 +151,13 @@ mod tests {
             ("toomanyrequests: You have reached your pull rate limit", false),
         ] {
             assert_eq!(refused(message).is_image_unavailable(), is_permanent, "{message}");
+        }
+        for (message, is_of_login) in [
+            ("Head \"https://ghcr.io/v2/acme/app/manifests/1\": denied: denied", true),
+            ("error from registry: denied\n", true),
+            ("mkdir /var/lib/docker/tmp: permission denied", false),
+        ] {
+            assert_eq!(refused(message).is_login_refused(), is_of_login, "{message}");
         }
         for of_sysctl in [
             "sysctl \"net.core.somaxconn\" not allowed in host network namespace",
