@@ -20,6 +20,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     names::outside_names_are_forwarded_except_from_internal_networks,
     wire::nothing_passes_between_hosts_in_clear,
     wire::forged_sources_are_dropped,
+    wire::tailscale_finds_no_path_through_the_mesh,
     wire::the_mtu_follows_a_path_that_drops_large_packets,
     serving::every_node_serves_routes_and_ports,
     serving::a_new_cluster_serves_routes_and_ports_over_ipv6,

@@ -25,6 +25,9 @@ const SAME_BRIDGE: &str = "same_bridge";
 /// The bridges of internal networks.
 const INTERNAL: &str = "internal";
 
+/// Tailscale offers the addresses of all interfaces as endpoints. If the mesh runs over it, each tunnel would carry the other.
+const TAILSCALE_PORT: u16 = 41641;
+
 /// Everything that the table is made from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Policy {
@@ -179,6 +182,8 @@ impl Policy {
         let mut rules = vec![
             rule(&[Is(In, Loopback)], Accept, "the host itself"),
             rule(&[IsNot(In, AnyOfOurs), InSet(Destination, INSIDE)], Drop, "a gateway or mesh address, from outside"),
+            // Both sides send at once, so one of the two packets counts as established.
+            rule(&[Is(In, Mesh), InRange(Source, self.mesh), ToPort(Protocol::Udp, TAILSCALE_PORT)], Drop, "Tailscale"),
             rule(&[Established], Accept, "answers to the host"),
             rule(&[Is(In, AnyBridge), InRange(Destination, self.mesh)], Drop, "from a container to a mesh address"),
             rule(&[Is(In, Mesh), InRange(Source, self.mesh)], Accept, "another node"),

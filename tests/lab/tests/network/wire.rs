@@ -90,6 +90,25 @@ pub(crate) fn forged_sources_are_dropped(fixture: &mut Fixture) -> anyhow::Resul
     Ok(())
 }
 
+pub(crate) fn tailscale_finds_no_path_through_the_mesh(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let [near, far] = fixture.named(["shop-web-host1", "shop-web-host2"])?;
+    let listen = |port: u16| far.host.inside(|| UdpSocket::bind(("0.0.0.0", port)));
+    let (tailscale, control) = (listen(41641)??, listen(7779)??);
+    control.set_read_timeout(PATIENCE)?;
+    tailscale.set_nonblocking(true)?;
+    // The source of these routes is the mesh address, and the gateway of a bridge.
+    for peer in [near.address(), far.address()] {
+        let address = shell(far.host, &format!("ip route get {peer} | sed -n 's/.* src \\([^ ]*\\).*/\\1/p'"))?;
+        let address: Ipv4Addr = address.trim().parse()?;
+        for port in [41641, 7779] {
+            near.host.inside(|| UdpSocket::bind("0.0.0.0:0")?.send_to(b"x", (address, port)))??;
+        }
+        control.recv(&mut [0])?;
+        ensure!(tailscale.recv(&mut [0]).is_err(), "a packet has arrived at {address}");
+    }
+    Ok(())
+}
+
 pub(crate) fn the_mtu_follows_a_path_that_drops_large_packets(fixture: &mut Fixture) -> anyhow::Result<()> {
     let [from, to] = fixture.named(["shop-web-host1", "shop-web-host2"])?;
     let data: Vec<u8> = (0..=250).cycle().take(2 << 20).collect();
