@@ -15,7 +15,7 @@ async fn a_stuck_pull_does_not_delay_a_new_spec() {
 #[tokio::test(start_paused = true)]
 async fn replicas_share_a_pull_and_a_failed_pull_is_tried_again() {
     let fixture = Fixture::new();
-    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Fails("denied".to_owned()));
+    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Fails("no such host".to_owned()));
     let service = testing::service("other");
     let replicas = (0..5)
         .map(|index| jaco_types::ReplicaDesired {
