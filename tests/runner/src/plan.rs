@@ -13,8 +13,8 @@ use crate::catalogue::{Case, Catalogue, Phase};
 /// The budget of `make test` for fixtures and tests. Lints and the build come on top.
 pub const BUDGET: u64 = 20 * 60;
 
-/// Shards are filled to this time, which leaves a reserve below their limit of 40 minutes.
-const SHARD_TARGET: u64 = 33 * 60;
+/// Shards are filled to this time, so that a machine that takes 1.5 times the recorded costs keeps their limit of 40 minutes.
+const SHARD_TARGET: u64 = 26 * 60;
 
 /// A case this long gets its own step, so that it can go to another shard than the rest of its suite.
 const LONG_CASE: u64 = 10 * 60;
