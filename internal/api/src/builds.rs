@@ -3,12 +3,16 @@
 //! The node that builds checks the rights again, as the first node's copy of the store may be old.
 
 pub(crate) mod images;
+mod order;
 mod output;
+
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_builds::{Candidate, Job, Login, choose, may_build};
+use jaco_builds::{Candidate, Job, Login, Needs, choose, may_build};
+use jaco_images::{Form, Image, Registry};
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{self, builds_server};
 use jaco_proto::{from_status, to_status};
@@ -85,7 +89,7 @@ impl Api {
         self.start_build(&view, job, &start.service, messages).map(to_wire)
     }
 
-    /// Returns the job without logins, and the view by which the operator may have it built.
+    /// Returns the job without logins and references, and the view by which the operator may have it built.
     async fn permit_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
         let view = self.current_view().await.map_err(|status| from_status(&status))?;
         let by = requester(&view, identity)?;
@@ -114,6 +118,8 @@ impl Api {
         let job = Job {
             architecture: architecture(&view, &spec.name, name, service),
             deployment: spec.name.clone(),
+            bases: self.base_images(&view, &spec.name, &start.bases).await?,
+            base_references: BTreeMap::new(),
             build: *build,
             secrets: start.secrets.clone().unwrap_or_default().values,
             logins: Vec::new(),
@@ -130,7 +136,8 @@ impl Api {
             answers.push(async move {
                 let question = v1::BuilderStatusRequest {
                     deployment: job.deployment.to_string(),
-                    has_closed_images: !job.closed_repositories.is_empty(),
+                    has_closed_images: job.needs().source_policy,
+                    has_named_contexts: job.needs().named_contexts,
                 };
                 let status = if is_lost(view, node.id) {
                     Err("it is down".to_owned())
@@ -166,7 +173,11 @@ impl Api {
                 // The apply checks this again, but its deadline is too short for the copies of a large image.
                 api.replicate_image(&image).await.map(|()| image).map_err(|error| error.message)
             };
-            let built = Box::pin(parts.builder.build(job, (messages, &events), store)).await.map(|id| {
+            let building = async {
+                let _open = api.offer_bases(&mut job).await?;
+                parts.builder.build(job, (messages, &events), store).await
+            };
+            let built = Box::pin(building).await.map(|id| {
                 let ticket = v1::BuildTicket { node_id: parts.node.0, id };
                 v1::BuildEvent { event: Some(v1::build_event::Event::Built(ticket)) }
             });
@@ -174,6 +185,24 @@ impl Api {
             drop(events.send(built.map_err(|error| error.with("host", &parts.hostname))).await);
         });
         Ok(self.storing_output(deployment, service, ReceiverStream::new(answers).boxed()))
+    }
+
+    /// Serves the job's base images on loopback. A tag on the engine would be visible to other deployments, and `--pull` would ignore it.
+    async fn offer_bases(&self, job: &mut Job) -> Result<Vec<Registry>, UserError> {
+        let mut registries = Vec::new();
+        for (name, base) in &job.bases {
+            let image = Image { digest: base.digest.parse()?, repository: None };
+            let registry = self.parts().images()?.offer(&image, Form::Original).await?;
+            let login = registry.login();
+            job.logins.push(Login {
+                registry: registry.reference().to_owned(),
+                username: login.username.clone(),
+                password: login.password.clone().into(),
+            });
+            job.base_references.insert(name.clone(), registry.reference().to_owned());
+            registries.push(registry);
+        }
+        Ok(registries)
     }
 }
 
@@ -192,6 +221,7 @@ impl Answerable for v1::BuilderStatusRequest {
     const DEADLINE: std::time::Duration = jaco_builds::STATUS_LIMIT.saturating_add(std::time::Duration::from_secs(2));
 
     async fn answer(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
-        Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, self.has_closed_images).await)
+        let needs = Needs { source_policy: self.has_closed_images, named_contexts: self.has_named_contexts };
+        Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, needs).await)
     }
 }

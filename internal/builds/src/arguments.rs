@@ -19,6 +19,8 @@ pub(crate) struct Names<'a> {
     pub(crate) tag: &'a str,
     /// A text that only the builds of this deployment know.
     pub(crate) namespace: &'a str,
+    /// The folders of the additional directories, by their names.
+    pub(crate) folders: &'a BTreeMap<String, String>,
 }
 
 /// The file of the build's secret with this index, in the builder's working directory.
@@ -27,8 +29,9 @@ pub(crate) fn secret_file(index: usize) -> String {
 }
 
 /// Every value is joined to its flag, so that none can be taken for a flag itself.
-pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace }: &Names<'_>) -> Vec<String> {
-    let build = &job.build;
+pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace, folders }: &Names<'_>) -> Vec<String> {
+    let images = job.base_references.iter().map(|(name, image)| (name.clone(), format!("docker-image://{image}")));
+    let contexts = images.chain((*folders).clone()).collect();
     let mut arguments = vec![
         "build".to_owned(),
         "--progress=plain".to_owned(),
@@ -39,7 +42,7 @@ pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace }
         // same Dockerfile would get a layer that was made with the secret of another.
         format!("--add-host={namespace}.jaco.invalid:127.0.0.1"),
     ];
-    arguments.extend(build.docker_flags(job.pull, |index| format!("src={}", secret_file(index))));
+    arguments.extend(job.build.docker_flags(job.pull, &contexts, |index| format!("src={}", secret_file(index))));
     arguments.extend(["--".to_owned(), (*context).to_owned()]);
     arguments
 }
@@ -90,6 +93,8 @@ mod tests {
             deployment: DeploymentName::new("shop").unwrap(),
             build,
             architecture: String::new(),
+            bases: BTreeMap::new(),
+            base_references: [("base".to_owned(), "r.test/a@b".to_owned())].into(),
             secrets: [("npm".to_owned(), b"hidden".to_vec())].into(),
             logins: Vec::new(),
             closed_repositories: BTreeSet::new(),
@@ -98,11 +103,18 @@ mod tests {
         assert_eq!(
             arguments(
                 &job,
-                &Names { context: "git://git.test/a#b", dockerfile: "d/File", tag: "t:1", namespace: "ns" }
+                &Names {
+                    context: "git://git.test/a#b",
+                    dockerfile: "d/File",
+                    tag: "t:1",
+                    namespace: "ns",
+                    folders: &[("lib".to_owned(), "/lib".to_owned())].into()
+                }
             )
             .join("|"),
             "build|--progress=plain|--tag=t:1|--file=d/File|\
              --build-arg=BUILDKIT_CACHE_MOUNT_NS=ns|--add-host=ns.jaco.invalid:127.0.0.1|--target=--help|\
+             --build-context=base=docker-image://r.test/a@b|--build-context=lib=/lib|\
              --build-arg=A=$(b); 'c'|--build-arg=HOME=|--label=l=1,2|--secret=id=npm,src=secret-0|--network=none|\
              --pull|--no-cache|--|git://git.test/a#b"
         );

@@ -7,28 +7,25 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use jaco_proto::v1;
 use jaco_proto::v1::build_event::Event;
-use jaco_types::{
-    ADDED_DOCKERFILE, BuildContext, ContextContent, ContextEntry, DeploymentName, Dockerfile, Hostname, ImageInfo,
-    UserError, context_digest,
-};
+use jaco_types::{DeploymentName, Hostname, ImageInfo, UserError};
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
-use crate::arguments::{Names, arguments};
 use crate::cache::Cache;
 use crate::docker::{Docker, Found, Places};
 use crate::engine_cache::{CacheCleanup, EngineCache, now_ms};
-use crate::error::{BuildError, CleanupError, ContextError, Unable};
-use crate::job::{Events, Job, report};
+use crate::error::{BuildError, CleanupError, Unable};
+use crate::job::{Events, Job, Needs, report};
+use crate::listing::Usage;
 use crate::reserve::{Memory, shortage};
+use crate::run::Run;
 use crate::transfer::{Messages, Transfer, Turn};
-use crate::{tarball, tree};
+use crate::tree;
 
 /// Maximum number of builds that run or wait on a node.
 const MAX_QUEUED: usize = 16;
@@ -120,11 +117,11 @@ impl Builder {
     }
 
     /// Whether this node can build, and how well it suits a deployment.
-    pub async fn status(&self, deployment: &DeploymentName, has_closed_images: bool) -> v1::BuilderStatusResponse {
+    pub async fn status(&self, deployment: &DeploymentName, needs: Needs) -> v1::BuilderStatusResponse {
         let (cache, deployment) = (self.cache.clone(), deployment.clone());
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
         let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let problem = match tokio::time::timeout(STATUS_LIMIT, self.docker(has_closed_images)).await {
+        let problem = match tokio::time::timeout(STATUS_LIMIT, self.docker(needs)).await {
             Ok(Ok(_)) => String::new(),
             Ok(Err(unable)) => unable.to_string(),
             Err(_) => Unable::SlowProgram(STATUS_LIMIT).to_string(),
@@ -158,9 +155,9 @@ impl Builder {
     ) -> Result<String, UserError> {
         let _place = self.queue.try_acquire().map_err(|_| BuildError::QueueFull { limit: MAX_QUEUED })?;
         let turn = self.take_turn(events).await?;
-        let docker = self.docker(!job.closed_repositories.is_empty()).await.map_err(BuildError::Unable)?;
+        let docker = self.docker(job.needs()).await.map_err(BuildError::Unable)?;
         let tag = self.new_tag(&docker).await.map_err(BuildError::from)?;
-        let transfer = Transfer { messages, events, patience: self.options.patience };
+        let transfer = Transfer { messages, events, patience: self.options.patience, used: Usage::default() };
         let began_at = now_ms();
         let limit = self.options.time_limit.as_millis().try_into().unwrap_or(i64::MAX);
         self.engine_cache.note_build(began_at..=began_at.saturating_add(limit)).await;
@@ -196,7 +193,7 @@ impl Builder {
     }
 
     /// The program for a build.
-    async fn docker(&self, needs_policy: bool) -> Result<Docker, Unable> {
+    async fn docker(&self, needs: Needs) -> Result<Docker, Unable> {
         // The engine is asked each time, as it may have been replaced by one that ignores the policy.
         let engine = match self.engine_cache.api_version().await {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(Unable::SilentEngine),
@@ -212,9 +209,7 @@ impl Builder {
                 found?
             }
         };
-        if needs_policy && !found.supports_policy(engine) {
-            return Err(Unable::NoSourcePolicy);
-        }
+        found.check(needs, engine)?;
         Docker::new(found, &self.places)
     }
 
@@ -240,54 +235,12 @@ impl Builder {
         turn: &Turn,
         docker: &Docker,
         (job, tag): (&Job, &str),
-        mut transfer: Transfer<'_>,
+        transfer: Transfer<'_>,
     ) -> Result<String, BuildError> {
-        let events = transfer.events;
         let namespace = &self.namespace(&job.deployment)?;
         docker.entrust(job, namespace)?;
-        report(events, Event::Ready(self.options.hostname.to_string())).await?;
-        let named = match &job.build.dockerfile {
-            Dockerfile::Path(path) => path,
-            Dockerfile::Inline(_) => ADDED_DOCKERFILE,
-        };
-        let context = match &job.build.context {
-            BuildContext::Directory(context) => context,
-            BuildContext::Url(url) => {
-                // The empty folder brings the deployment's next build to this node, and so to the engine's cache.
-                let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
-                turn.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
-                let arguments = arguments(job, &Names { context: url, dockerfile: named, tag, namespace });
-                again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
-                return Ok(job.build.fingerprint("", &job.architecture));
-            }
-        };
-        let (listing, folder) = transfer.receive(turn, &self.cache, (job, context)).await?;
-        // The name `-` would mean standard input.
-        let is_file = |name: &&str| *name != "-" && matches!(listing.find(name), Some(ContextContent::File { .. }));
-        let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
-        let dockerfile = dockerfile.ok_or_else(|| ContextError::NoDockerfile(named.to_owned()))?;
-        let entries: Arc<[ContextEntry]> = listing.entries.into();
-        let mut tree = None;
-        if tree::suits(&entries) {
-            let root = self.tree_root();
-            let folder = folder.clone();
-            let entries = Arc::clone(&entries);
-            let dockerfile = dockerfile.to_owned();
-            tree = turn.blocking(move || tree::lay_out(&root, &folder, &entries, &dockerfile)).await?;
-        }
-        if let Some(tree) = tree {
-            let context = &*tree.context.to_string_lossy();
-            let dockerfile = &*tree.dockerfile.to_string_lossy();
-            let arguments = arguments(job, &Names { context, dockerfile, tag, namespace });
-            again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
-        } else {
-            let arguments = arguments(job, &Names { context: "-", dockerfile, tag, namespace });
-            let from_archive =
-                || build_from_archive(turn, docker, &arguments, (folder.clone(), Arc::clone(&entries)), events);
-            again_if_layer_is_lost(from_archive).await?;
-        }
-        let files = turn.blocking(move || Ok(context_digest(&entries))).await?;
-        Ok(job.build.fingerprint(&files, &job.architecture))
+        report(transfer.events, Event::Ready(self.options.hostname.to_string())).await?;
+        Run { turn, docker, job, tag, namespace, cache: &self.cache, root: self.tree_root() }.build(transfer).await
     }
 
     fn tree_root(&self) -> PathBuf {
@@ -344,37 +297,6 @@ impl Builder {
 
     fn results(&self) -> MutexGuard<'_, VecDeque<KeptResult>> {
         self.results.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-async fn build_from_archive(
-    turn: &Turn,
-    docker: &Docker,
-    arguments: &[String],
-    (folder, entries): (PathBuf, Arc<[ContextEntry]>),
-    events: &Events,
-) -> Result<(), BuildError> {
-    let (reader, writer) = io::pipe()?;
-    let feeding = turn.blocking(move || match tarball::write(&folder, &entries, writer) {
-        // The builder reports why it has stopped reading.
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    });
-    // A failure of the builder must not hide the damaged file that has caused it.
-    let building = async { Ok(docker.build(arguments, reader.into(), events).await) };
-    tokio::try_join!(feeding, building)?.1
-}
-
-/// With the containerd store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If the cleanup removes their
-/// last image just then, the build fails at its very end. The second attempt unpacks them anew.
-async fn again_if_layer_is_lost<Built: Future<Output = Result<(), BuildError>>>(
-    build: impl Fn() -> Built,
-) -> Result<(), BuildError> {
-    match build().await {
-        Err(BuildError::Docker { reason, .. }) if reason.contains("failed to prepare extraction snapshot") => {
-            build().await
-        }
-        result => result,
     }
 }
 

@@ -18,14 +18,13 @@ use tokio::process::{Child, Command};
 use crate::arguments::{configuration, secret_file, source_policy};
 use crate::engine_cache::ApiVersion;
 use crate::error::{BuildError, Unable};
-use crate::job::{Events, Job, report};
+use crate::job::{Events, Job, Needs, report};
 
 /// From this version on, the program reaches BuildKit only through its plugin buildx.
 const FIRST_WITHOUT_BUILDKIT: u32 = 23;
 /// From this version on, the engine applies a source policy also when it reads the configuration of an image. Older ones ignore it.
-const FIRST_WITH_POLICY: u32 = 25;
-/// The version of that engine's API.
-const FIRST_API_WITH_POLICY: ApiVersion = ApiVersion { major: 1, minor: 44 };
+const FIRST_WITH_POLICY: (u32, ApiVersion) = (25, ApiVersion { major: 1, minor: 44 });
+const FIRST_WITH_NAMED_CONTEXTS: (u32, ApiVersion) = (23, ApiVersion { major: 1, minor: 42 });
 const POLICY_FILE: &str = "policy.json";
 /// The time for a command that builds nothing.
 const SHORT: Duration = Duration::from_secs(10);
@@ -62,10 +61,16 @@ impl Found {
         FileIdentity::of_program_in(&self.folder).as_ref() == Some(&self.file)
     }
 
-    /// Whether a build with this engine obeys a source policy.
-    pub(crate) fn supports_policy(&self, engine: Option<ApiVersion>) -> bool {
-        self.major_version.is_some_and(|major| major >= FIRST_WITH_POLICY)
-            && engine.is_some_and(|api| api >= FIRST_API_WITH_POLICY)
+    /// Fails if the program, or an engine with this version of the API, is too old for a build.
+    pub(crate) fn check(&self, needs: Needs, engine: Option<ApiVersion>) -> Result<(), Unable> {
+        let has = |(program, api)| self.major_version >= Some(program) && engine >= Some(api);
+        if needs.source_policy && !has(FIRST_WITH_POLICY) {
+            return Err(Unable::NoSourcePolicy);
+        }
+        if needs.named_contexts && !has(FIRST_WITH_NAMED_CONTEXTS) {
+            return Err(Unable::NoNamedContexts);
+        }
+        Ok(())
     }
 }
 

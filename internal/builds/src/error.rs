@@ -68,6 +68,11 @@ pub(crate) enum Unable {
     SilentEngine,
     #[error("a limited token needs Docker 25 or later there, to keep it from other deployments' images")]
     NoSourcePolicy,
+    #[error(
+        "`additional_contexts` and the images of other services need Docker 23 or later there; \
+         upgrade it, or use `--build=local`"
+    )]
+    NoNamedContexts,
     /// The program's configuration cannot be written.
     #[error(transparent)]
     NoConfiguration(Box<BuildError>),
@@ -82,6 +87,13 @@ pub(crate) enum ContextError {
     TooLarge { limit: u64, unit: &'static str },
     #[error("the context has no file {0:?}")]
     NoDockerfile(String),
+    #[error(
+        "the additional context {0:?} has a link with `..` or an absolute target, or a file with an unusual mode; \
+         exclude it in that directory's .dockerignore"
+    )]
+    UnsuitableFiles(String),
+    #[error("an additional context needs a `data_dir` whose file times have nanoseconds")]
+    CoarseTimes,
     #[error("a file of the context is not as it was listed; apply again when nothing writes to it")]
     NotAsListed,
     #[error("the node's copy of {0:?} was damaged; apply again to send it anew")]
@@ -170,7 +182,8 @@ impl From<ContextError> for UserError {
             ContextError::TooLarge { limit, unit } => {
                 coded(ErrorCode::RequestTooLarge).with("limit", limit).with("unit", unit)
             }
-            ContextError::NoDockerfile(_) => coded(ErrorCode::BuildFailed),
+            ContextError::UnsuitableFiles(_) => coded(ErrorCode::ProjectFileInvalid),
+            ContextError::NoDockerfile(_) | ContextError::CoarseTimes => coded(ErrorCode::BuildFailed),
             ContextError::NotAsListed | ContextError::Damaged(_) => coded(ErrorCode::DigestMismatch),
         }
     }

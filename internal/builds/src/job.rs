@@ -17,6 +17,10 @@ pub struct Job {
     pub build: BuildSpec,
     /// The architecture that goes into the fingerprint.
     pub architecture: String,
+    /// The images of other services that it needs, by their names in the Dockerfile.
+    pub bases: BTreeMap<String, v1::BuiltImageResponse>,
+    /// The references by which the engine can pull those images, by the same names.
+    pub base_references: BTreeMap<String, String>,
     /// The values of the build's secrets, by their ids.
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// The logins for base images.
@@ -25,6 +29,30 @@ pub struct Job {
     pub closed_repositories: BTreeSet<String>,
     /// Base images are looked up again, whatever the build says.
     pub pull: bool,
+}
+
+impl Job {
+    /// What it needs of a node's Docker.
+    pub fn needs(&self) -> Needs {
+        Needs {
+            source_policy: !self.closed_repositories.is_empty(),
+            named_contexts: !self.bases.is_empty() || !self.build.additional_contexts.is_empty(),
+        }
+    }
+
+    pub(crate) fn fingerprint(&self, files: &str) -> String {
+        let bases = self.bases.iter().map(|(name, image)| (name.clone(), image.fingerprint.clone()));
+        self.build.fingerprint(files, &self.architecture, &bases.collect())
+    }
+}
+
+/// The features of a build that older versions of Docker lack.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Needs {
+    /// Some repositories are closed to it.
+    pub source_policy: bool,
+    /// `--build-context`.
+    pub named_contexts: bool,
 }
 
 /// A login of the cluster.

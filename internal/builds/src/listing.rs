@@ -16,7 +16,14 @@ const MAX_PATH_BYTES: usize = 4096;
 #[derive(Default)]
 pub(crate) struct Listing {
     pub(crate) entries: Vec<ContextEntry>,
+    pub(crate) used: Usage,
+}
+
+/// The amounts that count against the limits.
+#[derive(Default, Clone, Copy)]
+pub(crate) struct Usage {
     bytes: u64,
+    entries: usize,
     name_bytes: usize,
 }
 
@@ -26,13 +33,14 @@ impl Listing {
         let invalid = |problem| ContextError::InvalidEntry { path: shown.clone(), problem };
         let entry = entry.read().ok_or_else(|| invalid(EntryProblem::Digest))?;
         self.check(&entry).map_err(invalid)?;
-        self.bytes = self.bytes.saturating_add(entry.bytes());
-        self.name_bytes += entry.path.len() + target(&entry).map_or(0, str::len);
+        self.used.bytes = self.used.bytes.saturating_add(entry.bytes());
+        self.used.name_bytes += entry.path.len() + target(&entry).map_or(0, str::len);
+        self.used.entries += 1;
         self.entries.push(entry);
         let limits = [
-            (self.bytes, MAX_CONTEXT_BYTES, "bytes"),
-            (self.entries.len() as u64, MAX_CONTEXT_ENTRIES as u64, "files"),
-            (self.name_bytes as u64, MAX_NAME_BYTES as u64, "bytes of names"),
+            (self.used.bytes, MAX_CONTEXT_BYTES, "bytes"),
+            (self.used.entries as u64, MAX_CONTEXT_ENTRIES as u64, "files"),
+            (self.used.name_bytes as u64, MAX_NAME_BYTES as u64, "bytes of names"),
         ];
         let Some((_, limit, unit)) = limits.into_iter().find(|(count, limit, _)| count > limit) else { return Ok(()) };
         Err(ContextError::TooLarge { limit, unit })

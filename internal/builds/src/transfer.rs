@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::cache::{Cache, Receiver};
 use crate::error::BuildError;
 use crate::job::{Events, Job, report};
-use crate::listing::Listing;
+use crate::listing::{Listing, Usage};
 use crate::reserve::check_disk;
 
 /// The client's messages after the first one.
@@ -43,6 +43,8 @@ pub(crate) struct Transfer<'a> {
     pub(crate) events: &'a Events,
     /// A client that sends nothing for so long must not keep others from building.
     pub(crate) patience: Duration,
+    /// The contexts of a build share their limits, so that the cache has room for all of them.
+    pub(crate) used: Usage,
 }
 
 impl Transfer<'_> {
@@ -71,11 +73,12 @@ impl Transfer<'_> {
     }
 
     async fn listing(&mut self) -> Result<Listing, BuildError> {
-        let mut listing = Listing::default();
+        let mut listing = Listing { entries: Vec::new(), used: self.used };
         loop {
             let Message::Listing(part) = self.next().await? else { return Err(BuildError::UnexpectedMessage) };
             part.entries.into_iter().try_for_each(|entry| listing.add(entry))?;
             if part.is_last {
+                self.used = listing.used;
                 return Ok(listing);
             }
         }

@@ -34,24 +34,15 @@ pub(crate) fn remove(root: &Path) -> io::Result<()> {
     if root.try_exists()? { fs::remove_dir_all(root) } else { Ok(()) }
 }
 
-/// Replaces the content of `root`. `folder` has the files under their digests, and `dockerfile` is the path of one of them.
+/// Lays the entries out in a new folder below `root`, and returns that. `folder` has the files under their digests.
 ///
 /// `None` on a file system without nanoseconds, where the engine could miss a change.
-pub(crate) fn lay_out(
-    root: &Path,
-    folder: &Path,
-    entries: &[ContextEntry],
-    dockerfile: &str,
-) -> io::Result<Option<Tree>> {
-    remove(root)?;
+pub(crate) fn lay_out_files(root: &Path, folder: &Path, entries: &[ContextEntry]) -> io::Result<Option<PathBuf>> {
     // The engine finds its copy of a context by the folder's name.
     let context = root.join(folder.file_name().unwrap_or_default());
-    let apart = root.join("dockerfile");
-    for path in [&context, &apart] {
-        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    }
-    File::open(&apart)?.set_modified(UNIX_EPOCH + Duration::from_nanos(1))?;
-    if apart.metadata()?.mtime_nsec() != 1 {
+    DirBuilder::new().recursive(true).mode(0o700).create(&context)?;
+    File::open(root)?.set_modified(UNIX_EPOCH + Duration::from_nanos(1))?;
+    if root.metadata()?.mtime_nsec() != 1 {
         return Ok(None);
     }
     let mut linked = HashSet::new();
@@ -80,6 +71,19 @@ pub(crate) fn lay_out(
         }
         fs::set_permissions(place, Permissions::from_mode(*mode))?;
     }
+    Ok(Some(context))
+}
+
+/// Does the same for a context in which `dockerfile` is the path of a file.
+pub(crate) fn lay_out(
+    root: &Path,
+    folder: &Path,
+    entries: &[ContextEntry],
+    dockerfile: &str,
+) -> io::Result<Option<Tree>> {
+    let Some(context) = lay_out_files(root, folder, entries)? else { return Ok(None) };
+    let apart = root.join("dockerfile");
+    DirBuilder::new().mode(0o700).create(&apart)?;
     // The client has applied `.dockerignore`. A list beside the Dockerfile keeps the builder from applying one again.
     let copy = apart.join(Path::new(dockerfile).file_name().unwrap_or_default());
     fs::copy(context.join(dockerfile), &copy)?;

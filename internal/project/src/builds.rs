@@ -11,9 +11,10 @@ use std::time::SystemTime;
 
 use jaco_types::{
     BuildContext, BuildSpec, Dockerfile, MAX_CONTEXT_BYTES, MAX_SECRET_BYTES, SecretSource, ServiceName, UserError,
-    size_text,
+    files_digest, size_text,
 };
 
+use crate::base_images::base_images;
 use crate::context::{Context, Listing, rules};
 use crate::digests::Digests;
 use crate::error::{Problem, ProjectError, invalid};
@@ -34,11 +35,27 @@ pub struct BuildChoices {
     pub cache: Option<PathBuf>,
 }
 
-/// The context of each service that is built; `None` for a URL. Services with the same context share it.
-pub fn contexts(
-    project: Project<'_>,
-    choices: &BuildChoices,
-) -> Result<BTreeMap<ServiceName, Option<Arc<Context>>>, UserError> {
+/// The inputs of one build on this machine.
+#[derive(Debug, Clone)]
+pub struct BuildFiles {
+    /// `None` for a URL. Services with the same context share it.
+    pub context: Option<Arc<Context>>,
+    /// The additional contexts that are directories, by their names.
+    pub additional: BTreeMap<String, Arc<Context>>,
+    /// The other services whose built image the build names by its tag, by that name.
+    pub bases: BTreeMap<String, ServiceName>,
+}
+
+impl BuildFiles {
+    /// Changes with every file.
+    pub fn digest(&self) -> String {
+        let context = self.context.as_ref().map_or("", |context| &context.digest);
+        files_digest(context, self.additional.values().map(|context| &*context.digest))
+    }
+}
+
+/// The files of each service that is built.
+pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap<ServiceName, BuildFiles>, UserError> {
     let folders = Folders::of(project.directory, choices.allow_outside);
     let builds = || project.spec.services.iter().filter_map(|(name, service)| Some((name, service.build.as_deref()?)));
     let of_containers = project.spec.secrets.iter().filter(|(key, _)| key.starts_with("secrets."));
@@ -56,15 +73,26 @@ pub fn contexts(
         }
         let same =
             read.iter().find(|(other, _)| other.context == build.context && other.dockerfile == build.dockerfile);
-        let context = match (same, &build.context) {
-            (Some((_, context)), _) => context.clone(),
-            (None, BuildContext::Url(_)) => None,
-            (None, BuildContext::Directory(path)) => {
-                Some(Arc::new(reader.context(path, &build.dockerfile).map_err(of_service)?))
+        let (context, dockerfile) = match &build.context {
+            BuildContext::Url(_) => (None, Vec::new()),
+            BuildContext::Directory(path) => {
+                let root = reader.root(path).map_err(of_service)?;
+                let dockerfile = reader.dockerfile(path, &build.dockerfile).map_err(of_service)?;
+                let context = match same {
+                    Some((_, context)) => context.clone(),
+                    None => Some(reader.context(path, &root, Some(&dockerfile)).map_err(of_service)?),
+                };
+                (context, dockerfile.text)
             }
         };
         read.push((build, context.clone()));
-        contexts.insert(name.clone(), context);
+        let mut additional = BTreeMap::new();
+        for (key, path) in build.additional_directories() {
+            let context = reader.root(path).and_then(|root| reader.context(path, &root, None));
+            additional.insert(key.clone(), context.map_err(of_service)?);
+        }
+        let bases = base_images(project.spec, name, build, &String::from_utf8_lossy(&dockerfile));
+        contexts.insert(name.clone(), BuildFiles { context, additional, bases });
     }
     Ok(contexts)
 }
@@ -113,36 +141,52 @@ struct Reader<'a> {
     cache: Option<&'a Path>,
 }
 
+struct ReadDockerfile<'a> {
+    /// Its path from the context; `None` if it is inline.
+    name: Option<&'a str>,
+    text: Vec<u8>,
+}
+
 impl Reader<'_> {
-    fn context(&self, path: &str, dockerfile: &Dockerfile) -> Result<Context, ProjectError> {
+    fn root(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let root = self.folders.locate_allowed(path)?;
-        if !root.is_dir() {
-            return Err(invalid(path, Problem::ContextIsNoDirectory));
-        }
-        let (name, text) = match dockerfile {
-            Dockerfile::Path(name) => (Some(name.as_str()), self.dockerfile(path, name)?),
-            Dockerfile::Inline(text) => (None, text.reveal().as_bytes().to_vec()),
-        };
+        if root.is_dir() { Ok(root) } else { Err(invalid(path, Problem::ContextIsNoDirectory)) }
+    }
+
+    /// An additional context has no Dockerfile.
+    fn context(
+        &self,
+        path: &str,
+        root: &Path,
+        dockerfile: Option<&ReadDockerfile<'_>>,
+    ) -> Result<Arc<Context>, ProjectError> {
+        let name = dockerfile.and_then(|dockerfile| dockerfile.name);
+        let text = dockerfile.map(|dockerfile| &dockerfile.text);
         let unreadable = |error| invalid(path, Problem::UnreadableContext(error));
-        let rules = rules(&root, name.map(|name| root.join(name)).as_deref()).map_err(|error| invalid(path, error))?;
-        let listing = Listing::of(&root, &rules, |file| self.secret_files.contains(file)).map_err(unreadable)?;
-        check_size(path, &listing, text.len() as u64)?;
+        let rules = rules(root, name.map(|name| root.join(name)).as_deref()).map_err(|error| invalid(path, error))?;
+        let listing = Listing::of(root, &rules, |file| self.secret_files.contains(file)).map_err(unreadable)?;
+        check_size(path, &listing, text.map_or(0, Vec::len) as u64)?;
         let is_listed = listing.files().any(|(file, _)| Some(file) == name);
-        let mut digests = Digests::open(self.cache, &root, SystemTime::now());
-        let added = if is_listed { None } else { Some(text) };
-        let context = listing.read(added, &mut digests).map_err(unreadable)?;
+        let mut digests = Digests::open(self.cache, root, SystemTime::now());
+        let context = listing.read(text.filter(|_| !is_listed).cloned(), &mut digests).map_err(unreadable)?;
         // Without them the next apply only takes longer.
         drop(digests.keep());
-        Ok(context)
+        Ok(Arc::new(context))
     }
 
     /// Like Docker, it takes `dockerfile` if there is no `Dockerfile`.
-    fn dockerfile(&self, context: &str, name: &str) -> Result<Vec<u8>, ProjectError> {
+    fn dockerfile<'a>(&self, context: &str, dockerfile: &'a Dockerfile) -> Result<ReadDockerfile<'a>, ProjectError> {
+        let name = match dockerfile {
+            Dockerfile::Path(name) => name.as_str(),
+            Dockerfile::Inline(text) => return Ok(ReadDockerfile { name: None, text: text.reveal().into() }),
+        };
         let read = |name: &str| {
             let path = if name.starts_with(['/', '~']) { name.to_owned() } else { format!("{context}/{name}") };
             read_file(&self.folders, &path, MAX_DOCKERFILE_BYTES)
         };
-        read(name).or_else(|error| if name == "Dockerfile" { read("dockerfile").or(Err(error)) } else { Err(error) })
+        let text = read(name)
+            .or_else(|error| if name == "Dockerfile" { read("dockerfile").or(Err(error)) } else { Err(error) })?;
+        Ok(ReadDockerfile { name: Some(name), text })
     }
 }
 

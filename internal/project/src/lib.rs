@@ -7,6 +7,7 @@
 //! - nothing outside of the project is read unless the operator allows it, and no secret's file is packed with a directory;
 //! - a directory that looks like live data is not sent without a choice.
 
+mod base_images;
 mod builds;
 mod context;
 mod digests;
@@ -19,7 +20,7 @@ mod preview;
 mod survey;
 mod tree;
 
-pub use builds::{BuildChoices, build_secrets, contexts};
+pub use builds::{BuildChoices, BuildFiles, build_secrets, contexts};
 pub use context::Context;
 pub use local::{LocalMounts, local_mounts};
 pub use plan::{Becomes, Choices, Found, Planned, Survey};

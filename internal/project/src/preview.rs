@@ -75,7 +75,7 @@ services: {a: {build: app, env_file: app/app.env, secrets: [key], configs: [env]
         let planned = |path: &str| found.plan.iter().find(|planned| planned.path == path).unwrap();
         assert_eq!((planned("./app").files, planned("./.env").bytes), (1, "WORD=try\n".len() as u64));
         assert_eq!(planned("./data").becomes, Becomes::EmptiedVolume);
-        let context = contexts(project, &BuildChoices::default()).unwrap().remove("a").unwrap().unwrap();
+        let context = contexts(project, &BuildChoices::default()).unwrap().remove("a").unwrap().context.unwrap();
         assert!(context.entries.iter().map(|entry| &entry.path).eq(["Dockerfile"]));
     }
 }

@@ -29,13 +29,14 @@ mod template;
 mod texts;
 
 pub use autoscale::Autoscale;
-pub use build::{BuildContext, BuildNetwork, BuildSpec, Dockerfile};
+pub use build::{AdditionalContext, BuildContext, BuildNetwork, BuildSpec, Dockerfile};
 pub use container::{
     ContainerSpec, DeviceMapping, DeviceRequest, HealthTest, Healthcheck, Logging, MAX_EXPOSED_PORTS,
     NetworkAttachment, NetworkMode, Resources, Ulimit,
 };
 pub use context::{
     ADDED_DOCKERFILE, ContextContent, ContextEntry, MAX_CONTEXT_BYTES, MAX_CONTEXT_ENTRIES, context_digest,
+    files_digest,
 };
 pub use deployment::{
     Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, ImageSource, JoinedNetwork, Placement,

@@ -3,21 +3,20 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_client::{Client, Events};
-use jaco_project::{BuildChoices, Context, build_secrets, contexts};
+use jaco_project::{BuildChoices, BuildFiles, Context, build_secrets, contexts};
 use jaco_proto::v1::build_event::Event;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{
-    ApplyRequest, ApplyResponse, BuildEvent, BuildInput, BuildRequest, BuildStart, BuildTicket, ContextListing,
-    NeededBuild, PushStart, SecretValues,
+    ApplyRequest, ApplyResponse, BuildBase, BuildEvent, BuildInput, BuildRequest, BuildStart, BuildTicket,
+    ContextListing, NeededBuild, PushStart, SecretValues,
 };
 use jaco_types::{ContextEntry, ErrorCode, UserError, size_text};
 use tokio::sync::mpsc;
 
-use super::local_build::LocalBuild;
+use super::local_build::{Built, LocalBuild};
 use super::manifest::Texts;
 use super::push::push;
 use crate::blocking::in_thread;
@@ -43,8 +42,15 @@ pub struct Builds {
     texts: Texts,
     choices: BuildChoices,
     place: BuildPlace,
-    /// By service; `None` for a URL.
-    contexts: BTreeMap<String, Option<Arc<Context>>>,
+    /// By service.
+    contexts: BTreeMap<String, BuildFiles>,
+}
+
+/// An image that this apply has built.
+struct Finished {
+    ticket: BuildTicket,
+    /// With `--build=local`, its tag on this machine, which later builds may need.
+    local: Option<Built>,
 }
 
 impl Builds {
@@ -69,11 +75,12 @@ impl Builds {
 
     /// What the apply says of each build.
     pub fn inputs(&self) -> BTreeMap<String, BuildInput> {
-        let input = |context: &Option<Arc<Context>>| BuildInput {
-            context_digest: context.as_ref().map(|context| context.digest.clone()).unwrap_or_default(),
+        let input = |files: &BuildFiles| BuildInput {
+            context_digest: files.digest(),
+            bases: files.bases.iter().map(|(name, service)| (name.clone(), service.to_string())).collect(),
             ticket: None,
         };
-        self.contexts.iter().map(|(name, context)| (name.clone(), input(context))).collect()
+        self.contexts.iter().map(|(name, files)| (name.clone(), input(files))).collect()
     }
 
     /// Asks which builds are needed. Unless it is a dry run, it has them built, and puts their tickets into the request.
@@ -88,51 +95,88 @@ impl Builds {
         }
         let builds = plan(client, request, invocation).await?.needed_builds;
         let is_needed = |service: &String| builds.iter().any(|needed| needed.services.contains(service));
-        for (service, _) in self.contexts.iter().filter(|(service, context)| context.is_none() && !is_needed(service)) {
+        for (service, _) in
+            self.contexts.iter().filter(|(service, files)| files.context.is_none() && !is_needed(service))
+        {
             invocation.note(&format!("{service} keeps its image; `--build` fetches its URL again"));
         }
+        // By fingerprint.
+        let mut finished = BTreeMap::new();
         for needed in builds {
             let all = one_line(&needed.services.join(", "));
+            self.warn_of_ignored_bases(&needed, invocation);
             if request.dry_run {
                 invocation.note(&format!("Would build {all}"));
                 continue;
             }
-            let built = self.build(client, request, (&needed, &all), invocation).await;
-            let ticket = built.map_err(|error| failure(error, &all, invocation))?;
+            let built = self.build(client, request, (&needed, &all, &finished), invocation).await;
+            let built = built.map_err(|error| failure(error, &all, invocation))?;
             for (_, input) in request.builds.iter_mut().filter(|(name, _)| needed.services.contains(name)) {
-                input.ticket = Some(ticket.clone());
+                input.ticket = Some(built.ticket.clone());
             }
+            finished.insert(needed.fingerprint, built);
         }
         Ok(())
+    }
+
+    /// A cluster with an older node takes every base image from its registry.
+    fn warn_of_ignored_bases(&self, needed: &NeededBuild, invocation: &Invocation<'_>) {
+        let Some((service, files)) = needed.services.first().and_then(|name| self.contexts.get_key_value(name)) else {
+            return;
+        };
+        for (name, base) in &files.bases {
+            if self.contexts.contains_key(base.as_str()) && !needed.bases.contains_key(name) {
+                invocation.warn(&one_line(&format!(
+                    "{service} is built from the registry's {name}, and not from the image that is built for {base}. \
+                     Upgrade every node, and apply again"
+                )));
+            }
+        }
     }
 
     async fn build(
         &self,
         client: &Client,
         request: &ApplyRequest,
-        (needed, all): (&NeededBuild, &str),
+        (needed, all, finished): (&NeededBuild, &str, &BTreeMap<String, Finished>),
         invocation: &Invocation<'_>,
-    ) -> Result<BuildTicket, UserError> {
+    ) -> Result<Finished, UserError> {
         let service = needed.services.first().map_or("", String::as_str);
         let unknown = || UserError::internal("the daemon asks for a build that the files do not have", service);
         let project = self.texts.project().ok_or_else(unknown)?;
         let build =
             project.spec.services.get(service).and_then(|service| service.build.as_ref()).ok_or_else(unknown)?;
-        let context = self.contexts.get(service).ok_or_else(unknown)?;
+        let files = self.contexts.get(service).ok_or_else(unknown)?;
         let deployment = project.spec.name.to_string();
         let secrets = build_secrets(project, build, &self.choices)?;
         if self.place == BuildPlace::Local {
             invocation.note(&format!("Building {all} on this machine"));
             let architecture = needed.architecture.clone();
             let is_quiet = invocation.is_quiet();
-            let (build, context) = ((**build).clone(), context.clone());
-            let local = LocalBuild { build, context, secrets, architecture, pull: request.pull, is_quiet };
+            let tag = |fingerprint| Some(finished.get(fingerprint)?.local.as_ref()?.tag.clone());
+            let bases = needed.bases.iter().map(|(name, fingerprint)| Some((name.clone(), tag(fingerprint)?)));
+            let bases: BTreeMap<_, _> = bases.collect::<Option<_>>().ok_or_else(unknown)?;
+            let (mut build, files, mut pull) = ((**build).clone(), files.clone(), request.pull);
+            // With `--pull`, Docker would look for those tags in a registry too.
+            if !bases.is_empty() && (pull || build.pull) {
+                invocation.warn(&format!(
+                    "{all} uses an image that was built here, so its other base images are not pulled again"
+                ));
+                (pull, build.pull) = (false, false);
+            }
+            let local = LocalBuild { build, files, bases, secrets, architecture, pull, is_quiet };
             let built = in_thread(move || local.run()).await??;
             let start = PushStart { deployment, fingerprint: needed.fingerprint.clone(), ..Default::default() };
             let sent = push(client, &built.tag, start, invocation).await?;
             invocation.note(&sent.to_string());
-            return sent.pushed.ticket.ok_or_else(|| UserError::internal("the daemon has given no ticket", service));
+            let ticket =
+                sent.pushed.ticket.ok_or_else(|| UserError::internal("the daemon has given no ticket", service))?;
+            return Ok(Finished { ticket, local: Some(built) });
         }
+        let base = |fingerprint: &String| BuildBase {
+            fingerprint: fingerprint.clone(),
+            ticket: finished.get(fingerprint).map(|built| built.ticket.clone()),
+        };
         let start = BuildStart {
             deployment,
             service: service.to_owned(),
@@ -140,9 +184,10 @@ impl Builds {
             compose_yaml: request.compose_yaml.clone(),
             secrets: Some(SecretValues { values: secrets }),
             pull: request.pull,
+            bases: needed.bases.iter().map(|(name, fingerprint)| (name.clone(), base(fingerprint))).collect(),
         };
         let (input, events) = client.build(start, invocation.deadline(CALL)).await?;
-        follow(events, (input, context.clone()), all, invocation).await
+        Ok(Finished { ticket: follow(events, (input, files), all, invocation).await?, local: None })
     }
 }
 
@@ -162,23 +207,29 @@ async fn plan(
 /// Answers the events of a build until it ends. They are read while a thread sends, since a node that has failed takes no more.
 async fn follow(
     mut events: Events<BuildEvent>,
-    (input, context): (mpsc::Sender<BuildRequest>, Option<Arc<Context>>),
+    (input, all_files): (mpsc::Sender<BuildRequest>, &BuildFiles),
     all: &str,
     invocation: &Invocation<'_>,
 ) -> Result<BuildTicket, UserError> {
     let (failures, mut failed) = mpsc::channel(1);
+    let mut current = all_files.context.clone();
     loop {
         let event = tokio::select! {
             event = events.next() => event?,
             Some(error) = failed.recv() => return Err(error),
         };
         let ended = || UserError::new(ErrorCode::Unreachable, "the node has ended the build without a result");
-        let (input, context) = (input.clone(), context.clone());
+        let (input, context) = (input.clone(), current.clone());
         match event.ok_or_else(ended)?.event {
             Some(Event::Waiting(host)) => invocation.note(&one_line(&format!("Waiting for another build on {host}"))),
             Some(Event::Ready(host)) => {
                 invocation.note(&one_line(&format!("Building {all} on {host}")));
                 drop(in_thread(move || context.map(|context| send_listing(&context, &input))));
+            }
+            Some(Event::AdditionalContext(name)) => {
+                let unknown = || UserError::internal("the daemon asks for a context that the files do not have", &name);
+                let context = current.insert(all_files.additional.get(&name).ok_or_else(unknown)?.clone()).clone();
+                drop(in_thread(move || send_listing(&context, &input)));
             }
             Some(Event::Wanted(wanted)) => {
                 let Some(context) = context else { continue };

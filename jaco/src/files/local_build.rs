@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::time::SystemTime;
 
-use jaco_project::Context;
+use jaco_project::{BuildFiles, Context};
 use jaco_types::{ADDED_DOCKERFILE, BuildContext, BuildSpec, ContextContent, Dockerfile, ErrorCode, UserError};
 
 use super::saved_image::no_docker;
@@ -16,8 +16,9 @@ use super::saved_image::no_docker;
 /// What Docker builds.
 pub struct LocalBuild {
     pub build: BuildSpec,
-    /// `None` for a URL.
-    pub context: Option<Arc<Context>>,
+    pub files: BuildFiles,
+    /// The tags of the images of other services that it needs, by their names in the Dockerfile.
+    pub bases: BTreeMap<String, String>,
     /// The values of the secrets, by their ids.
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// That of the nodes.
@@ -47,8 +48,11 @@ fn secret_variable(index: usize) -> String {
 impl LocalBuild {
     pub fn run(&self) -> Result<Built, UserError> {
         let built = Built { tag: format!("jaco.invalid/local:{:032x}", rand::random::<u128>()) };
+        let invalid = |error: io::Error| UserError::new(ErrorCode::ProjectFileInvalid, error.to_string());
+        let copies = tempfile::tempdir().map_err(invalid)?;
+        let contexts = self.named_contexts(copies.path()).map_err(invalid)?;
         let mut docker = Command::new("docker");
-        docker.args(self.arguments(&built.tag)).stdin(Stdio::piped());
+        docker.args(self.arguments(&built.tag, &contexts)).stdin(Stdio::piped());
         docker.stdout(if self.is_quiet { Stdio::null() } else { io::stderr().into() });
         // An attestation has the time in it, so the same build would give another image.
         docker.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
@@ -56,13 +60,14 @@ impl LocalBuild {
             docker.env(secret_variable(index), OsStr::from_bytes(value));
         }
         let mut child = docker.spawn().map_err(|error| no_docker(&error))?;
-        let fed = self.context.as_ref().zip(child.stdin.take()).map(|(context, input)| write_archive(context, input));
+        let fed =
+            self.files.context.as_ref().zip(child.stdin.take()).map(|(context, input)| write_archive(context, input));
         let status = child.wait().map_err(|error| no_docker(&error))?;
         // Docker reports why it has stopped reading.
         if let Some(Err(error)) = fed
             && error.kind() != io::ErrorKind::BrokenPipe
         {
-            return Err(UserError::new(ErrorCode::ProjectFileInvalid, error.to_string()));
+            return Err(invalid(error));
         }
         if !status.success() {
             return Err(UserError::new(
@@ -73,9 +78,23 @@ impl LocalBuild {
         Ok(built)
     }
 
-    fn arguments(&self, tag: &str) -> Vec<String> {
+    /// The values of `--build-context`. Docker gets a copy of each directory, without the files of secrets.
+    fn named_contexts(&self, copies: &Path) -> io::Result<BTreeMap<String, String>> {
+        let images = self.bases.iter().map(|(name, tag)| (name.clone(), format!("docker-image://{tag}")));
+        let mut contexts = BTreeMap::from_iter(images);
+        for (index, (name, context)) in self.files.additional.iter().enumerate() {
+            let (mut archive, copy) = (tempfile::tempfile()?, copies.join(index.to_string()));
+            write_archive(context, &archive)?;
+            archive.rewind()?;
+            tar::Archive::new(archive).unpack(&copy)?;
+            contexts.insert(name.clone(), copy.to_string_lossy().into_owned());
+        }
+        Ok(contexts)
+    }
+
+    fn arguments(&self, tag: &str, contexts: &BTreeMap<String, String>) -> Vec<String> {
         let is_added =
-            self.context.iter().flat_map(|context| &context.entries).any(|entry| entry.path == ADDED_DOCKERFILE);
+            self.files.context.iter().flat_map(|context| &context.entries).any(|entry| entry.path == ADDED_DOCKERFILE);
         let dockerfile = match &self.build.dockerfile {
             Dockerfile::Path(path) if !is_added => path,
             Dockerfile::Path(_) | Dockerfile::Inline(_) => ADDED_DOCKERFILE,
@@ -83,7 +102,8 @@ impl LocalBuild {
         let mut arguments = vec!["build".to_owned(), format!("--tag={tag}"), format!("--file={dockerfile}")];
         arguments.extend((!self.architecture.is_empty()).then(|| format!("--platform=linux/{}", self.architecture)));
         arguments.extend(self.is_quiet.then(|| "--quiet".to_owned()));
-        arguments.extend(self.build.docker_flags(self.pull, |index| format!("env={}", secret_variable(index))));
+        arguments
+            .extend(self.build.docker_flags(self.pull, contexts, |index| format!("env={}", secret_variable(index))));
         let context = match &self.build.context {
             BuildContext::Directory(_) => "-",
             BuildContext::Url(url) => url,
@@ -113,8 +133,7 @@ fn write_archive(context: &Context, output: impl Write) -> io::Result<()> {
                 archive.append_link(&mut header, &entry.path, target)?;
             }
             ContextContent::File { bytes, .. } => {
-                let mut file =
-                    context.open(entry).map_err(jaco_archive::at_path(std::path::Path::new(&entry.path)))?.take(*bytes);
+                let mut file = context.open(entry).map_err(jaco_archive::at_path(Path::new(&entry.path)))?.take(*bytes);
                 archive.append_data(&mut header, &entry.path, &mut file)?;
                 if file.limit() > 0 {
                     return Err(io::Error::other(format!("{}: it changed while it was read", entry.path)));

@@ -31,6 +31,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     outside::every_node_pulls_with_the_stored_login,
     builds::every_engine_builds_what_has_changed,
     builds::the_keys_of_a_build_reach_the_oldest_and_the_newest_engine,
+    builds::a_build_gets_the_images_that_the_same_apply_builds,
     builds::every_engine_pushes_only_the_layers_that_the_cluster_lacks,
     builds::a_git_url_is_fetched_when_a_build_is_asked_for,
     builds::a_busy_build_on_the_leader_elects_nobody,

@@ -12,6 +12,7 @@ use jaco_types::{
     ServiceName, ServiceSpec, UserError,
 };
 
+use super::order::{check_names, take_in_order};
 use crate::Api;
 use crate::questions::Answerable;
 
@@ -42,7 +43,7 @@ pub(super) fn architecture(
 }
 
 impl Api {
-    /// Takes the builds out of the spec, and puts their images in. A dry run returns the builds that the apply still needs.
+    /// Takes the builds out of the spec, and puts their images in. A dry run returns the builds that the apply still needs, in their order.
     pub(crate) async fn put_built_images(
         &self,
         view: &View,
@@ -53,9 +54,10 @@ impl Api {
         let without_build = Vec::from_iter(
             spec.services.iter().filter(|(_, service)| service.build.is_none()).map(|(name, _)| name.clone()),
         );
-        let mut needed: BTreeMap<String, v1::NeededBuild> = BTreeMap::new();
-        for (name, service) in &mut spec.services {
-            let Some(build) = service.build.take() else { continue };
+        let mut needed: Vec<v1::NeededBuild> = Vec::new();
+        for planned in take_in_order(spec, request, view.cluster().is_some_and(ClusterMeta::has_named_contexts))? {
+            let (name, build, bases) = (&planned.service, &planned.build, planned.base_fingerprints(spec)?);
+            let Some(service) = spec.services.get_mut(name) else { continue };
             let before = active.and_then(|active| active.services.get(name));
             if build.is_optional && !request.build {
                 // An image of `--build` stays like any pin, until a newer one is asked for.
@@ -72,26 +74,26 @@ impl Api {
                 UserError::new(ErrorCode::VersionIncompatible, text)
             })?;
             let architecture = architecture(view, &spec.name, name, service);
-            let fingerprint = build.fingerprint(&input.context_digest, &architecture);
+            let fingerprint = build.fingerprint(&input.context_digest, &architecture, &bases);
             let image = match &input.ticket {
-                Some(ticket) => {
-                    let question =
-                        v1::BuiltImageRequest { deployment: spec.name.to_string(), ticket: ticket.id.clone() };
-                    Some(self.ask(NodeId(ticket.node_id), question).await?)
-                        .filter(|image| image.fingerprint == fingerprint)
-                }
                 None if request.build || request.pull => None,
-                None => {
-                    let all = before.into_iter().chain(active.iter().flat_map(|active| active.services.values()));
-                    all.filter_map(built_image).find(|image| image.fingerprint == fingerprint)
+                None if before.is_some_and(|before| before.built_from.as_ref() == Some(&fingerprint)) => {
+                    before.and_then(built_image)
                 }
+                ticket => self.find_image(view, &spec.name, &fingerprint, ticket.as_ref()).await?,
             };
             match image {
                 Some(image) => put(service, image),
                 None if request.dry_run && input.ticket.is_none() => {
-                    let first =
-                        v1::NeededBuild { services: Vec::new(), architecture, fingerprint: fingerprint.clone() };
-                    needed.entry(fingerprint.clone()).or_insert(first).services.push(name.to_string());
+                    match needed.iter_mut().find(|build| build.fingerprint == fingerprint) {
+                        Some(same) => same.services.push(name.to_string()),
+                        None => needed.push(v1::NeededBuild {
+                            services: vec![name.to_string()],
+                            architecture,
+                            fingerprint: fingerprint.clone(),
+                            bases,
+                        }),
+                    }
                     put(
                         service,
                         v1::BuiltImageResponse { fingerprint, digest: NOT_BUILT.to_owned(), ..Default::default() },
@@ -105,9 +107,41 @@ impl Api {
             }
         }
         share_built_images(spec, &without_build);
-        let mut needed = Vec::from_iter(needed.into_values());
-        needed.sort_by(|a, b| a.services.cmp(&b.services));
         Ok(needed)
+    }
+
+    /// The base images that the start of a build names.
+    pub(super) async fn base_images(
+        &self,
+        view: &View,
+        deployment: &DeploymentName,
+        bases: &BTreeMap<String, v1::BuildBase>,
+    ) -> Result<BTreeMap<String, v1::BuiltImageResponse>, UserError> {
+        check_names(bases.keys())?;
+        let mut images = BTreeMap::new();
+        for (name, base) in bases {
+            let image = self.find_image(view, deployment, &base.fingerprint, base.ticket.as_ref()).await?;
+            let gone = || UserError::new(ErrorCode::Conflict, format!("the cluster no longer has {name}; apply again"));
+            images.insert(name.clone(), image.ok_or_else(gone)?);
+        }
+        Ok(images)
+    }
+
+    /// The deployment's image with this fingerprint: that of the ticket, or without a ticket one of the active revision.
+    async fn find_image(
+        &self,
+        view: &View,
+        deployment: &DeploymentName,
+        fingerprint: &str,
+        ticket: Option<&v1::BuildTicket>,
+    ) -> Result<Option<v1::BuiltImageResponse>, UserError> {
+        let fits = |image: &v1::BuiltImageResponse| !image.digest.is_empty() && image.fingerprint == fingerprint;
+        let Some(ticket) = ticket else {
+            let services = view.active_spec(deployment).into_iter().flat_map(|active| active.services.values());
+            return Ok(services.filter_map(built_image).find(fits));
+        };
+        let question = v1::BuiltImageRequest { deployment: deployment.to_string(), ticket: ticket.id.clone() };
+        Ok(Some(self.ask(NodeId(ticket.node_id), question).await?).filter(fits))
     }
 }
 

@@ -44,7 +44,12 @@ impl Api {
 fn text_of(event: &Result<v1::BuildEvent, UserError>) -> Option<String> {
     match event.as_ref().map(|event| event.event.as_ref()) {
         Ok(Some(Event::Output(line))) => Some(line.clone()),
-        Ok(Some(Event::Waiting(_) | Event::Ready(_) | Event::Wanted(_) | Event::Built(_)) | None) => None,
+        Ok(
+            Some(
+                Event::Waiting(_) | Event::Ready(_) | Event::AdditionalContext(_) | Event::Wanted(_) | Event::Built(_),
+            )
+            | None,
+        ) => None,
         Err(error) => Some(format!("Error: {}", error.message)),
     }
 }

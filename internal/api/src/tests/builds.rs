@@ -34,7 +34,7 @@ async fn a_service_with_the_tag_of_a_built_one_gets_its_image() {
 async fn services_with_the_same_inputs_need_one_build_and_an_unknown_ticket_gives_no_image() {
     let server = Server::cluster().await;
     let apply = async |dry_run, ticket: Option<v1::BuildTicket>| {
-        let input = v1::BuildInput { context_digest: "files".into(), ticket };
+        let input = v1::BuildInput { context_digest: "files".into(), ticket, ..Default::default() };
         let request = v1::ApplyRequest {
             jaco_yaml: "deployment: shop".into(),
             compose_yaml: "services: {a: {build: .}, b: {build: {target: b}}, c: {build: .}}".into(),
@@ -59,5 +59,53 @@ async fn services_with_the_same_inputs_need_one_build_and_an_unknown_ticket_give
     let guessed = v1::BuildTicket { node_id: 1, id: "guess".into() };
     assert_eq!(code(apply(false, Some(guessed)).await), ErrorCode::Conflict);
     assert_eq!(server.store.view().count::<DeploymentRevision>(), 0);
+    server.end().await;
+}
+
+/// The plan of a project in which the Dockerfile of `app` names the tag of `tagged`.
+async fn plan(server: &Server, services: &str, files_of_base: &str) -> Result<Vec<v1::NeededBuild>, ErrorCode> {
+    let input = |files: &str| v1::BuildInput { context_digest: files.into(), ..Default::default() };
+    let app = v1::BuildInput { bases: [("tag".to_owned(), "tagged".to_owned())].into(), ..input("app") };
+    let request = v1::ApplyRequest {
+        jaco_yaml: "deployment: shop".into(),
+        compose_yaml: format!("services: {{app: {{build: .}}, {services}}}"),
+        builds: [("app", app), ("tagged", input("tagged")), ("z", input(files_of_base))]
+            .map(|(name, input)| (name.to_owned(), input))
+            .into(),
+        dry_run: true,
+        ..Default::default()
+    };
+    let answer = server.deploy().apply(request).await;
+    answer.map(|answer| answer.into_inner().needed_builds).map_err(|status| from_status(&status).code)
+}
+
+#[tokio::test]
+async fn a_build_comes_after_the_images_that_it_needs_and_changes_with_them() {
+    let server = Server::cluster().await;
+    server.fake.tags.lock().unwrap().insert("tag".into(), "sha256:old".into());
+    let set_level = |feature_level| {
+        let cluster = server.store.view().cluster().unwrap().clone();
+        server.write(|transaction| _ = transaction.put(jaco_types::ClusterMeta { feature_level, ..cluster }));
+    };
+    let chain = "tagged: {build: {additional_contexts: {base: 'service:z'}}}, z: {build: .}";
+    set_level(7);
+    assert_eq!(plan(&server, chain, "").await, Err(ErrorCode::VersionIncompatible));
+    assert!(plan(&server, "tagged: {build: .}", "").await.unwrap().iter().all(|build| build.bases.is_empty()));
+
+    set_level(8);
+    let (first, second) = (plan(&server, chain, "one").await.unwrap(), plan(&server, chain, "two").await.unwrap());
+    assert_eq!(Vec::from_iter(first.iter().map(|build| build.services.join("+"))), ["z", "tagged", "app"]);
+    assert_eq!((&first[1].bases["base"], &first[2].bases["tag"]), (&first[0].fingerprint, &first[1].fingerprint));
+    assert!(first.iter().zip(&second).all(|(first, second)| first.fingerprint != second.fingerprint));
+
+    let pulled = plan(&server, "tagged: {image: tag, build: .}", "").await.unwrap();
+    assert!(pulled.len() == 1 && pulled[0].bases.is_empty(), "{pulled:?}");
+    for services in [
+        "tagged: {build: {additional_contexts: {a: 'service:app'}}}",
+        "tagged: {build: {additional_contexts: {a: 'service:missing'}}}",
+        "tagged: {build: {additional_contexts: {a: 'service:z'}}}, z: {image: tag, build: .}",
+    ] {
+        assert_eq!(plan(&server, services, "").await, Err(ErrorCode::ValidationFailed), "{services}");
+    }
     server.end().await;
 }

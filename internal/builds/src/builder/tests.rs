@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::StreamExt;
 use jaco_proto::v1::build_request::Message;
-use jaco_types::{BuildSpec, ErrorCode, SecretSource};
+use jaco_types::{
+    AdditionalContext, BuildContext, BuildSpec, ContextContent, ContextEntry, ErrorCode, SecretSource, context_digest,
+    files_digest,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -14,6 +17,7 @@ use super::*;
 use crate::Login;
 
 const DEADLINE: Duration = Duration::from_secs(30);
+const POLICY: Needs = Needs { source_policy: true, named_contexts: false };
 /// A step that never ends, and has a child as the plugin is one.
 const ENDLESS: &str = "sleep 600 & echo pid $!; wait";
 
@@ -40,6 +44,8 @@ fn job(deployment: &str) -> Job {
         deployment: name(deployment),
         build: BuildSpec::default(),
         architecture: "amd64".into(),
+        bases: Default::default(),
+        base_references: Default::default(),
         secrets: Default::default(),
         logins: Vec::new(),
         pull: false,
@@ -91,7 +97,7 @@ impl Node {
             while let Some(event) = answers.recv().await {
                 match event.unwrap().event.unwrap() {
                     Event::Waiting(_) => has_waited = true,
-                    Event::Ready(_) => {
+                    Event::Ready(_) | Event::AdditionalContext(_) => {
                         let entries = files.iter().map(|file| (&entry(file)).into()).collect();
                         send(Message::Listing(v1::ContextListing { entries, is_last: true }));
                     }
@@ -152,7 +158,7 @@ async fn the_builder_gets_the_context_and_the_ticket_gives_the_image_to_its_depl
     let ticket = seen.result.unwrap();
     let result = node.builder.result(&name("shop"), &ticket);
     let listed = context_digest(&Vec::from_iter(files.iter().map(entry)));
-    assert_eq!(result.fingerprint, BuildSpec::default().fingerprint(&listed, "amd64"));
+    assert_eq!(result.fingerprint, BuildSpec::default().fingerprint(&listed, "amd64", &Default::default()));
     assert!(node.calls().ends_with(&format!("image rm {}\n", result.digest)), "{}", node.calls());
     assert_eq!(node.builder.result(&name("blog"), &ticket), Default::default());
 }
@@ -164,9 +170,9 @@ async fn only_changed_files_travel_and_each_deployment_has_its_own_caches() {
     assert_eq!(node.build(job("shop"), &files("one")).await.wanted, ["Dockerfile", "a", "b"]);
     let second = node.build(job("shop"), &files("two")).await;
     assert_eq!((second.wanted, second.output), (vec!["b".to_owned()], vec!["two".to_owned()]));
-    assert_eq!(node.builder.status(&name("blog"), false).await.last_build_ms, 0);
+    assert_eq!(node.builder.status(&name("blog"), Needs::default()).await.last_build_ms, 0);
     assert_eq!(node.build(job("blog"), &files("two")).await.wanted, ["Dockerfile", "a", "b"]);
-    assert!(node.builder.status(&name("blog"), false).await.last_build_ms > 0);
+    assert!(node.builder.status(&name("blog"), Needs::default()).await.last_build_ms > 0);
     let calls = node.calls();
     let namespaces = Vec::from_iter(calls.split(' ').filter(|word| word.contains(BuildSpec::CACHE_NAMESPACE)));
     assert!(namespaces[0] == namespaces[1] && namespaces[1] != namespaces[2], "{namespaces:?}");
@@ -261,7 +267,7 @@ async fn a_build_that_never_ends_is_stopped() {
 #[tokio::test]
 async fn a_node_says_why_it_cannot_build() {
     let node = Node::new(|options| options.search_path = options.directory.clone().into());
-    assert!(node.builder.status(&name("shop"), false).await.problem.contains("install docker-cli"));
+    assert!(node.builder.status(&name("shop"), Needs::default()).await.problem.contains("install docker-cli"));
     assert_eq!(
         UserError::from(crate::reserve::check_disk(node.folder.path(), u64::MAX).unwrap_err()).code,
         ErrorCode::DiskFull
@@ -271,9 +277,32 @@ async fn a_node_says_why_it_cannot_build() {
 #[tokio::test]
 async fn an_engine_that_would_ignore_the_closed_images_builds_nothing() {
     let (node, closed_repositories) = (Node::new(|_| ()), ["r.test/blog".to_owned()].into());
-    assert!(node.builder.status(&name("shop"), true).await.problem.contains("Docker 25"));
+    assert!(node.builder.status(&name("shop"), POLICY).await.problem.contains("Docker 25"));
     let seen = node.build(Job { closed_repositories, ..job("shop") }, &[("Dockerfile", "echo built")]).await;
     assert_eq!((seen.result.unwrap_err().code, seen.output.len()), (ErrorCode::BuildFailed, 0));
+}
+
+#[tokio::test]
+async fn an_additional_directory_is_a_folder_of_its_own_and_needs_docker_23() {
+    let job = || {
+        let mut job = job("shop");
+        let directory = AdditionalContext::Files(BuildContext::Directory(".".into()));
+        job.build.additional_contexts.insert("lib".into(), directory);
+        job
+    };
+    let script = r#"cat "$(grep -o 'context=lib=[^ ]*' ../calls | tail -n 1 | cut -d = -f 3)/a""#;
+    let files = [("Dockerfile", script), ("a", "text")];
+    let old = Node::new(|_| ()).build(job(), &files).await.result.unwrap_err();
+    assert!(old.message.contains("Docker 23"), "{old:?}");
+
+    let (node, _engine) = node_with_engine("23.0.0", "1.42");
+    let seen = node.build(job(), &files).await;
+    assert_eq!(seen.output, ["text"]);
+    let listed = context_digest(&files.each_ref().map(entry));
+    let expected = job().fingerprint(&files_digest(&listed, [&*listed]));
+    assert_eq!(node.builder.result(&name("shop"), &seen.result.unwrap()).fingerprint, expected);
+    let link = node.build(job(), &[("Dockerfile", "echo built"), ("etc", "->/etc")]).await;
+    assert_eq!((link.result.unwrap_err().code, link.output.len()), (ErrorCode::ProjectFileInvalid, 0));
 }
 
 /// A node whose program has this version, and whose engine tells the version of its API from the file `api`.
@@ -309,15 +338,15 @@ fn install_program(node: &Node, version: &str) {
 #[tokio::test]
 async fn a_node_that_has_found_its_program_answers_a_limited_token_without_starting_it() {
     let (node, _engine) = node_with_engine("28.5.1", "1.51");
-    assert_eq!(node.builder.status(&name("shop"), false).await.problem, "");
+    assert_eq!(node.builder.status(&name("shop"), Needs::default()).await.problem, "");
     let calls = node.calls();
-    assert_eq!((node.builder.status(&name("shop"), true).await.problem, node.calls()), (String::new(), calls));
+    assert_eq!((node.builder.status(&name("shop"), POLICY).await.problem, node.calls()), (String::new(), calls));
 }
 
 #[tokio::test]
 async fn an_engine_or_a_program_that_was_replaced_by_an_older_one_is_noticed() {
     let (node, _engine) = node_with_engine("25.0.0", "1.44");
-    let problem = async || node.builder.status(&name("shop"), true).await.problem;
+    let problem = async || node.builder.status(&name("shop"), POLICY).await.problem;
     assert_eq!(problem().await, "");
     fs::write(node.folder.path().join("api"), "1.43").unwrap();
     assert!(problem().await.contains("Docker 25"));

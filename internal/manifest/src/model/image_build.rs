@@ -1,8 +1,10 @@
 //! Reads the `build` of a service.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{BuildContext, BuildNetwork, BuildSpec, DeploymentName, Dockerfile, SecretSource, ServiceName};
+use jaco_types::{
+    AdditionalContext, BuildContext, BuildNetwork, BuildSpec, DeploymentName, Dockerfile, SecretSource, ServiceName,
+};
 
 use crate::project_paths::normal;
 use crate::reading::report::{Field, Report};
@@ -29,7 +31,11 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
     let mut dockerfiles = Vec::new();
     for (key, value) in settings {
         match key {
-            "context" => spec.context = context(report, &value),
+            "context" => {
+                let text = read::text(report, &value).unwrap_or_default();
+                spec.context = context(report, &value, text);
+            }
+            "additional_contexts" => spec.additional_contexts = additional_contexts(report, &value),
             "dockerfile" => dockerfiles.extend(read::text(report, &value).map(|path| dockerfile(&path))),
             "dockerfile_inline" => {
                 dockerfiles.extend(read::text(report, &value).map(|text| Dockerfile::Inline(text.into())));
@@ -88,8 +94,34 @@ pub(super) fn image_name(deployment: &DeploymentName, service: &ServiceName) -> 
     Vec::from_iter(name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())).join("-")
 }
 
-fn context(report: &mut Report<'_>, field: &Field<'_>) -> BuildContext {
-    let text = read::text(report, field).unwrap_or_default();
+fn additional_contexts(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, AdditionalContext> {
+    let pairs = read::pairs(report, field);
+    if pairs.len() > BuildSpec::MAX_NAMED_CONTEXTS {
+        report.too_large(field, "additional contexts", BuildSpec::MAX_NAMED_CONTEXTS);
+    }
+    let mut contexts = BTreeMap::new();
+    for (name, text) in pairs {
+        let Some(text) = text.filter(|text| !text.is_empty() && BuildSpec::is_context_name(&name)) else {
+            report.invalid(field, format!("{name:.80?} must be named like a stage or an image, and have a value"));
+            continue;
+        };
+        let context = if let Some(service) = text.strip_prefix("service:") {
+            let Ok(service) = ServiceName::new(service) else {
+                report.invalid(field, format!("`{name}` has no name of a service after `service:`"));
+                continue;
+            };
+            AdditionalContext::Service(service)
+        } else if let Some(image) = text.strip_prefix("docker-image://") {
+            AdditionalContext::Image(image.to_owned())
+        } else {
+            AdditionalContext::Files(context(report, field, text))
+        };
+        contexts.insert(name, context);
+    }
+    contexts
+}
+
+fn context(report: &mut Report<'_>, field: &Field<'_>, text: String) -> BuildContext {
     let url = if text.starts_with("github.com/") { with_git_scheme(&text) } else { text };
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     if scheme.is_empty() && !url.starts_with("git@") {

@@ -114,8 +114,8 @@ fn rebase_service(service: &mut Node, base: &str) {
     if let Some(build) = service.get_mut("build") {
         if build.as_map().is_some() {
             rebase_path(build.get_mut("context"), base, is_relative);
-            if let Some(Value::Map(contexts)) = build.get_mut("additional_contexts").map(|node| &mut node.value) {
-                contexts.iter_mut().for_each(|entry| rebase_path(Some(&mut entry.value), base, starts_with_dot));
+            if let Some(contexts) = build.get_mut("additional_contexts") {
+                rebase_additional_contexts(contexts, base);
             }
         } else {
             rebase_path(Some(build), base, is_relative);
@@ -125,6 +125,23 @@ fn rebase_service(service: &mut Node, base: &str) {
     if let Some(watch) = watch {
         each(watch, |rule| rebase_path(rule.get_mut("path"), base, is_relative));
     }
+}
+
+/// Rewrites the directories in a mapping, or in a list of `name=value`.
+fn rebase_additional_contexts(contexts: &mut Node, base: &str) {
+    let is_directory = |text: &str| is_relative(text) && !text.starts_with("service:");
+    if let Value::Map(entries) = &mut contexts.value {
+        entries.iter_mut().for_each(|entry| rebase_path(Some(&mut entry.value), base, is_directory));
+        return;
+    }
+    each(contexts, |item| {
+        if let Value::Scalar(scalar) = &mut item.value
+            && let Some((name, path)) = scalar.text.split_once('=')
+            && is_directory(path)
+        {
+            scalar.text = format!("{name}={}", rebased(base, path));
+        }
+    });
 }
 
 /// Rewrites a mount such as `./a:/b:ro`. A source without a leading dot is the name of a volume or an absolute path.

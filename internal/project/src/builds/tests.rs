@@ -22,7 +22,7 @@ fn with_project<T>(script: &str, keys: &str, look: impl FnOnce(Project<'_>) -> T
 
 fn context(script: &str, build: &str) -> Result<Arc<Context>, UserError> {
     let all = with_project(script, &format!("build: {build}"), |project| contexts(project, &BuildChoices::default()));
-    Ok(all?.remove("a").unwrap().unwrap())
+    Ok(all?.remove("a").unwrap().context.unwrap())
 }
 
 #[test]
@@ -120,4 +120,50 @@ fn secrets_and_arguments_take_their_values_from_files_and_variables() {
     let expected = [("a".to_owned(), b"one".to_vec()), ("id".to_owned(), b"two".to_vec())];
     assert_eq!(secrets("B=two\\nC=three"), Ok(expected.into()));
     assert!(secrets("C=three").unwrap_err().message.contains("-e B"));
+}
+
+#[test]
+fn an_additional_directory_has_its_own_rules_and_no_secret_and_is_part_of_the_digest() {
+    let files = |more: &str| {
+        let script = format!(
+            "mkdir app lib; mv Dockerfile app; touch lib/a lib/b lib/key; echo b >lib/.dockerignore; \
+             echo 'secrets: {{key: {{file: lib/key}}}}' >>compose.yml; {more}"
+        );
+        let build = "build: {context: app, secrets: [key], additional_contexts: {lib: lib}}";
+        with_project(&script, build, |project| contexts(project, &BuildChoices::default()))
+            .unwrap()
+            .remove("a")
+            .unwrap()
+    };
+    assert!(files("").additional["lib"].entries.iter().map(|entry| &entry.path).eq([".dockerignore", "a"]));
+    assert_eq!(files("").digest(), files("echo ignored >lib/b").digest());
+    assert_ne!(files("").digest(), files("echo changed >lib/a").digest());
+}
+
+#[test]
+fn the_images_of_other_services_are_found_wherever_the_target_names_them() {
+    for (dockerfile, build, expected) in [
+        ("FROM base", "{}", "base=b"),
+        ("FROM docker.io/library/base:latest", "{}", "docker.io/library/base:latest=b"),
+        ("FROM x\nCOPY --from=p-c /a /\nRUN --mount=type=bind,from=base,target=/b true", "{}", "base=b p-c=c"),
+        ("ARG A=ba\nARG B=\"${A}se\"\nFROM --platform=$BUILDPLATFORM ${B}", "{}", "base=b"),
+        ("ARG A=x\nFROM $A", "{args: {A: base}}", "base=b"),
+        ("ARG R\nFROM ${R}base", "{}", "base=b"),
+        ("FROM base AS on-amd64\nFROM on-$TARGETARCH", "{}", "base=b"),
+        ("FROM base\nFROM x\nCOPY --from=0 /a /", "{}", "base=b"),
+        ("FROM other", "{additional_contexts: {other: 'docker-image://base'}}", "other=b"),
+        ("FROM base", "{additional_contexts: {base: 'docker-image://other'}}", ""),
+        ("FROM x AS one\nFROM base", "{target: one}", ""),
+        ("FROM x AS Base\nFROM base", "{}", ""),
+        ("FROM x\nRUN <<END\nfrom base import a\nEND", "{}", ""),
+        ("FROM base:2\nCOPY --from=p-a /a /\nCOPY --from=pulled /a /", "{}", ""),
+    ] {
+        let script = format!(
+            "printf '%s\\n' '{dockerfile}' >Dockerfile; echo \"services: {{a: {{build: {build}}}, \
+             b: {{image: base, build: .}}, c: {{build: .}}, d: {{image: pulled}}}}\" >compose.yml"
+        );
+        let all = with_project(&script, "", |project| contexts(project, &BuildChoices::default())).unwrap();
+        let found = Vec::from_iter(all["a"].bases.iter().map(|(name, service)| format!("{name}={service}")));
+        assert_eq!(found.join(" "), expected, "{dockerfile}");
+    }
 }

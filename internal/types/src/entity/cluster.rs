@@ -85,6 +85,13 @@ impl ClusterMeta {
     pub const SANDBOXES_LEVEL: u32 = 7;
     /// First feature level with diverged copies. A node of a lower level would take them for older ones.
     pub const DIVERGENCE_LEVEL: u32 = 8;
+    /// First feature level with additional contexts and built base images. A node of a lower level would build without them.
+    pub const NAMED_CONTEXTS_LEVEL: u32 = 8;
+
+    /// Whether every node supports [`Self::NAMED_CONTEXTS_LEVEL`].
+    pub fn has_named_contexts(&self) -> bool {
+        self.feature_level >= Self::NAMED_CONTEXTS_LEVEL
+    }
 
     /// Whether every node supports [`Self::DIVERGENCE_LEVEL`].
     pub fn records_divergence(&self) -> bool {

@@ -62,3 +62,9 @@ pub fn context_digest(entries: &[ContextEntry]) -> String {
     }
     hex::encode(hash.finalize())
 }
+
+/// Stands for all files of a build: the [`context_digest`] of its context, which is empty for a URL, and those of its additional
+/// directories in the order of their names.
+pub fn files_digest<'a>(context: &'a str, additional: impl IntoIterator<Item = &'a str>) -> String {
+    Vec::from_iter([context].into_iter().chain(additional)).join(" ")
+}

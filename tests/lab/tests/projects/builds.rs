@@ -48,6 +48,15 @@ pub(crate) fn the_keys_of_a_build_reach_the_oldest_and_the_newest_engine(fixture
     Ok(())
 }
 
+pub(crate) fn a_build_gets_the_images_that_the_same_apply_builds(fixture: &mut Fixture) -> anyhow::Result<()> {
+    if !has_newest_engine() {
+        return Err(skip("Debian sid has no engine today"));
+    }
+    [2, 3]
+        .into_iter()
+        .try_for_each(|host| run(fixture, host, &format!("chain{host}"), "builder=$HOSTNAME; . ./chain.sh"))
+}
+
 pub(crate) fn every_engine_pushes_only_the_layers_that_the_cluster_lacks(fixture: &mut Fixture) -> anyhow::Result<()> {
     builders().iter().try_for_each(|&host| run(fixture, host, &format!("pushed{host}"), ". ./push.sh"))
 }

@@ -1,6 +1,6 @@
 //! Tests the `build` of a service.
 
-use jaco_types::{BuildContext, BuildNetwork, BuildSpec, Dockerfile, SecretSource};
+use jaco_types::{AdditionalContext, BuildContext, BuildNetwork, BuildSpec, Dockerfile, SecretSource, ServiceName};
 
 use super::{build_with, compose, lines, verdicts, web};
 use crate::model::Options;
@@ -25,7 +25,18 @@ fn read(build: &str) -> BuildSpec {
 fn every_supported_key_is_read() {
     let plain = BuildSpec::default;
     let sources = [("npm", SecretSource::File("./npmrc".into())), ("id", SecretSource::Environment("PIP".into()))];
+    let contexts = [
+        ("a", AdditionalContext::Files(BuildContext::Directory("../a".into()))),
+        ("b", AdditionalContext::Files(BuildContext::Url("git://git.test/b".into()))),
+        ("c:1", AdditionalContext::Image("c:2".into())),
+        ("d", AdditionalContext::Service(ServiceName::new("base").unwrap())),
+    ];
     let table = [
+        (
+            "additional_contexts",
+            "[a=../a, 'b=git://git.test/b', 'c:1=docker-image://c:2', 'd=service:base']",
+            BuildSpec { additional_contexts: contexts.map(|(name, value)| (name.to_owned(), value)).into(), ..plain() },
+        ),
         ("context", "../a/./b/", BuildSpec { context: BuildContext::Directory("../a/b".into()), ..plain() }),
         ("dockerfile", "./a/../b/File", BuildSpec { dockerfile: Dockerfile::Path("b/File".into()), ..plain() }),
         (
@@ -61,7 +72,9 @@ fn what_cannot_be_built_is_refused_by_name() {
         ("{privileged: true}", "refused:build.privileged"),
         ("{entitlements: [network.host]}", "refused:build.entitlements"),
         ("{platforms: [linux/arm64]}", "refused:build.platforms"),
-        ("{additional_contexts: {a: ../a}}", "not_yet:build.additional_contexts"),
+        ("{additional_contexts: {a: 'oci-layout:///etc'}}", "refused:build.context.scheme"),
+        ("{additional_contexts: {'a=/etc': ../a}}", "validation_failed"),
+        ("{additional_contexts: [a]}", "validation_failed"),
         ("{cache_from: [a]}", "note:build.cache_from"),
         ("{network: backend}", "refused:build.network.named"),
         ("'git@git.test:a/b.git'", "refused:build.context.scheme"),

@@ -6,7 +6,7 @@ use super::{Table, later, no, note, yes};
 pub static BUILD: Table = Table {
     scope: "build",
     keys: &[
-        later("additional_contexts", "choose a `context` above both directories"),
+        yes("additional_contexts"),
         yes("args"),
         note("cache_from", "`cache_from` has no effect: the node that builds keeps its own cache"),
         note("cache_to", "`cache_to` has no effect: the node that builds keeps its own cache"),

@@ -1,0 +1,85 @@
+//! Orders the builds of an apply so that each comes after the images that it needs. Pure.
+
+use std::collections::BTreeMap;
+
+use jaco_proto::v1;
+use jaco_types::{AdditionalContext, BuildSpec, DeploymentSpec, ErrorCode, ServiceName, UserError};
+
+/// The build of one service.
+pub(super) struct ServiceBuild {
+    pub(super) service: ServiceName,
+    pub(super) build: BuildSpec,
+    /// The services whose images it needs, by their names in the Dockerfile.
+    pub(super) bases: BTreeMap<String, String>,
+}
+
+impl ServiceBuild {
+    /// The fingerprints of its bases, which must have their images in `spec`.
+    ///
+    /// A base that is not built runs the registry's image, and a Dockerfile that names its tag gets that too.
+    pub(super) fn base_fingerprints(&self, spec: &DeploymentSpec) -> Result<BTreeMap<String, String>, UserError> {
+        let mut fingerprints = BTreeMap::new();
+        for (name, base) in &self.bases {
+            if let Some(fingerprint) = spec.services.get(base.as_str()).and_then(|base| base.built_from.clone()) {
+                fingerprints.insert(name.clone(), fingerprint);
+            } else if let Some(AdditionalContext::Service(_)) = self.build.additional_contexts.get(name) {
+                let text = format!(
+                    "the build of {} needs `service:{base}`, which is not built. That service needs `build` and an active \
+                     profile; if it has `image` too, add `pull_policy: build`",
+                    self.service
+                );
+                return Err(UserError::new(ErrorCode::ValidationFailed, text).with("service", &self.service));
+            }
+        }
+        Ok(fingerprints)
+    }
+}
+
+/// Takes the builds out of the spec. Below the feature level of named contexts, the bases that the client has found are ignored.
+pub(super) fn take_in_order(
+    spec: &mut DeploymentSpec,
+    request: &v1::ApplyRequest,
+    has_named_contexts: bool,
+) -> Result<Vec<ServiceBuild>, UserError> {
+    let mut waiting = Vec::new();
+    for (name, service) in &mut spec.services {
+        let Some(build) = service.build.take() else { continue };
+        let mut bases = BTreeMap::new();
+        if request.build || !build.is_optional {
+            if !has_named_contexts && !build.additional_contexts.is_empty() {
+                let text = "a node does not know `additional_contexts`: upgrade every node first";
+                return Err(UserError::new(ErrorCode::VersionIncompatible, text).with("service", name));
+            }
+            let input = request.builds.get(name.as_str()).filter(|_| has_named_contexts);
+            bases.extend(input.into_iter().flat_map(|input| input.bases.clone()));
+            check_names(bases.keys())?;
+            for (key, context) in &build.additional_contexts {
+                if let AdditionalContext::Service(base) = context {
+                    bases.insert(key.clone(), base.to_string());
+                }
+            }
+        }
+        waiting.push(ServiceBuild { service: name.clone(), build: *build, bases });
+    }
+    let mut ordered = Vec::new();
+    while !waiting.is_empty() {
+        let waits = |base: &String| waiting.iter().any(|other| other.service.as_str() == base);
+        let Some(next) = waiting.iter().position(|build| !build.bases.values().any(waits)) else {
+            let services = Vec::from_iter(waiting.iter().map(|build| build.service.as_str())).join(", ");
+            let text = format!("the builds of {services} wait for each other's images; remove one of these references");
+            return Err(UserError::new(ErrorCode::ValidationFailed, text).with("services", services));
+        };
+        ordered.push(waiting.remove(next));
+    }
+    Ok(ordered)
+}
+
+/// Checks the names of base images that a client has sent. Each becomes part of an argument of the builder.
+pub(super) fn check_names<'a>(mut names: impl ExactSizeIterator<Item = &'a String>) -> Result<(), UserError> {
+    let limit = BuildSpec::MAX_NAMED_CONTEXTS;
+    if names.len() <= limit && names.all(|name| BuildSpec::is_context_name(name)) {
+        return Ok(());
+    }
+    let text = format!("a build may use at most {limit} images of other services, each by a valid name");
+    Err(UserError::new(ErrorCode::ValidationFailed, text))
+}

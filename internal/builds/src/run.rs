@@ -1,0 +1,147 @@
+//! Receives the contexts of one build, lays them out, and runs `docker build` on them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::Arc;
+
+use jaco_proto::v1::build_event::Event;
+use jaco_types::{
+    ADDED_DOCKERFILE, BuildContext, ContextContent, ContextEntry, Dockerfile, context_digest, files_digest,
+};
+
+use crate::arguments::{Names, arguments};
+use crate::cache::Cache;
+use crate::docker::Docker;
+use crate::error::{BuildError, ContextError};
+use crate::job::{Events, Job, report};
+use crate::transfer::{Transfer, Turn};
+use crate::{tarball, tree};
+
+/// A build that has its turn.
+pub(crate) struct Run<'a> {
+    pub(crate) turn: &'a Turn,
+    pub(crate) docker: &'a Docker,
+    pub(crate) job: &'a Job,
+    pub(crate) tag: &'a str,
+    pub(crate) namespace: &'a str,
+    pub(crate) cache: &'a Cache,
+    /// The folder in which contexts are laid out.
+    pub(crate) root: PathBuf,
+}
+
+/// The additional directories, laid out.
+#[derive(Default)]
+struct Additional {
+    /// By their names.
+    folders: BTreeMap<String, String>,
+    digests: Vec<String>,
+}
+
+impl Run<'_> {
+    /// Returns the fingerprint of what was built.
+    pub(crate) async fn build(&self, mut transfer: Transfer<'_>) -> Result<String, BuildError> {
+        let Run { turn, docker, job, tag, namespace, .. } = *self;
+        let events = transfer.events;
+        // A crash may have left it.
+        let root = self.root.clone();
+        turn.blocking(move || tree::remove(&root)).await?;
+        let named = match &job.build.dockerfile {
+            Dockerfile::Path(path) => path,
+            Dockerfile::Inline(_) => ADDED_DOCKERFILE,
+        };
+        let context = match &job.build.context {
+            BuildContext::Directory(context) => context,
+            BuildContext::Url(url) => {
+                // The empty folder brings the deployment's next build to this node, and so to the engine's cache.
+                let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
+                turn.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
+                let Additional { folders, digests } = &self.receive_additional(&mut transfer).await?;
+                let arguments = arguments(job, &Names { context: url, dockerfile: named, tag, namespace, folders });
+                again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
+                return Ok(job.fingerprint(&files_digest("", digests.iter().map(String::as_str))));
+            }
+        };
+        let (listing, folder) = transfer.receive(turn, self.cache, (job, context)).await?;
+        // The name `-` would mean standard input.
+        let is_file = |name: &&str| *name != "-" && matches!(listing.find(name), Some(ContextContent::File { .. }));
+        let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
+        let dockerfile = dockerfile.ok_or_else(|| ContextError::NoDockerfile(named.to_owned()))?;
+        let entries: Arc<[ContextEntry]> = listing.entries.into();
+        let Additional { folders, digests } = &self.receive_additional(&mut transfer).await?;
+        let mut tree = None;
+        if tree::suits(&entries) {
+            let root = self.root.clone();
+            let folder = folder.clone();
+            let entries = Arc::clone(&entries);
+            let dockerfile = dockerfile.to_owned();
+            tree = turn.blocking(move || tree::lay_out(&root, &folder, &entries, &dockerfile)).await?;
+        }
+        if let Some(tree) = tree {
+            let context = &*tree.context.to_string_lossy();
+            let dockerfile = &*tree.dockerfile.to_string_lossy();
+            let arguments = arguments(job, &Names { context, dockerfile, tag, namespace, folders });
+            again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
+        } else {
+            let arguments = arguments(job, &Names { context: "-", dockerfile, tag, namespace, folders });
+            let from_archive =
+                || build_from_archive(turn, docker, &arguments, (folder.clone(), Arc::clone(&entries)), events);
+            again_if_layer_is_lost(from_archive).await?;
+        }
+        let digest = turn.blocking(move || Ok(context_digest(&entries))).await?;
+        Ok(job.fingerprint(&files_digest(&digest, digests.iter().map(String::as_str))))
+    }
+
+    async fn receive_additional(&self, transfer: &mut Transfer<'_>) -> Result<Additional, BuildError> {
+        let mut additional = Additional::default();
+        for (name, path) in self.job.build.additional_directories() {
+            report(transfer.events, Event::AdditionalContext(name.clone())).await?;
+            // No path has a zero byte, so the same directory as a main context gets another folder.
+            let key = format!("{name}\0{path}");
+            let (listing, folder) = transfer.receive(self.turn, self.cache, (self.job, &key)).await?;
+            // Docker takes only the main context as an archive.
+            if !tree::suits(&listing.entries) {
+                return Err(ContextError::UnsuitableFiles(name.clone()).into());
+            }
+            let (root, entries) = (self.root.clone(), listing.entries);
+            let lay_out = move || Ok((tree::lay_out_files(&root, &folder, &entries)?, context_digest(&entries)));
+            let (place, digest) = self.turn.blocking(lay_out).await?;
+            let place = place.ok_or(ContextError::CoarseTimes)?;
+            additional.folders.insert(name.clone(), place.to_string_lossy().into_owned());
+            additional.digests.push(digest);
+        }
+        Ok(additional)
+    }
+}
+
+async fn build_from_archive(
+    turn: &Turn,
+    docker: &Docker,
+    arguments: &[String],
+    (folder, entries): (PathBuf, Arc<[ContextEntry]>),
+    events: &Events,
+) -> Result<(), BuildError> {
+    let (reader, writer) = io::pipe()?;
+    let feeding = turn.blocking(move || match tarball::write(&folder, &entries, writer) {
+        // The builder reports why it has stopped reading.
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    });
+    // A failure of the builder must not hide the damaged file that has caused it.
+    let building = async { Ok(docker.build(arguments, reader.into(), events).await) };
+    tokio::try_join!(feeding, building)?.1
+}
+
+/// With the containerd store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If the cleanup removes their
+/// last image just then, the build fails at its very end. The second attempt unpacks them anew.
+async fn again_if_layer_is_lost<Built: Future<Output = Result<(), BuildError>>>(
+    build: impl Fn() -> Built,
+) -> Result<(), BuildError> {
+    match build().await {
+        Err(BuildError::Docker { reason, .. }) if reason.contains("failed to prepare extraction snapshot") => {
+            build().await
+        }
+        result => result,
+    }
+}
