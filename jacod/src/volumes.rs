@@ -72,6 +72,10 @@ impl Disk for OwnDisk {
         Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_volume(name).await?)) as Box<dyn OpenVolume>) })
     }
 
+    fn until_free<'a>(&'a self, name: &'a str, report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
+        Box::pin(self.0.until_volume_is_free(name, report))
+    }
+
     fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_for_move(spec, name).await?)) as Box<dyn OpenVolume>) })
     }

@@ -96,6 +96,8 @@ pub(crate) enum TargetError {
         Divergence::advice(name, host)
     )]
     Diverged { name: String, host: String, writes: Divergence },
+    #[error("{volume} was moved or removed while the restore waited, so nothing was restored; see `jaco volume list`")]
+    MovedMeanwhile { volume: String },
     #[error("{name} cannot be restored: {ways_out}")]
     UnknownPath { name: String, ways_out: String },
     #[error("{name} is on {host}; restore it there, or remove that copy first")]

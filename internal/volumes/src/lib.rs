@@ -127,7 +127,7 @@ pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Settled, St
 pub use output::Output;
 pub use staging::Staging;
 
-use error::{CutOff, OfOtherDeployment};
+use error::{CutOff, OfOtherDeployment, TargetError};
 
 /// A client that neither sends nor takes data for this long must not keep a service stopped.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
@@ -186,12 +186,22 @@ impl Volumes {
     }
 
     /// Opens the volume that a restore writes to, and makes it if the node lacks it. Also returns its name in this node's engine.
+    ///
+    /// It waits for a backup of the volume, and tells `report` so.
     pub async fn open_for_restore(
         &self,
         name: &str,
         deployment: Option<&DeploymentName>,
+        report: &(dyn Fn(&str) + Sync),
     ) -> Result<(String, Box<dyn OpenVolume>), UserError> {
+        let before = self.store.view();
+        let volume = making::target(&before, name, self.node, deployment)?.volume;
+        self.disk.until_free(&volume, report).await?;
         let view = self.store.view();
+        let is_valid = |view: &View| view.copy_on(&volume, self.node).is_some_and(|copy| !copy.is_superseded());
+        if is_valid(&before) && !is_valid(&view) {
+            return Err(TargetError::MovedMeanwhile { volume }.into());
+        }
         let target = making::target(&view, name, self.node, deployment)?;
         if let Some(deployment) = deployment {
             self.check_belongs_to(&target.volume, deployment).await?;
@@ -274,7 +284,8 @@ impl Volumes {
         restore: &Restore,
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
-        let (name, mut volume) = self.open_for_restore(name, restore.deployment.as_ref()).await?;
+        let report = |doing: &str| output.progress(doing, 0);
+        let (name, mut volume) = self.open_for_restore(name, restore.deployment.as_ref(), &report).await?;
         let held = [name];
         let _hold = self.hold(&held, output).await?;
         if !restore.discards_content {

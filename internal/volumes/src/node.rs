@@ -40,6 +40,10 @@ pub trait Disk: Send + Sync + 'static {
     fn deployment_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
     /// Opens a volume. One command at a time has it open.
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
+    /// Returns when no command has the volume open. `report` is told if it waits.
+    fn until_free<'a>(&'a self, _name: &'a str, _report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
     /// Makes an empty volume for a move, and pulls the images of its services. It erases the old end of an earlier move, and
     /// refuses a volume on which a container has run since.
     fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;

@@ -147,6 +147,28 @@ async fn a_restore_changes_nothing_unless_its_archive_arrives_whole() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restore_waits_for_a_backup_and_does_not_write_to_the_copy_that_a_move_has_left() {
+    let restore = |rig: &Rig| ended(rig.start(Verb::Restore(Restore::default()), [Ok("restored".into())]));
+    let is_restored = |rig: &Rig| rig.disk(OLD).lock().volumes[NAMES[0]].starts_with(b"restored");
+    let rig = Rig::new();
+    let backup = rig.old.disk().open(NAMES[0]).await.unwrap();
+    let mut waiting = std::pin::pin!(restore(&rig));
+    assert!(tokio::time::timeout(Duration::from_mins(10), &mut waiting).await.is_err() && !is_restored(&rig));
+    drop(backup);
+    waiting.await.unwrap();
+    assert!(is_restored(&rig));
+
+    let rig = Rig::new();
+    let moving = rig.start(a_move(), []);
+    while rig.disk(OLD).lock().open.is_empty() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    let (moved, refused) = tokio::join!(ended(moving), restore(&rig));
+    moved.unwrap();
+    assert!(refused.unwrap_err().message.contains("was moved") && !is_restored(&rig));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restore_keeps_what_it_replaces_unless_it_is_told_not_to() {
     let rig = Rig::new();
     for (content, discards_content) in [("first", true), ("second", false), ("third", true)] {
@@ -200,6 +222,7 @@ async fn of_another_compose_project_only_what_is_asked_for_is_told_and_nothing_t
         ..Default::default()
     }));
     let wanted = v1::ComposeVolumesRequest {
+        images: Vec::new(),
         projects: vec!["shop".into()],
         names: ["pg", "uploads", "absent"].map(String::from).into(),
         folders: ["/srv/shop", "/srv/blog", "/srv/blog"].map(String::from).into(),

@@ -120,11 +120,12 @@ async fn fetch(
     if order.volumes.len() > Staging::MOST_VOLUMES {
         return Err(PartError::TooManyVolumes { most: Staging::MOST_VOLUMES }.into());
     }
+    let report = |doing: &str| progress(output, doing, 0);
     let mut needed = 0;
     let mut free = u64::MAX;
     for wanted in &order.volumes {
         let deployment = DeploymentName::new(&wanted.deployment).ok();
-        let (name, mut volume) = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref()).await?;
+        let (name, mut volume) = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
         let is_direct = volume.begin_fill().await?;
         let room = volume.measure().await?;
         let kept_aside = if order.discards_content { 0 } else { room.used_bytes };

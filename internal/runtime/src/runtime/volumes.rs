@@ -1,6 +1,7 @@
 //! Lists, finds and removes the volumes of this node, for the commands of operators.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use jaco_types::{Node, UserError, VolumeCopy, label};
 use tokio::sync::OwnedMutexGuard;
@@ -12,6 +13,9 @@ use crate::files::layout::Location;
 use crate::files::ledger::Ledger;
 use crate::files::staged::is_staged;
 use crate::plan::Records;
+
+/// How long a restore waits for the backup of a large volume. It may have other volumes open meanwhile.
+const LOCK_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// A volume or a recorded file of this node.
 pub struct ListedVolume {
@@ -76,6 +80,16 @@ impl Runtime {
     pub(super) fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, VolumeError> {
         let lock = self.shared.runner.files.volume_commands.try_lock(name);
         lock.ok_or_else(|| VolumeError::Busy { volume: name.to_owned() })
+    }
+
+    /// Returns when no command has the volume open. `report` is told if it waits.
+    ///
+    /// Errors: `conflict` after an hour.
+    pub async fn until_volume_is_free(&self, name: &str, report: impl Fn(&str)) -> Result<(), UserError> {
+        let Err(busy) = self.lock_volume(name) else { return Ok(()) };
+        report("waiting for a backup or another command on the volume");
+        let free = tokio::time::timeout(LOCK_TIMEOUT, self.shared.runner.files.volume_commands.lock(name)).await;
+        free.map(drop).map_err(|_| busy.into())
     }
 
     /// Errors: `volume_not_found` unless the node has it, and it is the cluster's.

@@ -107,6 +107,15 @@ impl Disk for MemoryDisk {
         self.volume(name)
     }
 
+    fn until_free<'a>(&'a self, name: &'a str, _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, ()> {
+        Box::pin(async move {
+            while self.lock().open.iter().any(|open| open == name) {
+                sleep(TICK).await;
+            }
+            Ok(())
+        })
+    }
+
     fn open_for_move<'a>(&'a self, _: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         self.lock().volumes.insert(name.to_owned(), Vec::new());
         self.lock().incomplete.push(name.to_owned());

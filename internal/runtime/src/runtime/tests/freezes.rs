@@ -226,3 +226,18 @@ async fn a_volume_is_removed_although_its_cached_copy_must_wait() {
     fixture.runtime.tend_idle_volumes().await.unwrap();
     assert!(fixture.engine.state().volumes.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_volume_ends_with_the_command_that_has_it_or_after_an_hour() {
+    let (fixture, reports) = (Fixture::with(|_| ()), std::sync::Mutex::new(0));
+    let wait = || fixture.runtime.until_volume_is_free(VOLUME, |_| *reports.lock().unwrap() += 1);
+    wait().await.unwrap();
+    let backup = fixture.runtime.lock_volume(VOLUME).unwrap();
+    assert_eq!(wait().await.unwrap_err().code, ErrorCode::Conflict);
+    let end = async {
+        sleep(Duration::from_mins(59)).await;
+        drop(backup);
+    };
+    tokio::join!(wait(), end).0.unwrap();
+    assert_eq!(*reports.lock().unwrap(), 2);
+}
