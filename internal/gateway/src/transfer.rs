@@ -3,12 +3,13 @@
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, Request, Response, header};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use jaco_agent::{Reply, Variables, wire};
 use jaco_sandboxes::{Agent, AgentError};
 use serde_json::{Value, json};
@@ -23,6 +24,9 @@ const MOST_METADATA_BYTES: usize = 4096;
 const MOST_FILES: usize = 1_000;
 /// Bytes of a form that may come without any content of a file. The parser keeps them.
 const MOST_IDLE_BYTES: usize = 1 << 20;
+/// When the source of a stream fails, Node.js ends the HTTP/2 body in order, and resets the request a few milliseconds later. The ingress
+/// then closes its connection, which drops the upload. So a body without a length is committed only after this time.
+const RESET_GRACE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn answer(link: &Link, request: Request<Incoming>) -> Result<Response<Body>, Refusal> {
     let path = tokens::query(&request).remove("path");
@@ -103,6 +107,7 @@ impl<'a> Upload<'a> {
 }
 
 async fn upload_body(mut upload: Upload<'_>, body: Incoming, is_compressed: bool) -> Result<Value, Refusal> {
+    let has_length = body.size_hint().exact().is_some();
     let mut pieces = body.into_data_stream();
     let mut decoder = flate2::write::MultiGzDecoder::new(Vec::new());
     let damaged = |error: io::Error| Refusal::invalid(format!("the upload is no gzip: {error}"));
@@ -120,6 +125,8 @@ async fn upload_body(mut upload: Upload<'_>, body: Incoming, is_compressed: bool
     }
     if is_compressed {
         upload.write(&decoder.finish().map_err(damaged)?).await?;
+    } else if !has_length {
+        tokio::time::sleep(RESET_GRACE).await;
     }
     upload.end().await
 }

@@ -38,6 +38,34 @@ async fn a_damaged_upload_leaves_the_file_as_it_was() {
 }
 
 #[tokio::test]
+async fn a_streamed_upload_counts_only_if_its_client_stays_after_the_last_chunk() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let scene = Scene::start().await;
+    let sandbox = scene.create(false).await;
+    let home = scene.home(&sandbox);
+    std::fs::write(home.join("file"), "before").unwrap();
+    let entries = || std::fs::read_dir(&home).unwrap().count();
+    let (before, (field, token)) = (entries(), access(&sandbox));
+    for (stays, expected) in [(false, "before"), (true, "part")] {
+        let mut stream = TcpStream::connect(scene.address).await.unwrap();
+        let start = format!(
+            "POST /files?path=file HTTP/1.1\r\nhost: 49983-{}.boxes.test\r\n{field}: {token}\r\nconnection: close\r\n\
+             transfer-encoding: chunked\r\n\r\n4\r\npart\r\n",
+            sandbox.id
+        );
+        stream.write_all(start.as_bytes()).await.unwrap();
+        jaco_testkit::eventually("the upload has begun", async || entries() > before).await;
+        stream.write_all(b"0\r\n\r\n").await.unwrap();
+        if !stays {
+            stream.shutdown().await.unwrap();
+        }
+        stream.read_to_end(&mut Vec::new()).await.unwrap();
+        jaco_testkit::eventually("the upload has ended", async || entries() == before).await;
+        assert_eq!(std::fs::read_to_string(home.join("file")).unwrap(), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_form_has_several_files_unless_the_address_names_one() {
     let scene = Scene::start().await;
     let sandbox = scene.create(false).await;
