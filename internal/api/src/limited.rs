@@ -5,7 +5,7 @@
 
 use jaco_proto::{to_status, v1};
 use jaco_state::View;
-use jaco_types::{BlobId, DeploymentRevision, ErrorCode, UserError};
+use jaco_types::{BlobId, DeploymentRevision, ErrorCode, Token, UserError};
 use tonic::Status;
 
 use crate::Api;
@@ -20,6 +20,19 @@ impl Identity {
     /// The same for a filter, which is empty for all deployments.
     pub(crate) fn check_filter(&self, name: &str) -> Result<(), Status> {
         if name.is_empty() { Ok(()) } else { self.check_deployment(name) }
+    }
+
+    /// The time of the first log line of this deployment that the caller may read.
+    ///
+    /// A token for previews reaches names that an ordinary deployment may have had until the token was issued.
+    pub(crate) fn logs_begin_ms(&self, view: &View, deployment: &str) -> u64 {
+        let is_named = self.deployments.names().any(|name| name.as_str() == deployment);
+        if is_named || self.deployments.original_of(deployment).is_none() {
+            return 0;
+        }
+        let revisions = view.list::<DeploymentRevision>().filter(|kept| kept.deployment.as_str() == deployment);
+        let issued_at_ms = view.get::<Token>(&self.name).map(|token| token.issued_at_ms);
+        revisions.map(|revision| revision.applied_at_ms).chain(issued_at_ms).min().unwrap_or(u64::MAX)
     }
 
     /// Leaves out the details of nodes for a caller with a limit: they may name the replicas and ports of any deployment.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, future};
+use jaco_proto::v1::logs_response::Event;
 use jaco_proto::{to_status, v1};
 use jaco_state::{Transaction, View};
 use jaco_types::{DeploymentName, ErrorCode, Node, ServiceName, UserError};
@@ -24,11 +25,17 @@ impl Api {
     /// Starts the stream of one client.
     pub(crate) async fn open_logs(
         &self,
-        request: v1::LogsRequest,
+        mut request: v1::LogsRequest,
         caller: &Identity,
     ) -> Result<AnswerStream<v1::LogsResponse>, Status> {
         caller.check_deployment(&request.deployment)?;
-        let exists = check_exists(&self.view()?, &request.deployment, &request.service);
+        let view = self.view()?;
+        let exists = check_exists(&view, &request.deployment, &request.service);
+        let begin_ms = caller.logs_begin_ms(&view, &request.deployment);
+        // Otherwise the shape of the response would tell whether an earlier line matches.
+        if let Some(search) = request.search.as_mut().filter(|_| begin_ms > 0) {
+            search.from_ms = search.from_ms.max(Some(begin_ms));
+        }
         let may_be_deleted = !request.follow && request.search.as_ref().is_some_and(|search| search.includes_removed);
         if !may_be_deleted {
             exists.clone()?;
@@ -43,9 +50,9 @@ impl Api {
         if !search.has_series() {
             exists?;
         }
-        Ok(Box::pin(search.answers().map(move |answer| {
+        Ok(Box::pin(search.answers().filter_map(move |answer| {
             let _held_until_the_end = (&permit, &share);
-            answer.map_err(|error| to_status(&error))
+            future::ready(answer.map(|answer| since(answer, begin_ms)).map_err(|error| to_status(&error)).transpose())
         })))
     }
 
@@ -71,6 +78,21 @@ impl Api {
         }
         Ok(v1::PurgeLogsResponse { nodes })
     }
+}
+
+/// Drops the earlier lines. The limit in the request is not enough, as a cursor overrides it.
+fn since(mut answer: v1::LogsResponse, begin_ms: u64) -> Option<v1::LogsResponse> {
+    match &mut answer.event {
+        Some(Event::Line(line)) if line.ts_ms < begin_ms => return None,
+        Some(Event::Lines(batch)) => {
+            batch.lines.retain(|line| line.ts_ms >= begin_ms);
+            if batch.lines.is_empty() && batch.cursor.is_none() {
+                return None;
+            }
+        }
+        Some(Event::Line(_) | Event::Warning(_)) | None => {}
+    }
+    Some(answer)
 }
 
 /// Checks the request. The event does not have the texts.

@@ -281,3 +281,25 @@ async fn previews_and_their_rules_wait_for_the_last_node() {
         assert_eq!(refusal(&scene.root, request).await, ErrorCode::VersionIncompatible);
     }
 }
+
+#[tokio::test]
+async fn a_token_for_previews_reads_no_line_from_before_it_was_issued() {
+    let (scene, client) = Scene::with_original("").await;
+    crate::tests::logs::print(&scene.server.api, "shop--eu", "web", 0).await;
+    let printed_at_ms = 999_000;
+    for (issued_at_ms, expected) in [(printed_at_ms + 1, &[0][..]), (printed_at_ms, &[1, 0])] {
+        let token = scene.server.store.view().get::<jaco_types::Token>("previews").unwrap().clone();
+        scene.write(|transaction| _ = transaction.put(jaco_types::Token { issued_at_ms, ..token }));
+        let search = Some(v1::LogSearch { includes_removed: true, ..Default::default() });
+        let request = v1::LogsRequest { deployment: "shop--eu".into(), search, ..Default::default() };
+        let mut answers = client.logs(request, soon()).await.unwrap();
+        let mut batches = Vec::new();
+        while let Some(answer) = answers.next().await.unwrap() {
+            if let Some(v1::logs_response::Event::Lines(batch)) = answer.event {
+                batches.push(batch.lines.len());
+            }
+        }
+        // The last one has only the cursor.
+        assert_eq!(batches, expected);
+    }
+}
