@@ -27,7 +27,7 @@ use jaco_ingress::AccessLogOptions;
 use jaco_runtime::DockerEngine;
 use jaco_types::{AcmeSettings, Hostname, PublicName};
 
-pub(crate) use address::{Earlier, Interface, candidates, choose_address, interfaces, is_stopgap};
+pub(crate) use address::{Earlier, Interface, candidates, choose_address, interfaces, is_stopgap, public_interfaces};
 pub(crate) use cluster::ClusterSettings;
 pub(crate) use file::default_path;
 

@@ -22,6 +22,7 @@ pub(crate) fn own_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
         public_names: config.public_names.clone(),
         allowed_binds: config.allowed_binds.clone(),
         architecture: String::new(),
+        public_addresses: Default::default(),
         cordoned: false,
         resources: Default::default(),
     }

@@ -1,6 +1,8 @@
 //! Connects this node's sessions with the other parts of the daemon.
 
-use std::sync::Arc;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{
@@ -10,10 +12,13 @@ use jaco_identity::{LiveAuthorities, LiveCredential};
 use jaco_runtime::LeaseHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+use crate::config::{Config, interfaces, public_interfaces};
 use crate::demand::DemandMeter;
 use crate::own_node::own_record;
 use crate::trust::Trust;
+
+/// A node with many containers has many interfaces, so they are not listed for each heartbeat.
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Collects the facts that this node reports.
 pub(crate) struct NodeFacts {
@@ -24,6 +29,8 @@ pub(crate) struct NodeFacts {
     syncs: SyncMeter,
     credential: Arc<LiveCredential>,
     authorities: Arc<LiveAuthorities>,
+    /// The public addresses, and when they were listed.
+    addresses: Mutex<(Vec<Ipv4Addr>, Option<Instant>)>,
 }
 
 impl NodeFacts {
@@ -35,7 +42,16 @@ impl NodeFacts {
     ) -> Self {
         let host = HostSampler::new(config.node_status_interval);
         let (credential, authorities) = (Arc::clone(&trust.credential), Arc::clone(&trust.authorities));
-        NodeFacts { replicated_store, meter, config, host, syncs: SyncMeter::default(), credential, authorities }
+        NodeFacts {
+            replicated_store,
+            meter,
+            config,
+            host,
+            syncs: SyncMeter::default(),
+            credential,
+            authorities,
+            addresses: Mutex::default(),
+        }
     }
 }
 
@@ -74,6 +90,17 @@ impl SessionSource for NodeFacts {
 
     fn authorities(&self) -> Vec<String> {
         reported_authorities(&self.credential, &self.authorities)
+    }
+
+    fn public_addresses(&self) -> Vec<Ipv4Addr> {
+        let (addresses, listed_at) = &mut *self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        if listed_at.is_none_or(|time| time.elapsed() >= ADDRESS_INTERVAL)
+            && let Ok(all) = interfaces()
+        {
+            *addresses = public_interfaces(&all).map(|interface| interface.address).collect();
+            *listed_at = Some(Instant::now());
+        }
+        addresses.clone()
     }
 }
 

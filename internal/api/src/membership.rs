@@ -56,6 +56,7 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
         public_names,
         allowed_binds: Default::default(),
         architecture: String::new(),
+        public_addresses: Default::default(),
         cordoned: false,
         resources: Default::default(),
     };

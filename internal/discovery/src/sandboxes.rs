@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use jaco_runtime::engine::{Network, NewNetwork};
 use jaco_state::View;
-use jaco_types::{ClusterMeta, DeploymentRevision, Egress, Node, label, ranges};
+use jaco_types::{ClusterMeta, DeploymentRevision, Egress, Node, PublicName, label, ranges};
 
 use crate::error::SandboxError;
 use crate::firewall::SandboxPolicy;
@@ -55,8 +55,16 @@ fn with_bridges_of_their_own(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress>
 }
 
 fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
-    let texts = view.list::<Node>().flat_map(|node| [&node.address, &node.grpc_address, &node.cluster_address]);
-    texts.filter_map(|text| text.parse().ok().or_else(|| Some(*text.parse::<SocketAddrV4>().ok()?.ip()))).collect()
+    let mut addresses = BTreeSet::new();
+    for node in view.list::<Node>() {
+        let own = [&node.address, &node.grpc_address, &node.cluster_address].map(String::as_str);
+        let texts = own.into_iter().chain(node.public_names.iter().map(PublicName::as_str));
+        addresses.extend(
+            texts.filter_map(|text| text.parse().ok().or_else(|| Some(*text.parse::<SocketAddrV4>().ok()?.ip()))),
+        );
+        addresses.extend(&node.public_addresses);
+    }
+    addresses
 }
 
 /// Lists the networks of sandboxes, and lets the resolver know them.
@@ -125,6 +133,8 @@ pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<
 
 #[cfg(test)]
 mod tests {
+    use jaco_state::Store;
+
     use super::*;
 
     #[test]
@@ -133,6 +143,17 @@ mod tests {
         let (first, second, other) = (egress("10.0.215.209"), egress("10.1.103.106"), egress("10.0.0.1"));
         assert_eq!(first.key(), second.key());
         assert_eq!(with_bridges_of_their_own([first, second, other.clone()].into()), [other].into());
+    }
+
+    #[test]
+    fn the_further_addresses_of_a_node_are_closed_too() {
+        let store = jaco_testkit::cluster_store(&["a"]);
+        let mut node = store.store.view().list::<Node>().next().unwrap().clone();
+        node.public_addresses.insert([203, 0, 113, 1].into());
+        node.public_names = ["203.0.113.2", "a.example.org"].map(|name| PublicName::new(name).unwrap()).into();
+        store.write(|transaction| _ = transaction.put(node)).unwrap();
+        let closed = node_addresses(&store.store.view());
+        assert!(closed.is_superset(&[1, 2].map(|host| Ipv4Addr::new(203, 0, 113, host)).into()), "{closed:?}");
     }
 
     #[test]

@@ -88,6 +88,7 @@ pub fn ready_node(id: u64, name: &str) -> ReadyNode {
             public_names: Vec::new(),
             allowed_binds: Default::default(),
             architecture: String::new(),
+            public_addresses: Default::default(),
             cordoned: false,
             resources: Default::default(),
         },

@@ -167,10 +167,12 @@ fn is_public(address: Ipv4Addr) -> bool {
 /// A public address of the machine. It is never chosen without the operator, as that could open the cluster's ports to
 /// the internet by accident.
 fn public_address(interfaces: &[Interface]) -> Option<&Interface> {
-    interfaces
-        .iter()
-        .filter(|interface| !is_virtual(&interface.name) && is_public(interface.address))
-        .min_by(|left, right| (&left.name, left.address).cmp(&(&right.name, right.address)))
+    public_interfaces(interfaces).min_by(|left, right| (&left.name, left.address).cmp(&(&right.name, right.address)))
+}
+
+/// The interfaces whose addresses are part of the internet.
+pub(crate) fn public_interfaces(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
+    interfaces.iter().filter(|interface| !is_virtual(&interface.name) && is_public(interface.address))
 }
 
 /// 100.64.0.0/10, RFC 6598: carrier-grade NAT, used by overlay networks.

@@ -84,6 +84,7 @@ fn record(node: &TestNode) -> Node {
         allowed_binds: BTreeSet::new(),
         resources: BTreeMap::new(),
         architecture: String::new(),
+        public_addresses: Default::default(),
         cordoned: false,
     }
 }

@@ -54,6 +54,7 @@ fn report(syncs_ms: &[u64]) -> NodeReport {
         pressure: None,
         syncs: syncs_ms.iter().map(|ms| Duration::from_millis(*ms)).collect::<VecDeque<_>>(),
         disk_full: false,
+        public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,
     }

@@ -67,6 +67,7 @@ fn requests() -> Vec<v1::SessionRequest> {
         fsync_us: 1_500,
         acked: 299,
         disk_full: true,
+        public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,
     };

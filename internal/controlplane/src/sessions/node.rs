@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,6 +93,10 @@ pub trait SessionSource: Send + Sync + 'static {
     }
     /// Fingerprints of the certificate authorities that the node trusts. The first one has signed its certificate.
     fn authorities(&self) -> Vec<String> {
+        Vec::new()
+    }
+    /// The public addresses of the node's interfaces. Must not block.
+    fn public_addresses(&self) -> Vec<Ipv4Addr> {
         Vec::new()
     }
 }
@@ -332,6 +337,7 @@ impl SessionClient {
             disk_full: sample.disk_full,
             demand: self.source.demand(),
             authorities: self.source.authorities(),
+            public_addresses: self.source.public_addresses().into_iter().map(u32::from).collect(),
         };
         let queued = open.heartbeats.try_send(request(Request::Heartbeat(heartbeat)));
         queued.is_err().then(|| End::Failed("the connection takes no heartbeats".to_owned()))

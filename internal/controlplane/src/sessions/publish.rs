@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use jaco_proto::v1;
 use jaco_scheduler::Sessions;
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, Amounts, CPUS, MAX_ALLOWED_BINDS, MEMORY, Node, NodeStatus, PublicName};
+use jaco_types::{Actor, Amounts, CPUS, ClusterMeta, MAX_ALLOWED_BINDS, MEMORY, Node, NodeStatus, PublicName};
 
 use super::CLOCK_SKEW;
 use super::table::NodeReport;
@@ -27,12 +27,15 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
     transaction.check_term(term);
     let newest = |reported: &String, known: &String| if reported.is_empty() { known.clone() } else { reported.clone() };
     let hello = &report.hello;
+    let stores_addresses =
+        view.cluster().is_some_and(|cluster| cluster.feature_level >= ClusterMeta::PUBLIC_ADDRESSES_LEVEL);
     let now = Node {
         address: newest(&hello.address, &node.address),
         grpc_address: newest(&hello.grpc_address, &node.grpc_address),
         cluster_address: newest(&hello.cluster_address, &node.cluster_address),
         version: newest(&hello.version, &node.version),
         public_names: public_names(view, node, hello),
+        public_addresses: if stores_addresses { report.public_addresses.clone() } else { BTreeSet::new() },
         allowed_binds: allowed_binds(view, node, hello),
         resources: resources(view, hello),
         architecture: architecture(view, hello),

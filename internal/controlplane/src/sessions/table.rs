@@ -1,6 +1,7 @@
 //! Serves the sessions of all nodes on the leader, and remembers what each node reported, and when.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -118,6 +119,8 @@ pub struct NodeReport {
     pub demand: Option<v1::Demand>,
     /// Fingerprints of the certificate authorities that it trusts; the first one has signed its certificate.
     pub authorities: Vec<String>,
+    /// The public addresses of its interfaces.
+    pub public_addresses: BTreeSet<Ipv4Addr>,
 }
 
 /// A session that has begun with a hello.
@@ -282,6 +285,12 @@ impl SessionTable {
             disk_full: heartbeat.disk_full,
             demand: heartbeat.demand.clone(),
             authorities: heartbeat.authorities.iter().take(MAX_AUTHORITIES).cloned().collect(),
+            public_addresses: heartbeat
+                .public_addresses
+                .iter()
+                .take(Node::MAX_PUBLIC_ADDRESSES)
+                .map(|bits| Ipv4Addr::from(*bits))
+                .collect(),
         };
         state.reports.insert(session.node, report);
         let node = session.node;

@@ -259,6 +259,7 @@ fn report(clock_offset_ms: i64) -> NodeReport {
         pressure: None,
         syncs: VecDeque::new(),
         disk_full: false,
+        public_addresses: Default::default(),
         authorities: Vec::new(),
         demand: None,
     }
@@ -279,6 +280,24 @@ async fn a_nodes_architecture_is_stored_once_every_node_can_read_it() {
             store.commit(transaction).unwrap();
         }
         assert_eq!(store.view().get::<Node>(&OTHER.to_string()).unwrap().architecture, stored);
+    }
+}
+
+#[tokio::test]
+async fn a_nodes_public_addresses_are_stored_from_level_8_on_and_follow_its_heartbeats() {
+    let (_table, store, _clock) = table();
+    let meta = jaco_testkit::cluster_meta();
+    for (feature_level, reported, stored) in [(7, 2, 0), (8, 2, 2), (8, 1, 1)] {
+        store
+            .commit(Transaction::new("test").put(jaco_types::ClusterMeta { feature_level, ..meta.clone() }).clone())
+            .unwrap();
+        let public_addresses = (0..reported).map(|host| [203, 0, 113, host].into()).collect();
+        let known = || store.view().get::<Node>(&OTHER.to_string()).unwrap().clone();
+        if let Some(transaction) = publish(&store.view(), TERM, &known(), &NodeReport { public_addresses, ..report(0) })
+        {
+            store.commit(transaction).unwrap();
+        }
+        assert_eq!(known().public_addresses.len(), stored);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Defines the records of the cluster, its nodes and claims.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
@@ -87,6 +88,8 @@ impl ClusterMeta {
     pub const DIVERGENCE_LEVEL: u32 = 8;
     /// First feature level with additional contexts and built base images. A node of a lower level would build without them.
     pub const NAMED_CONTEXTS_LEVEL: u32 = 8;
+    /// First feature level with [`Node::public_addresses`]. A node of a lower level would drop them when it writes the record.
+    pub const PUBLIC_ADDRESSES_LEVEL: u32 = 8;
 
     /// Whether every node supports [`Self::NAMED_CONTEXTS_LEVEL`].
     pub fn has_named_contexts(&self) -> bool {
@@ -205,6 +208,9 @@ pub struct Node {
     /// Other names and addresses that clients reach it by, which its certificate has as well. Since feature level 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub public_names: Vec<PublicName>,
+    /// The public addresses of its interfaces, such as a floating one. Since feature level 8.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub public_addresses: BTreeSet<Ipv4Addr>,
     /// Paths that every deployment may bind on this node, as [`crate::node_path`] writes them. Since feature level 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allowed_binds: BTreeSet<String>,
@@ -227,6 +233,8 @@ pub const CPUS: &str = "cpus";
 pub const MEMORY: &str = "memory";
 
 impl Node {
+    /// Maximum number of [`Self::public_addresses`].
+    pub const MAX_PUBLIC_ADDRESSES: usize = 256;
     /// Maximum number of generic resources of a node or a service.
     pub const MAX_GENERIC_RESOURCES: usize = 16;
 
