@@ -44,6 +44,8 @@ pub struct BuildFiles {
     pub additional: BTreeMap<String, Arc<Context>>,
     /// The other services whose built image the build names by its tag, by that name.
     pub bases: BTreeMap<String, ServiceName>,
+    /// Names the files that a preview does not get.
+    pub warning: Option<String>,
 }
 
 impl BuildFiles {
@@ -56,7 +58,7 @@ impl BuildFiles {
 
 /// The files of each service that is built.
 pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap<ServiceName, BuildFiles>, UserError> {
-    let folders = Folders::of(project.directory, choices.allow_outside);
+    let folders = project.folders(choices.allow_outside);
     let builds = || project.spec.services.iter().filter_map(|(name, service)| Some((name, service.build.as_deref()?)));
     let of_containers = project.spec.secrets.iter().filter(|(key, _)| key.starts_with("secrets."));
     let sources = of_containers.map(|(_, secret)| &secret.source).chain(builds().flat_map(|(_, b)| b.secrets.values()));
@@ -92,7 +94,8 @@ pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap
             additional.insert(key.clone(), context.map_err(of_service)?);
         }
         let bases = base_images(project.spec, name, build, &String::from_utf8_lossy(&dockerfile));
-        contexts.insert(name.clone(), BuildFiles { context, additional, bases });
+        contexts
+            .insert(name.clone(), BuildFiles { context, additional, bases, warning: reader.folders.take_warning() });
     }
     Ok(contexts)
 }
@@ -103,7 +106,7 @@ pub fn build_secrets(
     build: &BuildSpec,
     choices: &BuildChoices,
 ) -> Result<BTreeMap<String, Vec<u8>>, UserError> {
-    let folders = Folders::of(project.directory, choices.allow_outside);
+    let folders = project.folders(choices.allow_outside);
     let value = |id: &str, source: &SecretSource| match source {
         SecretSource::File(path) => read_file(&folders, path, MAX_SECRET_BYTES),
         SecretSource::Environment(name) => {
@@ -120,7 +123,7 @@ pub fn build_secrets(
     Ok(values)
 }
 
-fn read_file(folders: &Folders, path: &str, limit: usize) -> Result<Vec<u8>, ProjectError> {
+fn read_file(folders: &Folders<'_>, path: &str, limit: usize) -> Result<Vec<u8>, ProjectError> {
     let absolute = folders.locate_allowed(path)?;
     let mut content = Vec::new();
     if !absolute.is_file() {
@@ -136,7 +139,7 @@ fn read_file(folders: &Folders, path: &str, limit: usize) -> Result<Vec<u8>, Pro
 }
 
 struct Reader<'a> {
-    folders: Folders,
+    folders: Folders<'a>,
     secret_files: BTreeSet<PathBuf>,
     cache: Option<&'a Path>,
 }
@@ -164,7 +167,8 @@ impl Reader<'_> {
         let text = dockerfile.map(|dockerfile| &dockerfile.text);
         let unreadable = |error| invalid(path, Problem::UnreadableContext(error));
         let rules = rules(root, name.map(|name| root.join(name)).as_deref()).map_err(|error| invalid(path, error))?;
-        let listing = Listing::of(root, &rules, |file| self.secret_files.contains(file)).map_err(unreadable)?;
+        let is_secret = |file: &Path| self.secret_files.contains(file) || self.folders.leaves_out(file);
+        let listing = Listing::of(root, &rules, is_secret).map_err(unreadable)?;
         check_size(path, &listing, text.map_or(0, Vec::len) as u64)?;
         let is_listed = listing.files().any(|(file, _)| Some(file) == name);
         let mut digests = Digests::open(self.cache, root, SystemTime::now());

@@ -52,6 +52,8 @@ pub(crate) enum Problem {
     Outside { absolute: PathBuf, root: PathBuf },
     #[error("a preview does not get this file; write one for previews as {own_path}")]
     WithheldFromPreview { own_path: String },
+    #[error("git does not track it, so a preview does not get it; `git add` it, or pass --allow-untracked PATH")]
+    NotOfBranch,
     #[error("it is not copied while {0}")]
     InUse(InUse),
     #[error("the variable {0} is not set; write it into .env, or pass `-e {0}`")]

@@ -1,28 +1,84 @@
 //! Finds the paths of a project on this machine, and refuses those outside of it.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use jaco_manifest::PREVIEW_ENDING;
+
 use crate::error::{Problem, ProjectError, invalid};
 
+const NAMED_FILES: usize = 5;
+
+/// Tells the paths of a git working tree that git does not track.
+#[derive(Debug)]
+pub(crate) struct Untracked {
+    pub(crate) root: PathBuf,
+    pub(crate) tracked: BTreeSet<PathBuf>,
+    /// The paths that count as tracked with all below them.
+    pub(crate) allowed: Vec<PathBuf>,
+}
+
+impl Untracked {
+    /// `path` has no links. A file that was written for previews does not count, nor does a directory that leads to a tracked file.
+    pub(crate) fn contains(&self, path: &Path) -> bool {
+        let is_for_previews = path.as_os_str().as_encoded_bytes().ends_with(PREVIEW_ENDING.as_bytes());
+        let is_tracked = self.tracked.range(path.to_owned()..).next().is_some_and(|next| next.starts_with(path));
+        let is_allowed = self.allowed.iter().any(|allowed| path.starts_with(allowed) || allowed.starts_with(path));
+        path.starts_with(&self.root) && !is_for_previews && !is_tracked && !is_allowed
+    }
+}
+
 /// Where a project lies.
-pub(crate) struct Folders {
+pub(crate) struct Folders<'a> {
     /// The compose file's folder.
     pub(crate) base: PathBuf,
     /// The git working tree around it, or else the folder itself.
     pub(crate) root: PathBuf,
     pub(crate) is_in_git: bool,
     allow_outside: bool,
+    /// For a preview: the paths that it does not get.
+    untracked: Option<&'a Untracked>,
+    /// Those that were met in a directory.
+    left_out: RefCell<BTreeSet<PathBuf>>,
 }
 
-impl Folders {
+impl<'a> Folders<'a> {
     pub(crate) fn of(directory: &Path, allow_outside: bool) -> Self {
         let base = Path::new(".").join(directory);
         let base = base.canonicalize().unwrap_or(base);
         let git_root = base.ancestors().find(|folder| folder.join(".git").exists());
         let root = git_root.unwrap_or(&base).to_owned();
         let is_in_git = git_root.is_some();
-        Folders { base, root, is_in_git, allow_outside }
+        Folders { base, root, is_in_git, allow_outside, untracked: None, left_out: RefCell::default() }
+    }
+
+    pub(crate) fn without(self, untracked: Option<&'a Untracked>) -> Self {
+        Folders { untracked, ..self }
+    }
+
+    pub(crate) fn is_untracked(&self, absolute: &Path) -> bool {
+        self.untracked.is_some_and(|untracked| untracked.contains(absolute))
+    }
+
+    /// Whether an entry of a directory is not sent. It is then noted for [`Self::take_warning`].
+    pub(crate) fn leaves_out(&self, absolute: &Path) -> bool {
+        let is_untracked = self.is_untracked(absolute);
+        let is_missed = is_untracked && !absolute.starts_with(self.root.join(".git"));
+        self.left_out.borrow_mut().extend(is_missed.then(|| absolute.to_owned()));
+        is_untracked
+    }
+
+    /// Names the entries that were left out since the last call.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        let left_out = self.left_out.take();
+        let name = |path: &PathBuf| path.strip_prefix(&self.base).unwrap_or(path).display().to_string();
+        let names = Vec::from_iter(left_out.iter().take(NAMED_FILES).map(name)).join(", ");
+        let more = if left_out.len() > NAMED_FILES { ", and more" } else { "" };
+        (!left_out.is_empty()).then(|| {
+            format!("a preview does not get what git does not track: {names}{more}; --allow-untracked PATH sends it")
+        })
     }
 
     /// The path on this machine, with its links resolved if it exists.
@@ -34,7 +90,7 @@ impl Folders {
 
     /// The file that a preview gets in the place of one with the original's variables or secrets.
     pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, ProjectError> {
-        let own = format!("{path}{}", jaco_manifest::PREVIEW_ENDING);
+        let own = format!("{path}{PREVIEW_ENDING}");
         if !self.locate(&own).exists() {
             return Err(invalid(path, Problem::WithheldFromPreview { own_path: own }));
         }
@@ -43,6 +99,12 @@ impl Folders {
 
     /// As [`Self::locate`], for a path that is going to be read.
     pub(crate) fn locate_allowed(&self, path: &str) -> Result<PathBuf, ProjectError> {
+        let absolute = self.locate_named(path)?;
+        if self.is_untracked(&absolute) { Err(invalid(path, Problem::NotOfBranch)) } else { Ok(absolute) }
+    }
+
+    /// The same for a path that the operator has named, and that git need not track.
+    pub(crate) fn locate_named(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let absolute = self.locate(path);
         match absolute.metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(invalid(path, Problem::Missing)),

@@ -8,6 +8,7 @@
 //! - a directory that looks like live data is not sent without a choice.
 
 mod base_images;
+mod branch;
 mod builds;
 mod context;
 mod digests;
@@ -20,6 +21,7 @@ mod preview;
 mod survey;
 mod tree;
 
+pub use branch::Branch;
 pub use builds::{BuildChoices, BuildFiles, build_secrets, contexts};
 pub use context::Context;
 pub use local::{LocalMounts, local_mounts};

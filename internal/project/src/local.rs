@@ -22,10 +22,17 @@ pub fn local_mounts() -> LocalMounts {
 
 /// Whether git tracks every file in a directory.
 pub(crate) fn is_tracked(directory: &Path) -> bool {
-    // The repository's configuration must not make git run a program.
-    let untracked = std::process::Command::new("git")
-        .args(["-c", "core.fsmonitor=", "ls-files", "--others"])
-        .current_dir(directory)
-        .output();
-    untracked.is_ok_and(|untracked| untracked.status.success() && untracked.stdout.is_empty())
+    list_files(directory, &["--others"]).is_ok_and(|untracked| untracked.is_empty())
+}
+
+/// The output of `git ls-files` with these options. Each name ends with a zero byte.
+pub(crate) fn list_files(directory: &Path, options: &[&str]) -> std::io::Result<Vec<u8>> {
+    let mut git = std::process::Command::new("git");
+    // The repository's configuration must not make git run a program. So it may belong to another user, as in many CI jobs.
+    git.args(["-c", "core.fsmonitor=", "-c", "safe.directory=*", "ls-files", "-z"]).args(options);
+    let output = git.current_dir(directory).output()?;
+    if !output.status.success() {
+        return Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr).lines().next().unwrap_or_default()));
+    }
+    Ok(output.stdout)
 }

@@ -102,6 +102,8 @@ pub struct Survey {
     pub plan: Vec<Planned>,
     /// The read-only directories that do not exist, and are sent empty.
     pub missing: Vec<String>,
+    /// Names the files of directories that a preview does not get.
+    pub warning: Option<String>,
     /// Every problem. Nothing may be sent if there is one.
     pub errors: Vec<UserError>,
 }

@@ -13,6 +13,7 @@ use jaco_manifest::interpolate::Variables;
 use jaco_manifest::project_paths::{check_count, used_paths};
 use jaco_types::{BlobId, DeploymentSpec, MAX_SECRET_BYTES, ProjectMount, SecretSource, UserError, size_text};
 
+use crate::branch::Branch;
 use crate::error::{Problem, ProjectError, invalid};
 use crate::folders::Folders;
 use crate::local::LocalMounts;
@@ -33,6 +34,14 @@ pub struct Project<'a> {
     pub variables: &'a Variables,
     /// Present for a preview: the files that it must not get, as they have the original's variables and secrets.
     pub withheld: Option<&'a BTreeSet<PathBuf>>,
+    /// Present for a preview that gets only the files that git tracks.
+    pub branch: Option<&'a Branch>,
+}
+
+impl<'a> Project<'a> {
+    pub(crate) fn folders(&self, allow_outside: bool) -> Folders<'a> {
+        Folders::of(self.directory, allow_outside).without(self.branch.map(|branch| &branch.untracked))
+    }
 }
 
 /// Whether a missing path was meant to be a file. Docker would make a directory there, and the program would fail in some obscure way.
@@ -50,7 +59,7 @@ fn is_named_like_a_file(path: &str) -> bool {
 
 struct Surveyor<'a> {
     choices: &'a Choices,
-    folders: Folders,
+    folders: Folders<'a>,
     git: Option<IgnoreFiles>,
     excluded: IgnoreFiles,
     /// The directories that become volumes.
@@ -73,8 +82,8 @@ struct Shipment {
 
 /// Reads all paths of a project. `local_mounts` is called only if a directory may be in use.
 pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> LocalMounts) -> Survey {
-    let Project { spec, directory, variables, withheld } = project;
-    let folders = Folders::of(directory, choices.allow_outside);
+    let Project { spec, variables, withheld, .. } = project;
+    let folders = project.folders(choices.allow_outside);
     let mut surveyor = Surveyor {
         choices,
         git: folders.is_in_git.then(|| IgnoreFiles::new(".gitignore", &folders.root)),
@@ -105,7 +114,7 @@ pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Loc
         errors.extend(planned.err().map(UserError::from));
     }
     errors.extend(surveyor.pack_shipments().err().map(UserError::from));
-    Survey { errors, ..surveyor.survey }
+    Survey { errors, warning: surveyor.folders.take_warning(), ..surveyor.survey }
 }
 
 impl Surveyor<'_> {
@@ -159,7 +168,10 @@ impl Surveyor<'_> {
             return Err(std::io::Error::other(".jacoignore excludes it"));
         }
         Tree::list(absolute, &self.volumes, |path, is_directory| {
-            path.ends_with(".git") || self.secret_files.contains(path) || self.excluded.matches(path, is_directory)
+            path.ends_with(".git")
+                || self.secret_files.contains(path)
+                || self.excluded.matches(path, is_directory)
+                || self.folders.leaves_out(path)
         })
     }
 

@@ -56,7 +56,7 @@ impl IgnoreFiles {
 }
 
 /// The path without `.` and `..`, by its text alone.
-fn lexical(path: &Path) -> PathBuf {
+pub(crate) fn lexical(path: &Path) -> PathBuf {
     path.components().fold(PathBuf::new(), |absolute, part| {
         if part == Component::ParentDir {
             absolute.parent().unwrap_or(&absolute).to_owned()

@@ -74,6 +74,9 @@ pub struct Arguments {
     /// Delete the preview with its data after this time [default: 3d].
     #[arg(long, value_name = "DURATION", requires = "preview", value_parser = parse_duration)]
     ttl: Option<Duration>,
+    /// Let the preview read this path, although git does not track it.
+    #[arg(long, value_name = "PATH", requires = "preview")]
+    allow_untracked: Vec<String>,
     /// What compose users type; both are always so.
     #[arg(short, long, hide = true)]
     detach: bool,
@@ -86,7 +89,12 @@ pub const DIFFERENCES: u8 = 10;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let files = match &arguments.preview {
-        Some(label) => preview_files(&arguments.files, label, invocation)?,
+        Some(label) => {
+            let mut files = arguments.files.clone();
+            (files.allowed_untracked, files.allows_outside) =
+                (arguments.allow_untracked.clone(), arguments.paths.allow_outside);
+            preview_files(&files, label, invocation)?
+        }
         None => arguments.files.clone(),
     };
     let candidates = Candidates::of(&files, invocation);
@@ -243,6 +251,7 @@ async fn request(
     if !found.errors.is_empty() {
         return Err(Failure::Errors(found.errors));
     }
+    found.warning.iter().for_each(|text| invocation.warn(&one_line(text)));
     for path in &found.missing {
         // A build step that was skipped must not empty a site.
         if arguments.files.strict || filled.contains(path) {

@@ -65,12 +65,14 @@ impl Builds {
         let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
         let choices =
             BuildChoices { all: asked.is_some(), allow_outside, cache: cache.map(|cache| cache.join("jaco/contexts")) };
-        in_thread(move || {
+        let builds = in_thread(move || {
             let found = texts.project().map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
             let contexts = found.into_iter().map(|(name, context)| (name.to_string(), context)).collect();
-            Ok(Builds { texts, choices, place: asked.unwrap_or(BuildPlace::Node), contexts })
+            Ok::<_, UserError>(Builds { texts, choices, place: asked.unwrap_or(BuildPlace::Node), contexts })
         })
-        .await?
+        .await??;
+        builds.contexts.values().flat_map(|files| &files.warning).for_each(|text| invocation.warn(&one_line(text)));
+        Ok(builds)
     }
 
     /// What the apply says of each build.

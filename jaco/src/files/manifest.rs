@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use jaco_manifest::model::Options;
 use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Diagnostic, Disk, Files, PROJECT_VARIABLE, ProjectRequest, Severity, check};
+use jaco_project::Branch;
 use jaco_types::UserError;
 
 use super::project::{Selection, find, folders_name};
@@ -44,14 +45,22 @@ pub struct Texts {
     pub variables: jaco_manifest::interpolate::Variables,
     /// For a preview: the original's files of variables and secrets.
     withheld: Option<BTreeSet<PathBuf>>,
+    /// For a preview that gets only the files that git tracks.
+    branch: Option<Branch>,
 }
 
 impl Texts {
     /// `None` for a compose file that is checked alone.
     pub fn project(&self) -> Option<jaco_project::Project<'_>> {
         let directory = Path::new(&self.directory);
-        let withheld = self.withheld.as_ref();
-        Some(jaco_project::Project { spec: self.spec.as_ref()?, directory, variables: &self.variables, withheld })
+        let (withheld, branch) = (self.withheld.as_ref(), self.branch.as_ref());
+        Some(jaco_project::Project {
+            spec: self.spec.as_ref()?,
+            directory,
+            variables: &self.variables,
+            withheld,
+            branch,
+        })
     }
 }
 
@@ -71,7 +80,7 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
     // A preview's files may be a stranger's, and the shell of CI has its token.
     let is_asked_by_file = !selection.is_preview && project.setting("shell_variables").is_some_and(is_on);
     let shell_wins = selection.shell_variables || is_asked_by_file;
-    let mut manifest = check_project(&project.files, &project.request, selection.strict, environment);
+    let mut manifest = check_project(&project.files, &project.request, selection, environment);
     if shell_wins && !manifest.passed_over.is_empty() {
         // The values may change the deployment's name, and make the files ask for further variables.
         return read(&selection.with_shell_values(&manifest.passed_over, environment), environment);
@@ -106,7 +115,7 @@ pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Mani
     match selection.request(environment) {
         Ok(request) => {
             let request = ProjectRequest { compose: selection.compose.clone(), ..request };
-            let manifest = check_project(&Disk::new("."), &request, selection.strict, environment);
+            let manifest = check_project(&Disk::new("."), &request, selection, environment);
             if selection.shell_variables && !manifest.passed_over.is_empty() {
                 return read_compose(&selection.with_shell_values(&manifest.passed_over, environment), environment);
             }
@@ -116,13 +125,26 @@ pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Mani
     }
 }
 
-/// Reads and checks a project. With `strict`, notes and warnings are errors.
-fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, environment: Environment<'_>) -> Manifest {
-    let checked = check(files, request, &Options::default());
+/// Reads and checks a project. With `--strict`, notes and warnings are errors.
+fn check_project(
+    files: &dyn Files,
+    request: &ProjectRequest,
+    selection: &Selection,
+    environment: Environment<'_>,
+) -> Manifest {
+    let branch = if request.is_preview {
+        Branch::of(request, &selection.allowed_untracked, selection.allows_outside)
+    } else {
+        Ok(None)
+    };
+    let checked = match &branch {
+        Ok(Some(branch)) => check(&branch.guard(files, request), request, &Options::default()),
+        Ok(None) | Err(_) => check(files, request, &Options::default()),
+    };
     let passed_over = Vec::from_iter(shell::passed_over(&checked, request, environment));
     let shell_warning = shell::warning(&checked, &passed_over);
     let mut diagnostics = checked.resolution.diagnostics;
-    if strict {
+    if selection.strict {
         diagnostics.make_strict();
     }
     let mut manifest = Manifest { passed_over, ..Manifest::default() };
@@ -141,6 +163,11 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
         }
     }
     manifest.remarks.extend(shell_warning);
+    if let Err(error) = &branch {
+        let text =
+            format!("the preview can read every file in this folder, as git cannot list those of the branch: {error}");
+        manifest.remarks.push(Remark::plain("warning", text));
+    }
     let mut spec = checked.resolution.spec;
     let withheld = checked.project.as_ref().and_then(|project| {
         let of_variables = project.withheld.as_ref()?;
@@ -149,6 +176,7 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
     let valid = if manifest.errors.is_empty() { checked.project } else { None };
     manifest.texts = valid.map(|project| Texts {
         withheld,
+        branch: branch.ok().flatten(),
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,
         reading: request.reading,

@@ -17,7 +17,13 @@ fn with_project<T>(script: &str, keys: &str, look: impl FnOnce(Project<'_>) -> T
     let jaco_path = Some(format!("{}/p/jaco.yaml", folder.path().display()));
     let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
     let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
-    look(Project { spec: &spec, directory: Path::new(&read.directory), variables: &read.variables, withheld: None })
+    look(Project {
+        spec: &spec,
+        directory: Path::new(&read.directory),
+        variables: &read.variables,
+        withheld: None,
+        branch: None,
+    })
 }
 
 fn context(script: &str, build: &str) -> Result<Arc<Context>, UserError> {

@@ -23,7 +23,13 @@ fn surveyed_in(folder: &Path, script: &str, volumes: &str, choices: &Choices, mo
     let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
     let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
     survey(
-        Project { spec: &spec, directory: Path::new(&read.directory), variables: &read.variables, withheld: None },
+        Project {
+            spec: &spec,
+            directory: Path::new(&read.directory),
+            variables: &read.variables,
+            withheld: None,
+            branch: None,
+        },
         choices,
         mounts,
     )

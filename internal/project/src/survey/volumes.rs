@@ -113,6 +113,10 @@ impl Surveyor<'_> {
             self.note(path, Found::Nothing, Becomes::Volume);
             return Ok(());
         }
+        if self.folders.is_untracked(&self.folders.locate_named(path)?) {
+            self.note(path, Found::EmptiedData, Becomes::EmptiedVolume);
+            return Ok(());
+        }
         match self.seed_unless_live(&self.folders.locate_allowed(path)?) {
             Ok(tree) => {
                 let becomes = if tree.files().next().is_none() { Becomes::Volume } else { Becomes::SeededVolume };
@@ -170,7 +174,7 @@ impl Surveyor<'_> {
     }
 
     fn copy_data(&mut self, path: &str) -> Result<(), ProjectError> {
-        let absolute = self.folders.locate_allowed(path)?;
+        let absolute = self.folders.locate_named(path)?;
         self.check_unused(&absolute).map_err(|in_use| invalid(path, Problem::InUse(in_use)))?;
         let blob = pack_data(&absolute, &self.volumes, &self.secret_files).map_err(|error| invalid(path, error))?;
         self.note(path, Found::CopiedData(blob.id.clone()), Becomes::CopiedVolume(blob.id.bytes()));

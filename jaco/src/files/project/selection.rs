@@ -45,6 +45,12 @@ pub struct Selection {
     /// The files are read for the preview that `project_name` names.
     #[arg(skip)]
     pub is_preview: bool,
+    /// The paths that the preview gets although git does not track them.
+    #[arg(skip)]
+    pub allowed_untracked: Vec<String>,
+    /// Its manifests may read files outside of the git working tree.
+    #[arg(skip)]
+    pub allows_outside: bool,
 }
 
 fn parse_reading(word: &str) -> Result<Reading, &'static str> {

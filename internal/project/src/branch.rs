@@ -1,0 +1,188 @@
+//! Keeps a preview to the files that git tracks.
+//!
+//! The author of a branch controls every declaration in it. So only git can tell the branch's files from the secrets that lie beside them.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use jaco_manifest::{COMPOSE_NAMES, Files, ProjectRequest, ReadError};
+
+use crate::error::Problem;
+use crate::folders::{Folders, Untracked};
+use crate::local::list_files;
+use crate::tree::lexical;
+
+/// What `git describe` needs. The other files there may have the token of a CI job.
+const HISTORY: [&str; 6] = ["HEAD", "index", "objects", "packed-refs", "refs", "shallow"];
+
+/// A git working tree.
+#[derive(Debug)]
+pub struct Branch {
+    pub(crate) untracked: Untracked,
+    /// The project's folder.
+    base: PathBuf,
+    allows_outside: bool,
+}
+
+impl Branch {
+    /// The working tree of a project; `None` if it has none. The operator has `allowed` some untracked paths.
+    ///
+    /// Errors: git is missing or fails, or tracks nothing in the project's folder.
+    pub fn of(request: &ProjectRequest, allowed: &[String], allows_outside: bool) -> io::Result<Option<Branch>> {
+        let directories = request.compose.iter().chain(&request.jaco_path).filter_map(|file| Path::new(file).parent());
+        let Some(folders) = directories.map(|directory| Folders::of(directory, false)).find(|one| one.is_in_git) else {
+            return Ok(None);
+        };
+        // Below the root, git could find a repository that the branch has committed.
+        let listed = list_files(&folders.root, &["--recurse-submodules"])?;
+        let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
+        let tracked = BTreeSet::from_iter(names.map(|name| folders.root.join(OsStr::from_bytes(name))));
+        if !tracked.iter().any(|file| file.starts_with(&folders.base)) {
+            return Err(io::Error::other("it tracks no file there"));
+        }
+        // The branch may have put a link in the place of an allowed path, so links are not resolved.
+        let current = Path::new(".").canonicalize()?;
+        let history = HISTORY.map(|name| folders.root.join(".git").join(name));
+        let allowed = allowed.iter().map(|path| lexical(&current.join(path))).chain(history).collect();
+        Ok(Some(Branch {
+            untracked: Untracked { root: folders.root, tracked, allowed },
+            base: folders.base,
+            allows_outside,
+        }))
+    }
+
+    /// Whether a file is a manifest that is found by its name, which a CI job may have written.
+    fn is_default_manifest(&self, real: &Path) -> bool {
+        let name = real.file_name().and_then(OsStr::to_str).unwrap_or_default().replacen(".override", "", 1);
+        real.parent() == Some(&self.base)
+            && COMPOSE_NAMES.iter().chain(&["jaco.yaml", "jaco.yml"]).any(|known| *known == name)
+    }
+
+    /// The same files, of which a manifest can read only the branch's own, and those that the command line names.
+    pub fn guard<'a>(&'a self, files: &'a dyn Files, request: &'a ProjectRequest) -> impl Files + 'a {
+        Guarded { branch: self, files, request }
+    }
+}
+
+struct Guarded<'a> {
+    branch: &'a Branch,
+    files: &'a dyn Files,
+    request: &'a ProjectRequest,
+}
+
+impl Files for Guarded<'_> {
+    fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
+        let ProjectRequest { jaco_path, compose, env_files, .. } = self.request;
+        let Ok(real) = Path::new(path).canonicalize() else { return self.files.read(path) };
+        // The branch may have put a link in the place of a named file.
+        let is_named = jaco_path.iter().chain(compose).chain(env_files).any(|named| named == path)
+            && !Path::new(path).is_symlink();
+        let Branch { untracked, allows_outside, .. } = self.branch;
+        if !is_named && !self.branch.is_default_manifest(&real) {
+            if untracked.contains(&real) {
+                return Err(ReadError::Failed(Problem::NotOfBranch.to_string()));
+            }
+            if !real.starts_with(&untracked.root) && !allows_outside {
+                return Err(ReadError::Failed(
+                    Problem::Outside { absolute: real, root: untracked.root.clone() }.to_string(),
+                ));
+            }
+        }
+        self.files.read(path)
+    }
+
+    fn exists(&self, path: &str) -> bool {
+        self.files.exists(path)
+    }
+
+    fn is_directory(&self, path: &str) -> bool {
+        self.files.is_directory(path)
+    }
+
+    fn is_executable(&self, path: &str) -> bool {
+        self.files.is_executable(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_manifest::model::Options;
+    use jaco_manifest::{Disk, check};
+
+    use super::*;
+    use crate::{Becomes, BuildChoices, Choices, Project, contexts, survey, withhold};
+
+    /// The checkout has secrets of the original that the branch does not declare.
+    const CHECKOUT: &str = "git init -q; mkdir app; echo 'deployment: p' >jaco.yaml; echo 'FROM scratch' >app/Dockerfile; \
+        ln -s live.env link.preview; git add .; git update-index --add --cacheinfo 160000,$(printf %040d 1),keys; \
+        mkdir keys data dist; touch data/rows dist/page; \
+        echo WORD=live | tee live.env compose.env app/key keys/key; echo WORD=try >keys/key.preview";
+
+    /// What a preview with this service gets, or the first error.
+    fn read(service: &str) -> Result<String, String> {
+        let folder = tempfile::tempdir().unwrap();
+        let script = format!("{CHECKOUT}; echo 'services: {{a: {{{service}}}}}' >compose.yml");
+        assert!(
+            std::process::Command::new("sh")
+                .args(["-ec", &script])
+                .current_dir(&folder)
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
+        let jaco_path = Some(format!("{}/jaco.yaml", folder.path().display()));
+        let request = ProjectRequest { jaco_path, is_preview: true, ..Default::default() };
+        let branch = Branch::of(&request, &[format!("{}/dist", folder.path().display())], false).unwrap().unwrap();
+        let checked = check(&branch.guard(&Disk::new("."), &request), &request, &Options::default());
+        let problems = format!("{:?}", checked.resolution.diagnostics);
+        let (read, mut spec) = checked.project.zip(checked.resolution.spec).ok_or(problems)?;
+        let directory = Path::new(&read.directory);
+        let withheld = withhold(&mut spec, directory, &read.withheld.unwrap());
+        let (variables, withheld, branch) = (&read.variables, Some(&withheld), Some(&branch));
+        let project = Project { spec: &spec, directory, variables, withheld, branch };
+        let found = survey(project, &Choices::default(), Vec::new);
+        if let Some(error) = found.errors.first() {
+            return Err(error.message.clone());
+        }
+        let mut got = Vec::from_iter(spec.services["a"].container.environment.values().map(ToString::to_string));
+        got.extend(found.plan.iter().map(|path| match path.becomes {
+            Becomes::EmptiedVolume => "empty".to_owned(),
+            _ => format!("{} file", path.files),
+        }));
+        got.extend(found.warning);
+        for files in contexts(project, &BuildChoices::default()).map_err(|error| error.message)?.into_values() {
+            got.extend(files.context.unwrap().entries.iter().map(|entry| entry.path.clone()).chain(files.warning));
+        }
+        Ok(got.join("; "))
+    }
+
+    #[test]
+    fn a_preview_gets_no_file_that_git_does_not_track_by_any_way() {
+        for service in [
+            "image: a, volumes: [./live.env:/a:ro]",
+            "image: a, volumes: [./data:/a:ro]",
+            "image: a, volumes: [./keys/key:/a]",
+            "image: a, volumes: [./.git/config:/a:ro]",
+            "image: a, label_file: live.env",
+            "image: a, label_file: compose.env",
+            "image: a, env_file: link.preview",
+            "extends: {file: live.env, service: a}",
+            "build: data",
+            "build: {context: app, dockerfile: ../live.env}",
+            "build: {context: app, additional_contexts: [a=data]}",
+        ] {
+            let error = read(service).unwrap_err();
+            assert!(error.contains("git does not track") && !error.contains("WORD"), "{service}: {error}");
+        }
+        let left_out = "a preview does not get what git does not track: app/key; --allow-untracked PATH sends it";
+        assert!(read("image: a, label_file: /proc/self/environ").unwrap_err().contains("outside of the project"));
+        assert_eq!(read("image: a, volumes: [./dist:/a:ro]"), Ok("1 file".to_owned()));
+        assert_eq!(read("image: a, volumes: [./app:/a:ro]"), Ok(format!("1 file; {left_out}")));
+        assert_eq!(read("build: app"), Ok(format!("Dockerfile; {left_out}")));
+        assert_eq!(read("image: a, env_file: keys/key, volumes: [./data:/a]"), Ok("try; empty".to_owned()));
+    }
+}
