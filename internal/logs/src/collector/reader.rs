@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_types::{LogLine, LogStream, LoggedContainer, UserError};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -30,6 +30,7 @@ const SILENCE_AT_END: Duration = Duration::from_secs(1);
 const LONGEST_REPLAY: Duration = Duration::from_secs(1);
 
 const NOT_IN_ENGINE: &str = "the engine's own log did not have them any more";
+const ROTATED: &str = "the engine has rotated its log while the node was behind";
 const POSITION_LOST: &str = "the node has lost its note of which of them it had stored, as in a power cut";
 const CLOCK_SET_BACK: &str = "the clock was set back, and the engine's own log did not have the last stored line";
 
@@ -132,9 +133,10 @@ impl Reader {
         // A reading that follows would wait for a later line until the clock has caught up.
         let mut window = Window::at(self.position, is_running && !self.is_ahead_of_clock());
         let mut has_followed = false;
+        let mut abandoned = None;
         loop {
             has_followed |= window.follows;
-            window = match self.read_window(window).await? {
+            window = match self.read_window(window, &mut abandoned).await? {
                 Ended::NotFound if window.can_widen => Window::WHOLE,
                 Ended::NotFound if self.is_ahead_of_clock() => {
                     self.pass_over(Doubt::ClockSetBack).await?;
@@ -189,7 +191,29 @@ impl Reader {
         self.append(Printed { gap_since_ns: since_ns, ..printed }).await
     }
 
-    async fn read_window(&mut self, window: Window) -> Result<Ended, UserError> {
+    /// Stores the lines before `until_ns` that an abandoned reading still gives. Returns whether it has reached that time.
+    async fn salvage(&mut self, mut lines: Lines, until_ns: u64) -> Result<bool, UserError> {
+        let (mut batch, mut bytes, mut position) = (Vec::new(), 0, self.position);
+        let mut last_lines = LastLines::default();
+        let is_reached = loop {
+            let Ok(Some(Ok(line))) = timeout(SILENCE_AT_END, lines.next()).await else { break false };
+            if line.time_ns >= until_ns || line.time_ns == 0 || last_lines.compare(&line) != Sign::New {
+                break line.time_ns >= until_ns;
+            }
+            position = Some(advanced(position, line.time_ns));
+            bytes += line.text.len() + 1;
+            batch.push(line);
+            if bytes >= BATCH_BYTES {
+                self.store(std::mem::take(&mut batch), position).await?;
+                bytes = 0;
+            }
+        };
+        self.store(batch, position).await.map(|()| is_reached)
+    }
+
+    /// `abandoned` is the last reading that was in doubt. It stays open until another has found the position, because only it can still
+    /// read a file that a rotation has deleted.
+    async fn read_window(&mut self, window: Window, abandoned: &mut Option<Lines>) -> Result<Ended, UserError> {
         let reading = Reading { follow: window.follows, since_ms: None, tail: window.tail };
         let asked = self.followed.orders.borrow().asked;
         // If a new reading has found nothing, the last one had not stalled, and would only be suspected again.
@@ -228,10 +252,19 @@ impl Reader {
                         Step::Missed => lacks_beginning = true,
                         Step::Take => {}
                     }
+                    let mut reason = NOT_IN_ENGINE;
+                    if let Some(earlier) = abandoned.take().filter(|_| lacks_beginning) {
+                        // That reading may have skipped a whole file, so the gap stays.
+                        if self.salvage(earlier, line.time_ns).await? {
+                            reason = ROTATED;
+                        }
+                        position = self.position;
+                    }
                     if window.follows
                         && !lacks_beginning
                         && position.is_some_and(|before| may_follow_a_skip(before.time_ns, &line, awaited_since_ms))
                     {
+                        *abandoned = Some(stream::iter([Ok(line)]).chain(lines).boxed());
                         break Ok(Ended::InDoubt);
                     }
                     match last_lines.compare(&line) {
@@ -240,11 +273,7 @@ impl Reader {
                         Sign::Earlier | Sign::Same => break Ok(Ended::InDoubt),
                     }
                     if std::mem::take(&mut lacks_beginning) {
-                        batch.push(LogLine {
-                            time_ns: line.time_ns,
-                            stream: LogStream::Lost,
-                            text: NOT_IN_ENGINE.to_owned(),
-                        });
+                        batch.push(LogLine { time_ns: line.time_ns, stream: LogStream::Lost, text: reason.to_owned() });
                     }
                     position = Some(advanced(position, line.time_ns));
                     bytes += line.text.len() + 1;

@@ -254,6 +254,25 @@ async fn a_file_that_the_engine_skips_for_a_reading_that_is_behind_is_not_lost()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reading_that_is_behind_finishes_the_file_that_a_rotation_has_deleted() {
+    let rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    rig.print(&container, numbered(0..1));
+    settle().await;
+    rig.print(&container, numbered(1..1500));
+    rig.change(&container, |log| {
+        // The pause makes the reading suspect a skip.
+        log.lines[500..].iter_mut().for_each(|line| line.time_ns += 30_000_000);
+        log.rotated = 1000;
+    });
+    rig.cluster.clock.advance(Duration::from_secs(2));
+    settle().await;
+    let seen = rig.all().await;
+    assert!(seen.lines == numbered(0..1500), "{}", seen.lines.len());
+    seen.assert_warns(&[("a: lines of shop-web-0", "while the node was behind")]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reading_that_stays_with_a_rotated_file_begins_again_whether_or_not_the_next_file_fills() {
     for printed in [7, 11] {
         let rig = Rig::new(&["a"]);
