@@ -62,11 +62,13 @@ impl Batch {
     }
 }
 
-/// The names are OpenTelemetry's, and Loki makes labels of those that begin with `service`.
+/// The names are OpenTelemetry's. Loki makes labels of all but `host.name`, and refuses a line that is an hour older than the newest with its
+/// labels. So `container.name` has the node, or a node that returns would lose its lines to the replica's successor.
 fn of_source(name: &SeriesName, replica: String, host: String, log_records: Vec<LogRecord>) -> ResourceLogs {
     let attributes = attributes([
         ("service.namespace", name.deployment.to_string()),
         ("service.name", name.service.to_string()),
+        ("container.name", format!("{host}/{replica}")),
         ("service.instance.id", replica),
         ("host.name", host),
     ]);

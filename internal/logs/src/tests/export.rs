@@ -109,8 +109,8 @@ async fn each_new_line_of_this_node_arrives_once_also_across_a_restart() {
     let attributes = Vec::from_iter(server.taken().attributes.iter().map(|(key, value)| format!("{key}={value}")));
     assert_eq!(
         attributes.join(" "),
-        "host.name=a jaco.revision=1 log.iostream=stdout service.instance.id=shop-web-0 service.name=web \
-         service.namespace=shop"
+        "container.name=a/shop-web-0 host.name=a jaco.revision=1 log.iostream=stdout service.instance.id=shop-web-0 \
+         service.name=web service.namespace=shop"
     );
 
     export.shutdown().await;
