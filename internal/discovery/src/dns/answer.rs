@@ -168,8 +168,9 @@ pub(crate) fn from_table<'a>(
         table.all_services.contains(name)
             && name.strip_suffix(&client.deployment).is_some_and(|rest| rest.ends_with('.'))
     };
-    let is_ours =
-        |name: &str| below_domain.is_some() || is_own_service(name) || !(name.is_empty() || name.contains('.'));
+    let is_of_deployment =
+        |name: &str| is_own_service(name) || is_own_service(&format!("{name}.{}", client.deployment));
+    let is_ours = |name: &str| below_domain.is_some() || is_of_deployment(name);
     let mut named = resolve(name);
     if *query_type == RecordType::A
         && let Some(targets) = named.take_if(|targets| !targets.is_empty())
@@ -212,8 +213,7 @@ pub(crate) fn from_table<'a>(
     if answer.answers.is_empty() {
         answer.authorities.push(start_of_authority());
     }
-    let is_of_deployment = || is_own_service(name) || is_own_service(&format!("{name}.{}", client.deployment));
-    let is_miss = named.as_ref().map_or_else(is_of_deployment, Vec::is_empty);
+    let is_miss = named.as_ref().map_or_else(|| is_of_deployment(name), Vec::is_empty);
     Some(Answer { content: Content::Other(answer), name: name.to_owned(), targets: named.unwrap_or_default(), is_miss })
 }
 

@@ -253,6 +253,16 @@ impl Server {
         let is_foreign_service = table.all_services.contains(&request.name());
         drop(table);
         let mut answer = self.forwarder.resolve(upstreams, request).await;
+        // A router may know one word. Otherwise it is most likely a service to come, whose absence must not be cached for long.
+        let is_word = !request.name().is_empty() && !request.name().contains('.');
+        if is_word && answer.answers.is_empty() {
+            let mut own = answer::no_such_name();
+            // A host without an IPv6 address still exists.
+            if answer.metadata.response_code == ResponseCode::NoError && request.question.query_type != RecordType::A {
+                own.metadata.response_code = ResponseCode::NoError;
+            }
+            return Content::Other(own);
+        }
         if is_foreign_service && answer.metadata.response_code == ResponseCode::ServFail {
             answer.metadata.response_code = ResponseCode::NXDomain;
         }

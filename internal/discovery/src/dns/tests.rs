@@ -59,9 +59,9 @@ fn names_of_the_own_networks_are_answered_and_those_of_others_are_not() {
         ("thief thief.blog", A, "10.244.0.71"),
         ("web idle", AAAA, "NoError"),
         ("idle", A, "NoError"),
-        ("zdb zdb.shop app app.blog.jaco.internal nothing x.y.jaco.internal", A, "NXDomain"),
+        ("zdb zdb.shop app.blog.jaco.internal x.y.jaco.internal", A, "NXDomain"),
         (
-            "example.org app.blog other.shop notjaco.internal _sip._udp.example.org 1.2.0.192.in-addr.arpa",
+            "example.org app nas app.blog other.shop notjaco.internal _sip._udp.example.org 1.2.0.192.in-addr.arpa",
             A,
             "forwarded",
         ),
@@ -135,7 +135,8 @@ fn only_the_name_of_a_service_without_an_address_is_a_miss() {
     let table = cluster.world(&Default::default()).names;
     let is_miss = |name| {
         let request = Request::read(&query(name, RecordType::A), Protocol::Udp).unwrap();
-        from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, 0).unwrap().is_miss
+        from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, 0)
+            .is_some_and(|answer| answer.is_miss)
     };
     assert_eq!(["idle", "idle.jaco.internal", "zdb", "zdb.shop"].map(is_miss), [true; 4]);
     assert_eq!(["web", "printer", "app"].map(is_miss), [false; 3]);

@@ -103,6 +103,21 @@ fn upstreams_are_asked_in_order_until_one_gives_a_final_answer() {
 }
 
 #[test]
+fn one_word_gets_the_upstreams_answer_or_does_not_exist() {
+    let [upstream, client] = ["127.0.0.1", "127.0.0.2"].map(socket);
+    let (_resolver, address) = resolver(vec![upstream.local_addr().unwrap()], Duration::from_secs(60));
+    let refuse: fn(&mut Message) = |answer| answer.metadata.response_code = ResponseCode::ServFail;
+    let find: fn(&mut Message) = |answer| *answer = with_alias(answer.clone());
+    for (name, change, expected) in
+        [("typo", refuse, "NXDomain"), ("app", |_| {}, "NXDomain"), ("nas", find, "cdn.example.")]
+    {
+        client.send_to(&query(name, RecordType::A), address).unwrap();
+        answer(&upstream, &[change]);
+        assert_eq!(shown(&receive(&client).0), expected);
+    }
+}
+
+#[test]
 fn a_flood_uses_up_only_the_share_of_its_network_and_a_stranger_gets_nothing() {
     let [upstream, flooder, other, stranger] = ["127.0.0.1", "127.0.0.2", "127.0.1.2", "127.0.2.2"].map(socket);
     let (_resolver, address) = resolver(vec![upstream.local_addr().unwrap()], Duration::from_secs(60));
@@ -112,7 +127,7 @@ fn a_flood_uses_up_only_the_share_of_its_network_and_a_stranger_gets_nothing() {
         ask(&flooder, "slow.example");
         receive(&upstream);
     }
-    for (name, expected) in [("slow.example", "ServFail"), ("web", "NXDomain")] {
+    for (name, expected) in [("slow.example", "ServFail"), ("web.jaco.internal", "NXDomain")] {
         ask(&flooder, name);
         assert_eq!(shown(&receive(&flooder).0), expected);
     }
