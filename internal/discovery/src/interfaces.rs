@@ -29,10 +29,15 @@ pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
     let is_of_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(OUR_PREFIX));
     let collides =
         |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
+    let routes = socket.routes()?;
+    let of_main = routes.foreign.into_iter().filter(|route| !is_of_bridge(route)).map(|route| route.to);
+    // Our own routes in Tailscale's table win over a wider one.
+    let is_wider =
+        |range: &Ipv4Net| [cluster.ipam_pool, cluster.mesh_cidr].iter().any(|own| range != own && range.contains(own));
+    let all = of_main.chain(routes.of_tailscale.into_iter().filter(|range| !is_wider(range)));
     // Many VPNs write their default route as two halves.
-    let specific = socket.routes()?.foreign.into_iter().filter(|route| route.to.prefix_len() > 1);
-    let relevant = specific.filter(|route| route.to.network().is_private() || collides(&route.to));
-    let mut found: Vec<Ipv4Net> = relevant.filter(|route| !is_of_bridge(route)).map(|route| route.to).collect();
+    let is_relevant = |range: &Ipv4Net| range.prefix_len() > 1 && (range.network().is_private() || collides(range));
+    let mut found = Vec::from_iter(all.filter(is_relevant));
     found.sort_by_key(|range| (!collides(range), range.prefix_len(), *range));
     found.dedup();
     found.truncate(MeshPeer::MAX_HOST_ROUTES);
@@ -52,7 +57,14 @@ mod tests {
         for range in ["default", "0.0.0.0/1", "203.0.113.0/24", "192.168.0.0/16", "100.64.7.0/24"] {
             host.shell(&format!("ip route add {range} dev eth0"));
         }
+        for range in ["default", "100.0.0.0/8", "100.64.9.0/24", "throw 100.64.10.0/24"] {
+            let device = if range.starts_with("throw") { "" } else { "dev eth0" };
+            host.shell(&format!("ip route add {range} {device} table 52"));
+        }
         let cluster = TestCluster::new(1, "100.64.0.0/16").view().cluster().unwrap().clone();
-        assert_eq!(format!("{:?}", host.inside(|| host_routes(&cluster)).unwrap()), "[100.64.7.0/24, 192.168.0.0/16]");
+        assert_eq!(
+            format!("{:?}", host.inside(|| host_routes(&cluster)).unwrap()),
+            "[100.64.7.0/24, 100.64.9.0/24, 192.168.0.0/16]"
+        );
     }
 }

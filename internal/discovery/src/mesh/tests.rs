@@ -33,6 +33,19 @@ fn each_range_of_a_peer_is_routed_with_its_mtu_from_the_own_mesh_address() {
 }
 
 #[test]
+fn an_exit_node_of_tailscale_gets_no_packet_for_the_pool() {
+    let Some(host) = Namespace::new("an_exit_node_of_tailscale") else { return };
+    host.shell("ip link add tailscale0 up type veth peer name bridge0; ip link set bridge0 up");
+    host.shell("ip rule add priority 5270 table 52; ip route add default dev tailscale0 table 52");
+    host.shell("ip address add 10.244.0.1/26 dev bridge0");
+    let mut mesh = Mesh::new(PathBuf::new(), 51820, false);
+    for (pool, device) in [(&["10.244.0.0/16".parse().unwrap()][..], "bridge0"), (&[], "tailscale0")] {
+        host.inside(|| mesh.apply(None, pool)).unwrap();
+        assert!(host.shell("ip route get 10.244.0.2").contains(device), "{pool:?}");
+    }
+}
+
+#[test]
 fn the_pool_stays_unreachable_when_the_device_fails_and_when_it_is_gone() {
     let Some(host) = Namespace::new("the_pool_stays_unreachable_when_the_device_fails") else { return };
     let folder = tempfile::tempdir().unwrap();

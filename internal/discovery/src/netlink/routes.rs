@@ -1,4 +1,4 @@
-//! Reads the IPv4 routes of the main table, and keeps our own routes in it as wanted.
+//! Reads the IPv4 routes of the main table and of Tailscale's, and keeps our own routes in them as wanted.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,6 +10,8 @@ use super::{CREATE, DUMP, IPV4, Message, REPLACE, Received, Socket, bytes, if_pr
 
 /// The number that marks our routes: `ip route show proto 74`.
 const PROTOCOL: u8 = 74;
+/// Tailscale puts accepted routes and its exit node there, with a rule that comes before the main table.
+const TAILSCALE_TABLE: u8 = 52;
 /// Size of `struct rtmsg`.
 const HEADER: usize = 12;
 const RTAX_MTU: u16 = 2;
@@ -25,16 +27,24 @@ pub(crate) struct Route {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NextHop {
-    Link { index: u32, source: Option<Ipv4Addr>, mtu: Option<u32> },
+    Link {
+        index: u32,
+        source: Option<Ipv4Addr>,
+        mtu: Option<u32>,
+    },
     Gateway(Ipv4Addr),
     Unreachable,
+    /// A `throw` route in Tailscale's table, after which the main table decides.
+    PastTailscale,
 }
 
-/// The routes of the main table.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     pub(crate) ours: BTreeSet<Route>,
+    /// Of the main table.
     pub(crate) foreign: Vec<Route>,
+    /// The ranges that Tailscale routes.
+    pub(crate) of_tailscale: Vec<Ipv4Net>,
 }
 
 impl Socket {
@@ -43,11 +53,13 @@ impl Socket {
         let answers =
             self.call(&[Message { kind: libc::RTM_GETROUTE, flags: DUMP, header, attributes: Vec::new() }])?;
         let mut routes = Routes::default();
-        for (route, protocol) in answers.iter().filter_map(|body| read(Received(body))) {
+        for Listed { route, protocol, table } in answers.iter().filter_map(|body| read(Received(body))) {
             if protocol == PROTOCOL {
                 routes.ours.insert(route);
-            } else {
+            } else if table == libc::RT_TABLE_MAIN {
                 routes.foreign.push(route);
+            } else if route.next != NextHop::PastTailscale {
+                routes.of_tailscale.push(route.to);
             }
         }
         Ok(routes)
@@ -60,7 +72,9 @@ impl Socket {
         for route in wanted.difference(&found) {
             result = result.and(self.call(&[message(libc::RTM_NEWROUTE, CREATE | REPLACE, route)]).map(drop));
         }
-        let was_replaced = |old: &Route| wanted.iter().any(|new| (new.to, new.metric) == (old.to, old.metric));
+        let was_replaced = |old: &Route| {
+            wanted.iter().any(|new| (new.to, new.metric, new.table()) == (old.to, old.metric, old.table()))
+        };
         for route in found.difference(wanted).filter(|route| !was_replaced(route)) {
             result = result.and(if_present(self.call(&[message(libc::RTM_DELROUTE, 0, route)])).map(drop));
         }
@@ -80,15 +94,28 @@ impl Socket {
     }
 }
 
-/// A route of the main table, and the number of its maker.
-fn read(body: Received<'_>) -> Option<(Route, u8)> {
-    let [_family, prefix, _source_prefix, _tos, table, protocol, _scope, _kind] = body.array()?;
+impl Route {
+    fn table(&self) -> u8 {
+        if self.next == NextHop::PastTailscale { TAILSCALE_TABLE } else { libc::RT_TABLE_MAIN }
+    }
+}
+
+struct Listed {
+    route: Route,
+    /// The number of its maker.
+    protocol: u8,
+    table: u8,
+}
+
+fn read(body: Received<'_>) -> Option<Listed> {
+    let [_family, prefix, _source_prefix, _tos, table, protocol, _scope, kind] = body.array()?;
     // The kernel also lists what it has learned about single addresses, such as their path MTU.
-    if table != libc::RT_TABLE_MAIN || body.after(8).number()? & libc::RTM_F_CLONED != 0 {
+    if ![libc::RT_TABLE_MAIN, TAILSCALE_TABLE].contains(&table) || body.after(8).number()? & libc::RTM_F_CLONED != 0 {
         return None;
     }
     let attributes = body.after(HEADER);
     let next = match (attributes.get(libc::RTA_GATEWAY).address(), attributes.get(libc::RTA_OIF).number()) {
+        _ if kind == libc::RTN_THROW && table == TAILSCALE_TABLE => NextHop::PastTailscale,
         (Some(gateway), _) => NextHop::Gateway(gateway),
         (None, Some(index)) => NextHop::Link {
             index,
@@ -98,7 +125,8 @@ fn read(body: Received<'_>) -> Option<(Route, u8)> {
         (None, None) => NextHop::Unreachable,
     };
     let to = Ipv4Net::new(attributes.get(libc::RTA_DST).address().unwrap_or(Ipv4Addr::UNSPECIFIED), prefix).ok()?;
-    Some((Route { to, metric: attributes.get(libc::RTA_PRIORITY).number().unwrap_or(0), next }, protocol))
+    let metric = attributes.get(libc::RTA_PRIORITY).number().unwrap_or(0);
+    Some(Listed { route: Route { to, metric, next }, protocol, table })
 }
 
 fn message(kind: u16, flags: u16, route: &Route) -> Message {
@@ -116,8 +144,8 @@ fn message(kind: u16, flags: u16, route: &Route) -> Message {
             (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNICAST)
         }
         NextHop::Unreachable => (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNREACHABLE),
+        NextHop::PastTailscale => (libc::RT_SCOPE_UNIVERSE, libc::RTN_THROW),
     };
-    let header =
-        [[IPV4, route.to.prefix_len(), 0, 0], [libc::RT_TABLE_MAIN, PROTOCOL, scope, route_kind], [0; 4]].concat();
+    let header = [[IPV4, route.to.prefix_len(), 0, 0], [route.table(), PROTOCOL, scope, route_kind], [0; 4]].concat();
     Message { kind, flags, header, attributes }
 }
