@@ -44,7 +44,7 @@ impl OpenAccount<'_> {
 
     async fn validate_dns_persist01(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
         let Some(ca) = self.https.notes().issuer_domain.clone() else {
-            let text = "a wildcard needs a proof in DNS, and this CA does not offer DNS-PERSIST-01; \
+            let text = "a wildcard needs a proof in DNS, and this CA does not offer DNS-PERSIST-01, or only a later draft of it; \
                         set `acme_dns_hook` in jacod.yaml on every node, or use `jaco certificate add`";
             return Err(Failure::new(FailureClass::DnsSetup, text));
         };
