@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use jaco_controlplane::{Configs, Lookups, Pinning, ServiceChange, image_changes};
-use jaco_images::Image;
+use jaco_images::{Image, Repository};
 use jaco_proto::v1::remark::Severity;
 use jaco_proto::{remark_to_wire, v1};
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentSpec, ErrorCode, ServiceSpec, UserError};
-use tokio::time::{Instant, timeout_at};
+use jaco_types::{Deployment, DeploymentSpec, ErrorCode, ImageInfo, ServiceSpec, UserError};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Api;
 
 /// The time for all lookups of one call. It lets a registry answer after a dead name server or two, and is within the client's 30 s.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);
 const LOOKUPS_AT_ONCE: usize = 16;
+const ARCHITECTURES_LIMIT: Duration = Duration::from_secs(3);
 /// The time for the configurations of all images of one call.
 const CONFIGS_LIMIT: Duration = Duration::from_secs(8);
 
@@ -38,6 +39,19 @@ impl Api {
             (tag, answer.unwrap_or_else(too_slow))
         };
         stream::iter(tags).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
+    }
+
+    /// The engine names no platform for a single OCI manifest. An image whose architecture stays unknown may run on any node.
+    async fn add_architectures(&self, lookups: &mut Lookups) {
+        let add = async |tag: &str, found: &mut ImageInfo| {
+            let image = Image { digest: found.digest.parse().ok()?, repository: Some(Repository::of(tag)?) };
+            found.architectures.extend(self.parts().images().ok()?.architecture(&image).await.ok()?);
+            Some(())
+        };
+        let found = lookups.iter_mut().filter_map(|(tag, answer)| Some((tag, answer.as_mut().ok()?)));
+        let unknown = found.filter(|(_, found)| found.architectures.is_empty());
+        let reads = Vec::from_iter(unknown.map(|(tag, found)| add(tag, found)));
+        drop(timeout(ARCHITECTURES_LIMIT, stream::iter(reads).buffer_unordered(LOOKUPS_AT_ONCE).count()).await);
     }
 
     async fn read_configs(&self, services: Vec<ServiceSpec>) -> Configs {
@@ -65,7 +79,8 @@ impl Api {
             let (view, spec) = (view.clone(), spec.clone());
             self.offload(move |_| Ok(pinning.tags(&view, &spec)))
         };
-        let lookups = self.look_up_tags(tags.await?, LOOKUPS_LIMIT).await;
+        let mut lookups = self.look_up_tags(tags.await?, LOOKUPS_LIMIT).await;
+        self.add_architectures(&mut lookups).await;
         let compared = {
             let (view, spec, lookups) = (view.clone(), spec.clone(), lookups.clone());
             self.offload(move |_| Ok(pinning.images_to_compare(&view, &spec, &lookups)))

@@ -16,6 +16,8 @@ use crate::needs::{Image, architectures};
 
 #[derive(Deserialize)]
 struct Document {
+    #[serde(default)]
+    architecture: String,
     config: Option<Config>,
 }
 
@@ -40,7 +42,25 @@ impl Images {
         result
     }
 
+    /// The architecture of an image with a single manifest, if it states one. Only its configuration has it.
+    pub async fn architecture(self: &Arc<Self>, image: &Image) -> Result<Option<String>, ImageError> {
+        let is_word =
+            |text: &String| (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        if self.manifest(image.digest, image.repository.as_ref()).await?.0.config.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(self.read_document(image).await?.architecture).filter(is_word))
+    }
+
     async fn read_config(self: &Arc<Self>, image: &Image) -> Result<ImageConfig, ImageError> {
+        let Config { env, volumes } = self.read_document(image).await?.config.unwrap_or_default();
+        Ok(ImageConfig {
+            environment: env.unwrap_or_default(),
+            volumes: volumes.unwrap_or_default().into_keys().collect(),
+        })
+    }
+
+    async fn read_document(self: &Arc<Self>, image: &Image) -> Result<Document, ImageError> {
         let invalid = || ImageError::Invalid("it has no readable configuration for these nodes".to_owned());
         let repository = image.repository.as_ref();
         let (mut manifest, _) = self.manifest(image.digest, repository).await?;
@@ -52,11 +72,6 @@ impl Images {
         let blob = manifest.config.filter(|blob| blob.size <= MAX_MANIFEST_BYTES).ok_or_else(invalid)?;
         self.fetch(&Wanted { digest: blob.digest, size: Some(blob.size), repository: repository.cloned() }).await?;
         let bytes = self.on_disk(move |disk| disk.read_small(blob.digest).ok_or(ImageError::Missing)).await?;
-        let document: Document = serde_json::from_slice(&bytes).map_err(|_| invalid())?;
-        let Config { env, volumes } = document.config.unwrap_or_default();
-        Ok(ImageConfig {
-            environment: env.unwrap_or_default(),
-            volumes: volumes.unwrap_or_default().into_keys().collect(),
-        })
+        serde_json::from_slice(&bytes).map_err(|_| invalid())
     }
 }

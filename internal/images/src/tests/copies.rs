@@ -291,3 +291,14 @@ async fn a_copy_without_its_attestations_stays_and_gets_them_when_the_origin_has
     let keepers = fixture.copies(image.digest).await;
     assert!(keepers.len() == 2 && keepers.iter().all(|node| fixture.path(*node, digest).exists()), "{keepers:?}");
 }
+
+#[tokio::test]
+async fn the_architecture_of_a_single_manifest_comes_from_its_configuration() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let (node, index) = (&fixture.nodes[0], origin.add(&sample));
+    assert_eq!(node.architecture(&index).await.unwrap(), None);
+    let (manifest, _) = node.manifest(index.digest, index.repository.as_ref()).await.unwrap();
+    let own = [jaco_types::own_architecture().to_owned()].into();
+    let single = Image { digest: manifest.children_for(&own)[0].digest, ..index };
+    assert_eq!(node.architecture(&single).await.unwrap(), own.first().cloned());
+}
