@@ -2,6 +2,7 @@
 
 mod exec;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jaco_api::{AnswerStream, Containers, ExecMessages, PermittedExec};
@@ -33,6 +34,14 @@ impl Containers for OwnContainers {
 
     fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>> {
         Box::pin(self.runtime.look_up_image(tag))
+    }
+
+    fn compose_images<'a>(
+        &'a self,
+        request: &'a v1::ComposeVolumesRequest,
+        has_volumes: bool,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, UserError>> {
+        Box::pin(self.runtime.compose_images(&request.projects, &request.images, has_volumes))
     }
 
     fn store_image<'a>(&'a self, engine_reference: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>> {

@@ -9,7 +9,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
@@ -36,6 +36,8 @@ pub(crate) struct FoundData {
     pub(crate) volumes: Vec<ComposeVolume>,
     /// For a dry run: the view as it will be after the copies, so that its plan puts the services where they will start.
     pub(crate) after_copies: Option<View>,
+    /// The digests that compose runs on that data, by their tags.
+    pub(crate) digests: BTreeMap<String, String>,
     pub(crate) remarks: Vec<v1::Remark>,
 }
 
@@ -135,6 +137,7 @@ fn judge(
     if choice == ComposeData::Copy && !request.compose_node.is_empty() {
         findings.keep_to_node(&request.compose_node);
     }
+    found.digests = std::mem::take(&mut findings.digests).into_values().flatten().collect();
     for node in &findings.silent {
         found.remarks.extend(about_silent_node(view, spec, request, node)?);
     }

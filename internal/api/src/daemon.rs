@@ -136,6 +136,14 @@ pub trait Containers: Send + Sync + 'static {
     /// before.
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse>;
 
+    /// For each tag the digest of the image that docker compose runs on this node; none if the projects have neither containers nor
+    /// volumes here.
+    fn compose_images<'a>(
+        &'a self,
+        request: &'a v1::ComposeVolumesRequest,
+        has_volumes: bool,
+    ) -> BoxFuture<'a, Result<BTreeMap<String, String>, UserError>>;
+
     /// Asks the registry of a tag what that is now. The error says why it gives no answer.
     fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>>;
 

@@ -272,8 +272,10 @@ impl Api {
         let needed_builds =
             self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
-        let Pinned { lookups, remarks: of_pins, .. } =
-            self.pin_images(&view, &mut resolved.spec, pinning).await.map_err(|error| to_status(&error))?;
+        let Pinned { lookups, remarks: of_pins, .. } = self
+            .pin_images(&view, &mut resolved.spec, pinning, &of_compose.digests)
+            .await
+            .map_err(|error| to_status(&error))?;
         judge_unpinned_images(&view, &resolved.spec, &by, &lookups).map_err(|error| to_status(&error))?;
         remarks.extend(of_pins);
         remarks.extend(remarks_on_spec(&view, &known, &resolved.spec));

@@ -1,6 +1,6 @@
 //! Asks the registries for the tags of a new revision, through the engine of this node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -66,12 +66,13 @@ impl Api {
         stream::iter(images).map(read).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
     }
 
-    /// Pins the images of a spec.
+    /// Pins the images of a spec. `running` has the digests that a project keeps when it moves in from docker compose, by their tags.
     pub(crate) async fn pin_images(
         &self,
         view: &View,
         spec: &mut DeploymentSpec,
         pinning: Pinning,
+        running: &BTreeMap<String, String>,
     ) -> Result<Pinned, UserError> {
         // These steps hash every service.
         let (view, mut pinned) = (view.clone(), spec.clone());
@@ -80,6 +81,7 @@ impl Api {
             self.offload(move |_| Ok(pinning.tags(&view, &spec)))
         };
         let mut lookups = self.look_up_tags(tags.await?, LOOKUPS_LIMIT).await;
+        let mut remarks = keep_running_images(&mut lookups, running);
         self.add_architectures(&mut lookups).await;
         let compared = {
             let (view, spec, lookups) = (view.clone(), spec.clone(), lookups.clone());
@@ -88,8 +90,7 @@ impl Api {
         let configs = self.read_configs(compared.await?).await;
         let pin = self.offload(move |_| {
             let warnings = pinning.pin(&view, &mut pinned, &lookups, &configs)?;
-            let mut remarks =
-                Vec::from_iter(warnings.into_iter().map(|warning| remark_to_wire(Severity::Warning, warning)));
+            remarks.extend(warnings.into_iter().map(|warning| remark_to_wire(Severity::Warning, warning)));
             for change in image_changes(&view, &pinned, &configs) {
                 let severity = if change.is_hazardous { Severity::Warning } else { Severity::Note };
                 remarks.push(remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, change.text)));
@@ -115,8 +116,24 @@ impl Api {
         if matches!(change, ServiceChange::Restart(_))
             && let Some(mut spec) = restarted()
         {
-            return self.pin_images(view, &mut spec, Pinning::Restart).await;
+            return self.pin_images(view, &mut spec, Pinning::Restart, &BTreeMap::new()).await;
         }
         Ok(Pinned::default())
     }
+}
+
+/// Puts the digests that compose runs in the place of the registry's, and returns a note for each tag that has moved since.
+fn keep_running_images(lookups: &mut Lookups, running: &BTreeMap<String, String>) -> Vec<v1::Remark> {
+    let mut notes = Vec::new();
+    for (tag, answer) in lookups {
+        let Some(digest) = running.get(tag) else { continue };
+        // Without an answer the nodes take their own copy of the tag. The architectures of the newer image are the best guess.
+        if let Some(found) = answer.as_mut().ok().filter(|found| found.digest != *digest) {
+            found.digest.clone_from(digest);
+            let text =
+                format!("{tag} keeps the image that docker compose has run; `jaco apply --pull` takes the registry's");
+            notes.push(remark_to_wire(Severity::Note, UserError::new(ErrorCode::ValidationFailed, text)));
+        }
+    }
+    notes
 }

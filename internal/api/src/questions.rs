@@ -103,7 +103,12 @@ impl Answerable for v1::ListRequest {
 impl Answerable for v1::ComposeVolumesRequest {
     async fn answer(self, api: &Api) -> Result<v1::ComposeVolumesResponse, UserError> {
         // An apply waits for this, also for the own node's engine.
-        let found = tokio::time::timeout(Self::DEADLINE, api.parts().volumes.of_compose(&self)).await;
+        let search = async {
+            let mut found = api.parts().volumes.of_compose(&self).await?;
+            found.digests = api.parts().containers.compose_images(&self, !found.volumes.is_empty()).await?;
+            Ok(found)
+        };
+        let found = tokio::time::timeout(Self::DEADLINE, search).await;
         found.map_err(|_| UserError::new(ErrorCode::DockerError, "its engine does not answer"))?
     }
 }

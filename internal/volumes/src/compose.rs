@@ -40,6 +40,6 @@ impl Volumes {
             with_key.extend(self.disk.of_compose_with_key(key).await?);
         }
         with_key.retain(|volume| !wanted.projects.contains(&volume.project));
-        Ok(v1::ComposeVolumesResponse { volumes, from_folder, with_key })
+        Ok(v1::ComposeVolumesResponse { volumes, from_folder, with_key, ..Default::default() })
     }
 }

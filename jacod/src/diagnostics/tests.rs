@@ -10,6 +10,7 @@ fn container() -> Container {
         ("jaco.password", "PLANTED"),
     ];
     Container {
+        image_id: String::new(),
         id: "abc".into(),
         name: "shop-web-0".into(),
         labels: labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),

@@ -1,8 +1,10 @@
 //! Asks all nodes for the volumes of docker compose that a first apply may mean.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Node};
+use jaco_types::{DeploymentSpec, Node, PullPolicy};
 
 use super::{fixed_names, projects};
 use crate::Api;
@@ -16,6 +18,8 @@ pub(super) struct Findings {
     pub(super) from_folder: Vec<(String, ComposeVolume)>,
     /// Those of other projects that have a key of the spec.
     pub(super) with_key: Vec<(String, ComposeVolume)>,
+    /// For each host, the digests that compose runs there, by their tags.
+    pub(super) digests: BTreeMap<String, BTreeMap<String, String>>,
     /// The nodes that have not answered.
     pub(super) silent: Vec<Node>,
     /// The caller has a limit, so no other project may be named to it.
@@ -28,6 +32,7 @@ impl Findings {
         for volumes in [&mut self.own, &mut self.from_folder, &mut self.with_key] {
             volumes.retain(|(host, _)| host == hostname);
         }
+        self.digests.retain(|host, _| host == hostname);
         self.silent.retain(|node| node.hostname.as_str() == hostname);
     }
 
@@ -39,6 +44,8 @@ impl Findings {
             volume.project != spec.name.as_str() && !names.contains(&volume.name)
         };
         self.from_folder.extend(self.own.extract_if(.., is_foreign));
+        // The engine may have another deployment's private image under such a tag.
+        self.digests.clear();
         self.is_limited = true;
     }
 }
@@ -47,6 +54,13 @@ fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVol
     let projects = projects(spec, request);
     let names = fixed_names::given_names(spec);
     let mut question = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
+    if request.compose_data() != ComposeData::Leave && !request.is_second && !request.pull {
+        let tags = |always: bool| {
+            let services = spec.services.values().filter(move |one| (one.pull_policy == PullPolicy::Always) == always);
+            BTreeSet::from_iter(services.map(|service| &service.container.image))
+        };
+        question.images.extend(tags(false).difference(&tags(true)).map(|tag| (*tag).clone()));
+    }
     // `-p` names the project, and is there to start another one from the same files.
     if !request.is_second && request.compose_data() != ComposeData::Leave {
         question.folders.extend(request.compose_folders.iter().take(2).cloned());
@@ -67,6 +81,7 @@ impl Api {
             let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
             match answer {
                 Ok(answer) => {
+                    findings.digests.insert(node.hostname.to_string(), answer.digests);
                     findings.own.extend(on_node(answer.volumes));
                     findings.from_folder.extend(on_node(answer.from_folder));
                     findings.with_key.extend(on_node(answer.with_key));

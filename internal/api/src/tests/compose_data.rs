@@ -236,3 +236,26 @@ async fn an_earlier_copy_stands_in_neither_for_another_node_nor_for_a_mistyped_n
     }
     server.end().await;
 }
+
+#[tokio::test]
+async fn a_project_that_moves_in_keeps_its_images_unless_a_pull_is_asked_for() {
+    // Without volumes it needs no copy first.
+    let copy =
+        v1::ApplyRequest { compose_yaml: "services: {db: {image: 'db:1'}}".into(), ..notes(ComposeData::Unspecified) };
+    let always = copy.compose_yaml.replace("image:", "pull_policy: always, image:");
+    for (request, expected) in [
+        (copy.clone(), "sha256:running"),
+        (v1::ApplyRequest { pull: true, ..copy.clone() }, "sha256:newest"),
+        (v1::ApplyRequest { compose_yaml: always, ..copy }, "sha256:newest"),
+        (notes(ComposeData::Leave), "sha256:newest"),
+    ] {
+        let server = beside(&["notes"], &[]).await;
+        server.fake.tags.lock().unwrap().insert("db:1".into(), "sha256:newest".into());
+        let answer = format!("{:?}", server.deploy().apply(request).await.unwrap().into_inner());
+        let pin =
+            server.store.view().active_spec(&"notes".parse().unwrap()).unwrap().services["db"].container.digest.clone();
+        assert_eq!(pin.as_deref(), Some(expected));
+        assert_eq!(answer.contains("keeps the image that docker compose has run"), expected == "sha256:running");
+        server.end().await;
+    }
+}

@@ -219,6 +219,15 @@ impl Containers for FakeDaemon {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    fn compose_images<'a>(
+        &'a self,
+        request: &'a v1::ComposeVolumesRequest,
+        has_volumes: bool,
+    ) -> BoxFuture<'a, Result<std::collections::BTreeMap<String, String>, UserError>> {
+        let tags = request.images.iter().filter(move |_| has_volumes);
+        Box::pin(async { Ok(tags.map(|tag| (tag.clone(), "sha256:running".to_owned())).collect()) })
+    }
+
     fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<jaco_types::ImageInfo, String>> {
         let digest = self.tags.lock().unwrap().get(tag).cloned().ok_or("no such host".to_owned());
         Box::pin(async { Ok(jaco_types::ImageInfo { digest: digest?, architectures: Default::default() }) })

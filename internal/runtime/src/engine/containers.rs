@@ -47,6 +47,8 @@ pub struct Container {
     pub labels: BTreeMap<String, String>,
     /// Image reference it was made from.
     pub image: String,
+    /// Id of that image; the reference may name another by now.
+    pub image_id: String,
     /// When it was made.
     pub created_at_ms: u64,
     /// State of its process.

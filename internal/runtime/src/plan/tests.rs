@@ -238,6 +238,7 @@ impl Sim {
             name,
             labels: labels.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
             image: service.container.image.clone(),
+            image_id: String::new(),
             created_at_ms: self.now.wall_ms,
             state: ProcessState::Created,
             health: None,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use jaco_types::{DataOwner, DeploymentName, UserError, VolumeCopy, label};
+use jaco_types::{DataOwner, DeploymentName, RegistryCredential, UserError, VolumeCopy, label};
 
 use super::Runtime;
 use crate::engine::{Container, NewVolume, Volume};
@@ -89,6 +89,29 @@ impl Runtime {
         volumes.retain(|volume| !volume.labels.contains_key(label::CLUSTER_ID));
         let with_project = |mut volume: Volume| Some((volume.name, volume.labels.remove(COMPOSE_PROJECT)?));
         Ok(volumes.into_iter().filter_map(with_project).collect())
+    }
+
+    /// For each tag the digest of the image that these projects run: that of a container, or else the one that `docker compose up` would take.
+    pub async fn compose_images(
+        &self,
+        projects: &[String],
+        tags: &[String],
+        has_volumes: bool,
+    ) -> Result<BTreeMap<String, String>, UserError> {
+        let mut containers = Vec::new();
+        for project in projects.iter().filter(|_| !tags.is_empty()) {
+            containers.extend(self.compose_containers(COMPOSE_PROJECT, project).await?);
+        }
+        let mut digests = BTreeMap::new();
+        for tag in tags.iter().filter(|_| has_volumes || !containers.is_empty()) {
+            let user = containers.iter().find(|found| found.image == *tag && found.label(ONE_OFF) != "True");
+            let Some(image) = self.engine().image(user.map_or(tag, |user| &user.image_id)).await? else { continue };
+            let is_of_tag =
+                |name: &&String| RegistryCredential::repository_of(name) == RegistryCredential::repository_of(tag);
+            let digest = image.digests.iter().filter(is_of_tag).find_map(|name| name.split_once('@'));
+            digests.extend(digest.map(|(_, digest)| (tag.clone(), digest.to_owned())));
+        }
+        Ok(digests)
     }
 
     /// The volumes of a compose project.

@@ -122,6 +122,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         id,
         name: answer.name.unwrap_or_default().trim_start_matches('/').to_owned(),
         image: config.image.unwrap_or_default(),
+        image_id: answer.image.unwrap_or_default(),
         created_at_ms: time_ms(answer.created.as_deref()).unwrap_or_default(),
         state: process_state(state.status),
         health: present_health,

@@ -64,6 +64,7 @@ impl State {
             id: id.clone(),
             name: name.to_owned(),
             labels,
+            image_id: String::new(),
             image,
             created_at_ms: now,
             state: ProcessState::Created,
