@@ -6,8 +6,8 @@ use jaco_history::History;
 use jaco_problems::{Disk, Disks};
 use jaco_proto::v1;
 
-/// Blocks.
-pub(crate) fn measure_disks(data_dir: &Path, engine_folder: Option<&Path>) -> Option<Disks> {
+/// The engine's disk is that of the first of its folders that is not on the disk of `data_dir`. Blocks.
+pub(crate) fn measure_disks(data_dir: &Path, engine_folders: [&Path; 2]) -> Option<Disks> {
     let measure = |folder: &Path| {
         let disk = rustix::fs::statvfs(folder).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
@@ -16,7 +16,8 @@ pub(crate) fn measure_disks(data_dir: &Path, engine_folder: Option<&Path>) -> Op
         Some(Disk { folder: folder.display().to_string(), used_bytes, free_bytes })
     };
     let device = |folder: &Path| rustix::fs::stat(folder).ok().map(|found| found.st_dev);
-    let engine_folder = engine_folder.filter(|folder| device(folder) != device(data_dir));
+    let engine_folder =
+        engine_folders.into_iter().find(|folder| device(folder).is_some_and(|own| Some(own) != device(data_dir)));
     Some(Disks { data: measure(data_dir)?, engine: engine_folder.and_then(measure) })
 }
 
@@ -33,6 +34,14 @@ mod tests {
     use jaco_problems::DiskWatches;
 
     use super::*;
+
+    #[test]
+    fn the_disk_of_the_layers_is_measured_if_the_engines_other_data_is_beside_ours() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = |layers: &Path| measure_disks(folder.path(), [folder.path(), layers]).unwrap().engine;
+        assert_eq!(engine(Path::new("/dev")).unwrap().folder, "/dev");
+        assert!(engine(folder.path()).is_none());
+    }
 
     #[test]
     fn the_engines_disk_is_foreseen_to_be_full_after_an_hour_of_growth() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage, UsagePeriod};
 use jaco_state::{Clock, Store};
 use jaco_task::{Backoff, OnExit, Supervisor, TaskContext};
-use jaco_types::{NodeId, ReplicaObserved, Route, Stored, VolumeCopy};
+use jaco_types::{EngineInfo, NodeId, ReplicaObserved, Route, Stored, VolumeCopy};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -43,11 +43,11 @@ impl Sampler {
             let sampler = Arc::clone(&sampler);
             async move {
                 let sizes = watch::Sender::default();
-                let engine_folder = watch::Sender::default();
+                let engine = watch::Sender::default();
                 tokio::select! {
                     () = context.shutdown.cancelled() => {}
-                    () = sampler.take_samples(&sizes, &engine_folder) => {}
-                    () = sampler.ask_engine(&sizes, &engine_folder) => {}
+                    () = sampler.take_samples(&sizes, &engine) => {}
+                    () = sampler.ask_engine(&sizes, &engine) => {}
                 }
                 drop(tokio::task::spawn_blocking(move || sampler.history.write()).await);
                 Ok::<(), Infallible>(())
@@ -55,7 +55,7 @@ impl Sampler {
         });
     }
 
-    async fn take_samples(&self, sizes: &watch::Sender<Sizes>, engine_folder: &watch::Sender<Option<PathBuf>>) {
+    async fn take_samples(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
         let mut period = UsagePeriod::default();
         let mut counted = (Instant::now(), self.ingress.stats().routes);
         let mut recent_answers = RecentAnswers::default();
@@ -69,8 +69,10 @@ impl Sampler {
             sleep(Duration::from_millis(end_ms - now_ms)).await;
             let (then, before) = std::mem::replace(&mut counted, (Instant::now(), self.ingress.stats().routes));
             let usage = self.runtime.usage_in(&mut period).await;
-            let (data_dir, engine_folder) = (self.data_dir.clone(), engine_folder.borrow().clone());
-            let disks = tokio::task::spawn_blocking(move || measure_disks(&data_dir, engine_folder.as_deref()));
+            let EngineInfo { data_root, layer_root, ignored_limits } = engine.borrow().clone();
+            let data_dir = self.data_dir.clone();
+            let disks =
+                tokio::task::spawn_blocking(move || measure_disks(&data_dir, [&data_root, &layer_root].map(Path::new)));
             let Some((machine, disks)) = usage.machine.zip(disks.await.ok().flatten()) else { continue };
 
             let used_bytes = (disks.data.used_bytes, disks.engine.as_ref().map(|disk| disk.used_bytes));
@@ -88,7 +90,8 @@ impl Sampler {
             });
             let disks;
             (disks, disk_watches) = recorded.await.unwrap_or_default();
-            self.vitals.send_replace(v1::Vitals { disks, routes: recent_answers.report(end_ms), ..Default::default() });
+            let (routes, ignored_limits) = (recent_answers.report(end_ms), Vec::from_iter(ignored_limits));
+            self.vitals.send_replace(v1::Vitals { disks, routes, ignored_limits, ..Default::default() });
         }
     }
 
@@ -107,12 +110,12 @@ impl Sampler {
     }
 
     /// Asks for what may take the engine long, so that no sample waits for it.
-    async fn ask_engine(&self, sizes: &watch::Sender<Sizes>, engine_folder: &watch::Sender<Option<PathBuf>>) {
+    async fn ask_engine(&self, sizes: &watch::Sender<Sizes>, engine: &watch::Sender<EngineInfo>) {
         let mut schedule = VolumeSchedule::default();
         loop {
             // An engine that does not answer still has its disk.
-            if let Some(folder) = self.engine.data_folder().await {
-                engine_folder.send_replace(Some(folder.into()));
+            if let Some(info) = self.engine.info().await {
+                engine.send_replace(info.clone());
             }
             sleep(VolumeSchedule::TICK).await;
             let began = Instant::now();

@@ -164,7 +164,7 @@ impl Builder {
         let built = tokio::select! {
             biased;
             () = events.closed() => Err(BuildError::ClientGone),
-            error = shortage(self.options.memory, [&self.options.directory, &docker.engine_root]) => Err(error),
+            error = self.shortage() => Err(error),
             () = tokio::time::sleep(self.options.time_limit) => Err(BuildError::OutOfTime(self.options.time_limit)),
             built = self.run(&turn, &docker, (&job, &tag), transfer) => built,
         };
@@ -211,6 +211,11 @@ impl Builder {
         };
         found.check(needs, engine)?;
         Docker::new(found, &self.places)
+    }
+
+    async fn shortage(&self) -> BuildError {
+        let own = &self.options.directory;
+        shortage(self.options.memory, [own, self.engine_cache.root().await.unwrap_or(own)]).await
     }
 
     fn found(&self) -> MutexGuard<'_, Option<Found>> {

@@ -50,7 +50,6 @@ pub(crate) struct Places {
 #[derive(Clone)]
 pub(crate) struct Found {
     folder: PathBuf,
-    engine_root: PathBuf,
     major_version: Option<u32>,
     file: FileIdentity,
 }
@@ -93,8 +92,6 @@ pub(crate) struct Docker {
     folder: PathBuf,
     home: TempDir,
     places: Places,
-    /// Where the engine keeps images and the cache of builds.
-    pub(crate) engine_root: PathBuf,
 }
 
 impl Docker {
@@ -108,8 +105,8 @@ impl Docker {
             let has_own_buildkit = major_version.is_some_and(|major| major < FIRST_WITHOUT_BUILDKIT);
             if has_own_buildkit || docker.ask(&["buildx", "version"]).await.is_some() {
                 let root = docker.ask(&["info", "--format={{.DockerRootDir}}"]).await;
-                let engine_root = root.filter(|root| !root.is_empty()).ok_or(Unable::SilentEngine)?.into();
-                return Ok(Found { folder, engine_root, major_version, file });
+                root.filter(|root| !root.is_empty()).ok_or(Unable::SilentEngine)?;
+                return Ok(Found { folder, major_version, file });
             }
             problem = Unable::NoBuildx;
         }
@@ -117,8 +114,8 @@ impl Docker {
     }
 
     /// The program that a search has found.
-    pub(crate) fn new(Found { folder, engine_root, .. }: Found, places: &Places) -> Result<Docker, Unable> {
-        Ok(Docker { engine_root, ..Docker::in_folder(folder, places)? })
+    pub(crate) fn new(found: Found, places: &Places) -> Result<Docker, Unable> {
+        Ok(Docker::in_folder(found.folder, places)?)
     }
 
     fn in_folder(folder: PathBuf, places: &Places) -> io::Result<Docker> {
@@ -126,7 +123,7 @@ impl Docker {
         let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
         let home = tempfile::Builder::new().permissions(private).tempdir_in(&places.private)?;
         std::fs::write(home.path().join("config.json"), configuration(&folder, &[]))?;
-        Ok(Docker { folder, home, places: places.clone(), engine_root: PathBuf::new() })
+        Ok(Docker { folder, home, places: places.clone() })
     }
 
     async fn major_version(&self) -> Option<u32> {

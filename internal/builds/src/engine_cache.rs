@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use jaco_types::EngineInfo;
 use jiff::Timestamp;
 use serde::Deserialize;
 use tokio::net::UnixStream;
@@ -177,12 +178,15 @@ impl EngineCache {
         version.ok_or_else(|| io::Error::other("the engine tells no version"))
     }
 
-    async fn root(&self) -> io::Result<&Path> {
+    /// The folder of images and the build cache.
+    pub(crate) async fn root(&self) -> io::Result<&Path> {
         if let Some(root) = self.root.get() {
             return Ok(root);
         }
-        let info: serde_json::Value = serde_json::from_slice(&self.call(Method::GET, "/info").await?)?;
-        Ok(self.root.get_or_init(|| info["DockerRootDir"].as_str().unwrap_or_default().into()))
+        // Without a version: the engine names its containerd only from API 1.46 on.
+        let info: serde_json::Value = serde_json::from_slice(&success(self.send(Method::GET, "/info").await?)?)?;
+        let config = tokio::fs::read_to_string(EngineInfo::CONTAINERD_CONFIG).await.unwrap_or_default();
+        Ok(self.root.get_or_init(|| EngineInfo::read(&info, &config).layer_root.into()))
     }
 
     async fn records(&self) -> io::Result<Vec<Record>> {
@@ -230,15 +234,7 @@ impl EngineCache {
         if answer.status() == StatusCode::BAD_REQUEST {
             answer = self.send(method, &format!("/v1.41{path}")).await?;
         }
-        let status = answer.status();
-        let body = answer.into_body();
-        if !status.is_success() {
-            return Err(io::Error::other(format!(
-                "the engine answers {status}: {:.200}",
-                String::from_utf8_lossy(&body)
-            )));
-        }
-        Ok(body)
+        success(answer)
     }
 
     async fn send(&self, method: Method, path: &str) -> io::Result<Response<Bytes>> {
@@ -279,6 +275,15 @@ fn unwanted<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> 
     });
     own.sort_by_key(|record| std::cmp::Reverse(record.made_at));
     own
+}
+
+fn success(answer: Response<Bytes>) -> io::Result<Bytes> {
+    let status = answer.status();
+    let body = answer.into_body();
+    if !status.is_success() {
+        return Err(io::Error::other(format!("the engine answers {status}: {:.200}", String::from_utf8_lossy(&body))));
+    }
+    Ok(body)
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! Finds the problems of nodes. Pure.
 
+use std::collections::BTreeSet;
+
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, Hostname, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired, VolumeCopy,
-    size_text,
+    BackupSettings, Deployment, Hostname, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired,
+    VolumeCopy, size_text,
 };
 
 use crate::Facts;
@@ -69,7 +71,7 @@ pub(crate) fn impaired(view: &View, facts: &Facts) -> Vec<Problem> {
     for (node, status) in with_status(view).filter(|(_, status)| !status.is_silent()) {
         let vitals = facts.vitals.get(&node.id);
         let found = [
-            details(view, node, status),
+            details(view, node, status, vitals),
             disks(node, status, vitals),
             waiting_data(view, node),
             vitals.and_then(|vitals| log_export(node, vitals)),
@@ -80,7 +82,23 @@ pub(crate) fn impaired(view: &View, facts: &Facts) -> Vec<Problem> {
     problems
 }
 
-fn details(view: &View, node: &Node, status: &NodeStatus) -> Option<Problem> {
+/// Names the limits that the node's engine drops, if a replica there or a template of sandboxes has one.
+fn ignored_limits(view: &View, node: &Node, vitals: &v1::Vitals) -> Option<String> {
+    let is_ignored = |kind: &&str| vitals.ignored_limits.iter().any(|ignored| ignored == kind);
+    vitals.ignored_limits.first()?;
+    let of_replica = |replica: &ReplicaDesired| view.active_spec(&replica.deployment)?.services.get(&replica.service);
+    let services = view.on_node::<ReplicaDesired>(node.id).filter_map(of_replica);
+    let mut kinds =
+        BTreeSet::from_iter(services.flat_map(|service| service.container.resources.limits()).filter(is_ignored));
+    let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    if specs.any(|spec| spec.sandbox_templates().next().is_some()) {
+        kinds.extend(vitals.ignored_limits.iter().map(String::as_str));
+    }
+    let listed = Vec::from_iter(kinds).join(" and ");
+    (!listed.is_empty()).then(|| format!("its kernel lacks a cgroup controller, so {listed} limits are not enforced"))
+}
+
+fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Option<Problem> {
     let host = node.hostname.as_str();
     let details = status.details.iter().filter(|(key, _)| *key != DISK_FULL_DETAIL);
     let mut reasons = Vec::from_iter(details.map(|(key, text)| format!("{key}: {text}")));
@@ -90,6 +108,7 @@ fn details(view: &View, node: &Node, status: &NodeStatus) -> Option<Problem> {
     if view.get::<NodeMark>(&node.id.to_string()).is_some_and(|mark| mark.is_ahead) {
         reasons.push(NodeMark::why_left_out(host));
     }
+    reasons.extend(vitals.and_then(|vitals| ignored_limits(view, node, vitals)));
     if reasons.is_empty() {
         return None;
     }

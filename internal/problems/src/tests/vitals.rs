@@ -125,3 +125,21 @@ async fn nodes_are_asked_seldom_and_one_that_does_not_answer_becomes_unseen() {
     tokio::time::advance(Duration::from_secs(31)).await;
     assert_eq!(look().await, "!no_majority:a | bc");
 }
+
+#[test]
+fn a_limit_that_the_engine_drops_is_a_problem_once_a_replica_there_has_it() {
+    let mut scene = Scene::new();
+    for host in ["a", "b"] {
+        let vitals = v1::Vitals { ignored_limits: vec!["memory".into()], ..Default::default() };
+        scene.facts.vitals.insert(scene.node(host).id, vitals);
+    }
+    let limit = |resources: jaco_types::Resources| {
+        let key = jaco_types::Stored::key(scene.cluster.store.view().list::<DeploymentRevision>().next().unwrap());
+        scene.change(&key, |revision: &mut DeploymentRevision| {
+            Arc::make_mut(&mut revision.spec).services.get_mut("web").unwrap().container.resources = resources;
+        });
+        scene.summary()
+    };
+    assert_eq!(limit(jaco_types::Resources { nano_cpus: Some(1), ..Default::default() }), "");
+    assert!(limit(jaco_types::Resources { memory: Some(GIB), ..Default::default() }).contains("node_impaired"));
+}

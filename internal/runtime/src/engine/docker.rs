@@ -44,7 +44,7 @@ pub struct DockerEngine {
     processes: Processes,
     known_settings: incomplete_images::KnownSettings,
     /// The folder of the engine's data.
-    root: tokio::sync::OnceCell<Option<String>>,
+    info: tokio::sync::OnceCell<jaco_types::EngineInfo>,
     /// Forgotten with each negotiation, as a restart of the engine may change it.
     has_selinux: RwLock<Option<bool>>,
 }
@@ -57,7 +57,7 @@ impl DockerEngine {
             client: RwLock::new(None),
             processes: Processes::default(),
             known_settings: Default::default(),
-            root: Default::default(),
+            info: Default::default(),
             has_selinux: RwLock::new(None),
         }
     }

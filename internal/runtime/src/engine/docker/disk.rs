@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use jaco_types::EngineInfo;
 use serde::Deserialize;
 use tokio::io::AsyncReadExt;
 
@@ -37,11 +38,14 @@ struct UsageData {
 }
 
 impl DockerEngine {
-    /// The folder of the engine's data; `None` while the engine does not tell.
-    pub async fn data_folder(&self) -> Option<String> {
-        let ask =
-            async || self.bounded("info", SHORT, self.client().await?.info()).await.map(|info| info.docker_root_dir);
-        self.root.get_or_try_init(ask).await.ok().cloned().flatten()
+    /// Its folders and the limits that it ignores; `None` while the engine does not answer.
+    pub async fn info(&self) -> Option<&EngineInfo> {
+        let ask = async || {
+            let info = self.bounded("info", SHORT, self.client().await?.info()).await?;
+            let config = tokio::fs::read_to_string(EngineInfo::CONTAINERD_CONFIG).await.unwrap_or_default();
+            Ok::<_, EngineError>(EngineInfo::read(&serde_json::to_value(info).unwrap_or_default(), &config))
+        };
+        self.info.get_or_try_init(ask).await.ok()
     }
 
     /// The bytes in the files of each volume on the engine's own disk, by its name. It needs no container and no lock, so no command

@@ -43,7 +43,7 @@ impl DockerEngine {
     /// Returns when a pull must give way. A manifest does not tell how large its layers become, and a full disk would stop every
     /// container of the node. Where the engine's folder cannot be measured it never returns.
     async fn disk_runs_full(&self) -> EngineError {
-        let root = self.data_folder().await.unwrap_or_default();
+        let root = self.info().await.map(|info| info.layer_root.clone()).unwrap_or_default();
         let space = || {
             let disk = rustix::fs::statvfs(&root).ok()?;
             Some((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
