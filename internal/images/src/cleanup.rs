@@ -138,10 +138,13 @@ impl Images {
 impl Sweep {
     fn run(&self, disk: &Disk) -> Result<Freed, ImageError> {
         let blobs_of = |images: &BTreeSet<Digest>| {
-            BTreeSet::from_iter(images.iter().flat_map(|image| Tree::read(disk, *image, &self.architectures).blobs))
+            let trees = images.iter().map(|image| Tree::read(disk, *image, &self.architectures));
+            trees
+                .collect::<Result<Vec<_>, _>>()
+                .map(|trees| BTreeSet::from_iter(trees.into_iter().flat_map(|tree| tree.blobs)))
         };
-        let kept = blobs_of(&self.kept);
-        let passing = blobs_of(&self.passing);
+        let kept = blobs_of(&self.kept)?;
+        let passing = blobs_of(&self.passing)?;
         let mut freed = Freed::default();
         let mut deleted = BTreeSet::new();
         for blob in disk.list()? {

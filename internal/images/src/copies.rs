@@ -1,6 +1,7 @@
 //! Brings whole images to the nodes that keep them.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,35 +36,41 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Reads from the disk, and blocks.
-    pub(crate) fn read(disk: &Disk, image: Digest, architectures: &BTreeSet<String>) -> Tree {
+    /// Reads from the disk, and blocks. A file that cannot be read is an error, as it may name further blobs.
+    pub(crate) fn read(disk: &Disk, image: Digest, architectures: &BTreeSet<String>) -> io::Result<Tree> {
         let mut tree = Tree::default();
-        let stand_ins = architectures.iter().filter_map(|architecture| disk.stand_in(image, architecture));
-        for top in stand_ins.chain([image]) {
+        let stand_ins =
+            architectures.iter().filter_map(|architecture| disk.try_stand_in(image, architecture).transpose());
+        for top in stand_ins.chain([Ok(image)]) {
             let mut blobs = BTreeSet::new();
-            let has_manifests = add_blobs(disk, top, architectures, &mut blobs);
+            let has_manifests = add_blobs(disk, top?, architectures, &mut blobs)?;
             tree.is_whole |= has_manifests && blobs.iter().all(|blob| disk.size(*blob).is_some());
             tree.blobs.extend(blobs);
         }
-        let index = disk.read_small(image).and_then(|bytes| Manifest::parse(&bytes).ok());
+        let index = disk.try_read_small(image)?.and_then(|bytes| Manifest::parse(&bytes).ok());
         for attestation in index.iter().flat_map(|index| index.attestations_for(architectures)) {
             let mut blobs = BTreeSet::new();
-            add_blobs(disk, attestation, architectures, &mut blobs);
+            add_blobs(disk, attestation, architectures, &mut blobs)?;
             tree.blobs.extend(blobs.into_iter().filter(|blob| disk.size(*blob).is_some()));
         }
-        tree
+        Ok(tree)
     }
 }
 
 /// Returns whether all manifests were there.
-fn add_blobs(disk: &Disk, top: Digest, architectures: &BTreeSet<String>, blobs: &mut BTreeSet<Digest>) -> bool {
+fn add_blobs(
+    disk: &Disk,
+    top: Digest,
+    architectures: &BTreeSet<String>,
+    blobs: &mut BTreeSet<Digest>,
+) -> io::Result<bool> {
     let mut unread = vec![top];
     let mut has_all = true;
     while let Some(digest) = unread.pop() {
         if !blobs.insert(digest) {
             continue;
         }
-        match disk.read_small(digest).and_then(|bytes| Manifest::parse(&bytes).ok()) {
+        match disk.try_read_small(digest)?.and_then(|bytes| Manifest::parse(&bytes).ok()) {
             Some(manifest) => {
                 blobs.extend(manifest.blobs().map(|blob| blob.digest));
                 unread.extend(manifest.children_for(architectures).iter().map(|child| child.digest));
@@ -71,7 +78,7 @@ fn add_blobs(disk: &Disk, top: Digest, architectures: &BTreeSet<String>, blobs: 
             None => has_all = false,
         }
     }
-    has_all
+    Ok(has_all)
 }
 
 impl Images {
@@ -80,8 +87,12 @@ impl Images {
         let view = self.store.view();
         let images = needed_images(&view).into_keys();
         let architectures = architectures(&view);
-        self.on_disk(move |disk| Ok(images.filter(|image| Tree::read(disk, *image, &architectures).is_whole).collect()))
-            .await
+        self.on_disk(move |disk| {
+            Ok(images
+                .filter(|image| Tree::read(disk, *image, &architectures).is_ok_and(|tree| tree.is_whole))
+                .collect())
+        })
+        .await
     }
 
     /// Returns once a majority of the voters has an image that exists only in the cluster.

@@ -47,6 +47,13 @@ pub(crate) struct Writer {
     synced: u64,
 }
 
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 impl Disk {
     /// Deletes the partial blobs that a crash has left.
     pub(crate) fn open(data_dir: &Path, reserve: fn(u64) -> u64) -> Self {
@@ -105,13 +112,21 @@ impl Disk {
 
     /// A blob that fits the limit of a manifest. A damaged one is deleted.
     pub(crate) fn read_small(&self, digest: Digest) -> Option<Vec<u8>> {
-        self.size(digest).filter(|size| *size <= MAX_MANIFEST_BYTES)?;
-        let bytes = fs::read(self.path(digest)).ok()?;
+        self.try_read_small(digest).ok().flatten()
+    }
+
+    /// The same, for a caller that must not take a failure for absence.
+    pub(crate) fn try_read_small(&self, digest: Digest) -> io::Result<Option<Vec<u8>>> {
+        let path = self.path(digest);
+        if if_present(path.metadata())?.is_none_or(|file| file.len() > MAX_MANIFEST_BYTES) {
+            return Ok(None);
+        }
+        let Some(bytes) = if_present(fs::read(path))? else { return Ok(None) };
         if Digest::of(&bytes) != digest {
             self.remove_damaged(digest);
-            return None;
+            return Ok(None);
         }
-        Some(bytes)
+        Ok(Some(bytes))
     }
 
     pub(crate) fn remove_damaged(&self, digest: Digest) {
@@ -145,8 +160,13 @@ impl Disk {
     }
 
     pub(crate) fn stand_in(&self, image: Digest, architecture: &str) -> Option<Digest> {
-        let name = Disk::stand_in_name(image, architecture)?;
-        fs::read_to_string(self.folder(STAND_INS).join(name)).ok()?.parse().ok()
+        self.try_stand_in(image, architecture).ok().flatten()
+    }
+
+    pub(crate) fn try_stand_in(&self, image: Digest, architecture: &str) -> io::Result<Option<Digest>> {
+        let Some(name) = Disk::stand_in_name(image, architecture) else { return Ok(None) };
+        let text = if_present(fs::read(self.folder(STAND_INS).join(name)))?.unwrap_or_default();
+        Ok(String::from_utf8_lossy(&text).parse().ok())
     }
 
     pub(crate) fn set_stand_in(&self, image: Digest, architecture: &str, manifest: Digest) -> Result<(), ImageError> {

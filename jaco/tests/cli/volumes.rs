@@ -61,6 +61,22 @@ fn prune_names_what_it_deletes_and_says_when_a_rollback_would_start_empty() {
 }
 
 #[test]
+fn prune_spares_an_older_copy_while_the_node_of_the_valid_one_does_not_answer() {
+    let fake = Fake::start();
+    let older = Volume { engine_name: "older".into(), source: "db-0:/data".into(), is_older: true, ..kept() };
+    let unanswered = [("n3".to_owned(), "its engine does not answer".to_owned())].into();
+    let listed = ListVolumesResponse {
+        volumes: vec![older, kept()],
+        replaced: vec![replaced()],
+        unanswered,
+        ..Default::default()
+    };
+    fake.script.volumes.lists.lock().unwrap().push_back(Ok(listed));
+    let end = run(&mut jaco_at(&fake.socket(), &["volume", "prune"]));
+    assert_eq!(*fake.script.volumes.removed.lock().unwrap(), ["kept"], "{end:?}");
+}
+
+#[test]
 fn a_removal_says_what_it_deletes_before_it_is_tried() {
     let fake = with_volumes(vec![used()], Vec::new());
     let remove = || run(&mut jaco_at(&fake.socket(), &["volume", "remove", "shop/data"]));

@@ -109,6 +109,23 @@ async fn a_prune_keeps_shared_layers_and_the_image_of_an_apply_under_way() {
 }
 
 #[tokio::test]
+async fn nothing_is_deleted_while_the_manifest_of_a_needed_image_cannot_be_read() {
+    let (fixture, sample) = (Fixture::new(), Sample::new("one"));
+    let node = &fixture.nodes[0];
+    let image = push(node, &sample).await;
+    fixture.deploy("shop", &image);
+    let (file, aside) = (fixture.path(NodeId(1), image.digest), tempfile::NamedTempFile::new().unwrap());
+    std::fs::copy(&file, &aside).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    // Also root cannot read a directory.
+    std::fs::create_dir(&file).unwrap();
+    node.clean_up(Cleanup::Prune).await.unwrap_err();
+    std::fs::remove_dir(&file).unwrap();
+    std::fs::copy(&aside, &file).unwrap();
+    assert_eq!(pull(node, &image, Form::Original).await.unwrap(), sample.blobs);
+}
+
+#[tokio::test]
 async fn on_a_short_disk_an_unused_blob_goes_after_ten_minutes_and_a_needed_one_stays() {
     for (short_below_percent, deleted) in [(0, 0), (101, 3)] {
         let (fixture, [old, new]) = (Fixture::with_disk(|_| 0, short_below_percent), ["old", "new"].map(Sample::new));

@@ -165,7 +165,7 @@ impl Files {
     ) -> Result<Ledger, UserError> {
         let mut ledger = match (Ledger::read(&self.options.layout, location).await?, location) {
             (ledger, Location::Volume(_)) => ledger.unwrap_or_default(),
-            (Some(ledger), Location::Directory(path)) if path.exists() => ledger,
+            (Some(ledger), Location::Directory(path)) if path.try_exists().map_err(FileError::Io)? => ledger,
             (_, Location::Directory(path)) => {
                 Ledger::remove(&self.options.layout, location)?;
                 make_private(path).map_err(FileError::Io)?;

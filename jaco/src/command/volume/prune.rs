@@ -26,12 +26,23 @@ fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Ve
         let mut missed = listed.missing.iter().filter(|missing| !missing.services.is_empty());
         missed.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
     };
+    // The valid copy may be on a node that does not answer, and that has lost it.
+    let is_unconfirmed = |volume: &Volume| {
+        let is_valid_copy = |other: &Volume| {
+            !other.is_older && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)
+        };
+        !listed.unanswered.is_empty() && !listed.volumes.iter().any(is_valid_copy)
+    };
     let unused = listed
         .volumes
         .iter()
         .filter(|volume| volume.is_anonymous && volume.services.is_empty() && volume.divergence.is_none());
     let is_meant = |volume: &&Volume| deployment.is_none_or(|deployment| deployment == volume.deployment);
-    unused.chain(&listed.replaced).filter(|volume| !is_missed(volume)).filter(is_meant).collect()
+    unused
+        .chain(&listed.replaced)
+        .filter(|volume| !is_missed(volume) && !is_unconfirmed(volume))
+        .filter(is_meant)
+        .collect()
 }
 
 pub(super) async fn run(
