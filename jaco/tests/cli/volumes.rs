@@ -77,6 +77,24 @@ fn prune_spares_an_older_copy_while_the_node_of_the_valid_one_does_not_answer() 
 }
 
 #[test]
+fn on_a_terminal_a_removal_counts_down_unless_it_is_told_not_to() {
+    let fake = with_volumes(vec![used()], Vec::new());
+    let (mut ours, theirs) = crate::terminal::terminal();
+    let remove = |flags: &[&str]| {
+        let mut command = jaco_at(&fake.socket(), &["volume", "remove", "shop/data"]);
+        command.args(flags).stdout(std::process::Stdio::null()).stderr(theirs.try_clone().unwrap()).spawn().unwrap()
+    };
+    let mut counting = remove(&[]);
+    crate::terminal::read_until(&mut ours, "--yes skips this wait: 5 4");
+    rustix::process::kill_process(rustix::process::Pid::from_child(&counting), rustix::process::Signal::INT).unwrap();
+    assert!(!counting.wait().unwrap().success() && fake.script.volumes.removed.lock().unwrap().is_empty());
+    assert!(remove(&["--yes"]).wait().unwrap().success());
+    std::io::Write::write_all(&mut &theirs, b"END").unwrap();
+    assert!(!crate::terminal::read_until(&mut ours, "END").contains("Ctrl-C"));
+    assert_eq!(fake.script.volumes.removed.lock().unwrap().len(), 1);
+}
+
+#[test]
 fn a_removal_says_what_it_deletes_before_it_is_tried() {
     let fake = with_volumes(vec![used()], Vec::new());
     let remove = || run(&mut jaco_at(&fake.socket(), &["volume", "remove", "shop/data"]));
