@@ -45,12 +45,14 @@ impl Deploy for Api {
             self.offload(move |api| Ok(api.parts().deployments.rehearse_rollback(&view, &name, request.to, &by)))
         };
         let planned = planned.await.map_err(|error| to_status(&error))?;
+        let mut of_images = Vec::new();
         // The rollback reports its own refusals.
         if let Ok(planned) = &planned {
             // A repeated request gets its first answer, whichever revision a further rollback would lead to.
             let is_repeated = id.is_some_and(|id| view.commit_of(&id).is_some());
             if !is_repeated {
                 refuse_taken_names(&view, &planned.after).map_err(|error| to_status(&caller.without_owner(error)))?;
+                of_images = self.compare_images(&view, &planned.after).await;
             }
             // After a restore the history is whole, but only the last revisions have their images.
             if !request.dry_run {
@@ -82,6 +84,7 @@ impl Deploy for Api {
             ]
             .iter()
             .flat_map(|remarks| remarks(&view, &applied.after))
+            .chain(of_images)
             .collect(),
         }))
     }

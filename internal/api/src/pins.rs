@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use jaco_controlplane::{Configs, Lookups, Pinning, ServiceChange, image_changes};
+use jaco_controlplane::{Configs, Lookups, Pinning, ServiceChange, changed_images, image_changes};
 use jaco_images::{Image, Repository};
 use jaco_proto::v1::remark::Severity;
 use jaco_proto::{remark_to_wire, v1};
@@ -91,10 +91,7 @@ impl Api {
         let pin = self.offload(move |_| {
             let warnings = pinning.pin(&view, &mut pinned, &lookups, &configs)?;
             remarks.extend(warnings.into_iter().map(|warning| remark_to_wire(Severity::Warning, warning)));
-            for change in image_changes(&view, &pinned, &configs) {
-                let severity = if change.is_hazardous { Severity::Warning } else { Severity::Note };
-                remarks.push(remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, change.text)));
-            }
+            remarks.extend(image_remarks(&view, &pinned, &configs));
             Ok((pinned, Pinned { lookups, configs, remarks }))
         });
         let answers;
@@ -102,7 +99,12 @@ impl Api {
         Ok(answers)
     }
 
-    /// The same for the services that a change restarts. The change itself reports what is wrong with it.
+    /// The remarks on the services with data that a rollback to this spec gives another image.
+    pub(crate) async fn compare_images(&self, view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+        image_remarks(view, spec, &self.read_configs(changed_images(view, spec)).await)
+    }
+
+    /// Pins the images of the services that a change restarts. The change itself reports what is wrong with it.
     pub(crate) async fn look_up_restarted(
         &self,
         view: &View,
@@ -136,4 +138,12 @@ fn keep_running_images(lookups: &mut Lookups, running: &BTreeMap<String, String>
         }
     }
     notes
+}
+
+fn image_remarks(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<v1::Remark> {
+    let changes = image_changes(view, spec, configs).into_iter();
+    Vec::from_iter(changes.map(|change| {
+        let severity = if change.is_hazardous { Severity::Warning } else { Severity::Note };
+        remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, change.text))
+    }))
 }

@@ -41,7 +41,7 @@ mod volumes;
 pub use access::{Founding, NewToken, found, issue_token, revoke_token};
 pub use apply::{Applied, ApplyRequest, apply};
 pub use change_services::ServiceChange;
-pub use data_images::{Configs, ImageChange, image_changes};
+pub use data_images::{Configs, ImageChange, changed_images, image_changes};
 pub use delete::{Deleted, delete};
 pub use exec::judge_exec;
 pub use fit_spec::{drop_unsupported_restarts, spare_used_paths};

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, ImageConfig, ImageSource, Reschedule, ServiceName, ServiceSpec, VolumeCopy};
+use jaco_types::{
+    DeploymentSpec, ImageConfig, ImageSource, Reschedule, ServiceName, ServiceSpec, VolumeCopy, repository_and_tag,
+};
 
 use crate::databases::{is_database_directory, is_database_image};
 
@@ -56,17 +58,42 @@ impl fmt::Display for Hazard {
     }
 }
 
+/// The service of the active revision whose data a service takes over: that of its name, or a renamed one with the same volume.
+pub(crate) fn predecessor<'v>(
+    view: &'v View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+) -> Option<Cow<'v, ServiceSpec>> {
+    let active = view.active_spec(&spec.name)?;
+    let is_renamed = |(old, _): &(&ServiceName, &ServiceSpec)| {
+        !spec.services.contains_key(*old)
+            && written(view, spec, name).any(|copy| view.has_data_in(active, old, &copy.volume))
+    };
+    let (name, before) = active.services.get_key_value(name).or_else(|| active.services.iter().find(is_renamed))?;
+    Some(view.with_late_pin((&spec.name, name), before))
+}
+
+/// The copies with data that a service would start on.
+fn written<'a>(
+    view: &'a View,
+    spec: &'a DeploymentSpec,
+    name: &'a ServiceName,
+) -> impl Iterator<Item = &'a VolumeCopy> {
+    let has_data = |copy: &&VolumeCopy| copy.deployment == spec.name && copy.is_written && !copy.is_superseded();
+    view.list::<VolumeCopy>().filter(has_data).filter(|copy| view.has_data_in(spec, name, &copy.volume))
+}
+
 /// A service as the active revision has it, with its pin, if it has data that the new revision takes over.
 pub(crate) fn before_with_data<'v>(
     view: &'v View,
     spec: &DeploymentSpec,
     name: &ServiceName,
 ) -> Option<Cow<'v, ServiceSpec>> {
-    let (before, service) = (view.active_spec(&spec.name)?.services.get(name)?, spec.services.get(name)?);
+    let (before, service) = (predecessor(view, spec, name)?, spec.services.get(name)?);
     let is_own = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty() && copy.is_for(spec, name);
     let has_unnamed = || service.reschedule != Reschedule::Always && view.list::<VolumeCopy>().any(is_own);
     let has_data = service.job.is_none() && service.sandbox.is_none() && (service.keeps_data() || has_unnamed());
-    has_data.then(|| view.with_late_pin((&spec.name, name), before))
+    has_data.then_some(before)
 }
 
 /// Whether a service with data shows a sign of a database. A written volume that only its image declares is one.
@@ -124,6 +151,31 @@ pub struct ImageChange {
     pub is_hazardous: bool,
 }
 
+/// The services with data whose pin differs from the active one, each as it is and as it will be.
+pub fn changed_images(view: &View, spec: &DeploymentSpec) -> Vec<ServiceSpec> {
+    let pair = |(name, service): (&ServiceName, &ServiceSpec)| {
+        let before = before_with_data(view, spec, name)?;
+        (before.container.pin()? != service.container.pin()?).then(|| [before.into_owned(), service.clone()])
+    };
+    spec.services.iter().filter_map(pair).flatten().collect()
+}
+
+/// The warning for a database that comes back to its data after a deletion, with a tag that names no version.
+fn unknown_predecessor(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<ImageChange> {
+    let image = &spec.services.get(name).filter(|service| service.job.is_none())?.container.image;
+    let names_version =
+        image.contains('@') || repository_and_tag(image).1.starts_with(|first: char| first.is_ascii_digit());
+    if names_version || !is_database_image(image) || predecessor(view, spec, name).is_some() {
+        return None;
+    }
+    // A copy from docker compose has no writers yet, and keeps its image.
+    written(view, spec, name).find(|copy| !copy.writers.is_empty())?;
+    let text = format!(
+        "{name} starts on existing data, and {image} may be another major version than the one that wrote it; name the version in the tag"
+    );
+    Some(ImageChange { text, is_hazardous: true })
+}
+
 /// The announcements for a spec with its pins.
 pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<ImageChange> {
     let change = |(name, service): (&ServiceName, &ServiceSpec)| {
@@ -140,7 +192,8 @@ pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> V
         let text = hazard.as_ref().map_or(what.clone(), |hazard| format!("{what}; {hazard}"));
         Some(ImageChange { text, is_hazardous: hazard.is_some() })
     };
-    spec.services.iter().filter_map(change).collect()
+    let unknown = spec.services.keys().filter_map(|name| unknown_predecessor(view, spec, name));
+    spec.services.iter().filter_map(change).chain(unknown).collect()
 }
 
 #[cfg(test)]

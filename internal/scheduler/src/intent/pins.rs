@@ -6,6 +6,7 @@
 //!
 //! A service with data follows its tag unasked only to an image that is [known to fit](super::data_images) that data.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
@@ -14,7 +15,7 @@ use jaco_types::{
     Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
-use super::data_images::{Configs, Hazard, before_with_data, hazard, may_be_database};
+use super::data_images::{Configs, Hazard, before_with_data, changed_images, hazard, may_be_database, predecessor};
 use super::pushes::pushed_for;
 use crate::data::written_by;
 use crate::error::{ImageError, Misfit};
@@ -44,17 +45,15 @@ impl Pinning {
     pub fn images_to_compare(self, view: &View, spec: &DeploymentSpec, lookups: &Lookups) -> Vec<ServiceSpec> {
         let mut spec = spec.clone();
         self.take_pushed_images(view, &mut spec);
-        let pair = |(name, service): (&ServiceName, &ServiceSpec)| {
-            let before = before_with_data(view, &spec, name)?.into_owned();
-            let mut service = service.clone();
+        let asked = spec.clone();
+        for (name, service) in &mut spec.services {
             if let Some(Ok(found)) = lookups.get(&service.container.image)
-                && self.looks_up(view, &spec, name, &service)
+                && self.looks_up(view, &asked, name, service)
             {
-                set_pin(&mut service, Some(found.clone()));
+                set_pin(service, Some(found.clone()));
             }
-            (before.container.pin()? != service.container.pin()?).then_some([before, service])
-        };
-        spec.services.iter().filter_map(pair).flatten().collect()
+        }
+        changed_images(view, &spec)
     }
 
     /// Writes the pins into the spec, and returns a warning for each service that does not get the image of its tag.
@@ -99,7 +98,10 @@ impl Pinning {
                     }
                     warnings.push(failure);
                 }
-                None => set_pin(service, before.and_then(|before| pin_for(service, before))),
+                None => {
+                    let before = before.map(Cow::Borrowed).or_else(|| predecessor(view, &asked, name));
+                    set_pin(service, before.and_then(|before| pin_for(service, &before)));
+                }
             }
         }
         follow_services(view, &asked, spec);
@@ -118,7 +120,7 @@ impl Pinning {
     ) -> Option<(ImageInfo, ImageError)> {
         let old_pin = |name: &ServiceName| {
             let service = spec.services.get(name).filter(|service| self.looks_up(view, spec, name, service))?;
-            let before = view.with_late_pin((&spec.name, name), active_service(view, spec, name)?);
+            let before = predecessor(view, spec, name)?;
             let is_asked = self == Pinning::Pull || service.pull_policy == PullPolicy::Always;
             pin_for(service, &before).filter(|kept| !is_asked && kept.digest != digest)
         };

@@ -1,7 +1,11 @@
 //! Tests random histories of a database: whenever it starts, it has every row, unless an operator has chosen otherwise.
+//!
+//! No command gives it a second replica or another major version without a message, and no returning node's rows pass for older ones.
 
 use std::collections::BTreeSet;
 
+use intent::{Lookups, Pinning};
+use jaco_types::ImageInfo;
 use proptest::prelude::*;
 
 use super::copies::{VOLUME, move_volume, shop};
@@ -16,7 +20,7 @@ const VOLUMES: [Volume; 3] = [Volume(None), Volume(Some("db-{{.Task.Slot}}")), V
 
 impl Volume {
     fn spec(self, name: &str, service: ServiceSpec) -> DeploymentSpec {
-        let mut spec = shop([(name, with_volume(service))]);
+        let mut spec = shop([(name, with_image(with_volume(service), "postgres"))]);
         spec.volumes.get_mut(&VolumeName::new("data").unwrap()).unwrap().literal_name = self.0.map(str::to_owned);
         spec
     }
@@ -32,7 +36,42 @@ impl Volume {
     }
 }
 
+/// An event, or a change that the other histories do not have.
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Event(Event),
+    /// The tag gets a new major or minor version.
+    MoveTag {
+        is_major: bool,
+    },
+    /// An apply with another setting, which looks the tag up.
+    Edit(Pinning),
+    /// A scale to two replicas with `--split-data`, a row in the second, and a scale back.
+    Split,
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let further = prop_oneof![
+        3 => any::<bool>().prop_map(|is_major| Step::MoveTag { is_major }),
+        3 => prop::sample::select(&[Pinning::Apply, Pinning::Apply, Pinning::Pull][..]).prop_map(Step::Edit),
+        1 => Just(Step::Split),
+    ];
+    (events(), prop::collection::vec((any::<prop::sample::Index>(), further), 0..24)).prop_map(|(events, further)| {
+        let mut steps = Vec::from_iter(events.into_iter().map(Step::Event));
+        further.into_iter().for_each(|(place, step)| steps.insert(place.index(steps.len()), step));
+        steps
+    })
+}
+
+fn major(spec: &DeploymentSpec) -> Option<&str> {
+    spec.services.values().next()?.container.digest.as_deref()?.split('.').next()
+}
+
 struct History {
+    /// The major and minor version of the tag.
+    tag: (u32, u32),
+    /// The major version of the last revision, also of a deleted one.
+    major: Option<String>,
     world: World,
     volume: Volume,
     /// The rows in each node's volume.
@@ -48,6 +87,86 @@ struct History {
 }
 
 impl History {
+    fn new(volume: Volume) -> Self {
+        let (disks, rows, drained, only_there) = Default::default();
+        let world = World::current(&NODES);
+        History { tag: (16, 0), major: None, world, volume, disks, rows, drained, home: None, only_there }
+    }
+
+    /// Whether the cluster knows of rows that the database would start on.
+    fn has_recorded_rows(&self) -> bool {
+        let view = self.world.view();
+        let copy = self.home.and_then(|home| view.copy_on(&self.volume.on(home), home));
+        copy.is_some_and(|copy| !copy.is_superseded() && !copy.writers.is_empty())
+    }
+
+    /// Pins the image as an apply does, and checks what that says.
+    fn pinned(&self, mut spec: DeploymentSpec, pinning: Pinning) -> DeploymentSpec {
+        let view = self.world.view();
+        let found = ImageInfo { digest: format!("pg{}.{}", self.tag.0, self.tag.1), architectures: BTreeSet::new() };
+        let lookups = Lookups::from_iter(pinning.tags(&view, &spec).into_iter().map(|tag| (tag, Ok(found.clone()))));
+        let configs = pinning.images_to_compare(&view, &spec, &lookups).iter().map(super::pins::config).collect();
+        pinning.pin(&view, &mut spec, &lookups, &configs).unwrap();
+        if self.has_recorded_rows() && major(&spec) != self.major.as_deref() {
+            assert!(
+                pinning == Pinning::Pull || view.active_spec(&spec.name).is_none(),
+                "an upgrade that nobody asked for"
+            );
+            assert!(intent::image_changes(&view, &spec, &configs).iter().any(|change| change.is_hazardous));
+        }
+        spec
+    }
+
+    fn split(&self, one: &DeploymentSpec, row: usize) {
+        let mut two = one.clone();
+        two.services.values_mut().for_each(|service| service.replicas = 2);
+        let view = self.world.view();
+        let is_numbered = self.volume.0.is_some_and(|name| name.contains("Slot"));
+        assert!(is_numbered || !self.has_recorded_rows() || crate::refuse_split_database(&view, &two).is_err());
+        assert!(!self.has_recorded_rows() || !crate::scaling_warnings(&view, &two).is_empty());
+        let runs_at_home = view.list::<ReplicaObserved>().any(|replica| Some(replica.node) == self.home);
+        if self.volume.0.is_some() || !runs_at_home || !self.has_recorded_rows() {
+            return;
+        }
+        // The history goes on from here as if the operator had declined.
+        let world = self.world.fork();
+        if world.try_apply(two).is_err() {
+            return;
+        }
+        world.settle();
+        let second = world.view().list::<ReplicaDesired>().find(|replica| replica.index.number() == Some(1)).cloned();
+        let Some(second) =
+            second.filter(|second| world.view().copy_on(VOLUME, second.node).is_none_or(|copy| !copy.is_written))
+        else {
+            return;
+        };
+        let known = world.view().copy_on(VOLUME, second.node).cloned();
+        world.put(VolumeCopy { is_written: true, ..known.unwrap_or_else(|| self.volume.first_record(second.node)) });
+        world.settle();
+        let said = crate::scaling_warnings(&world.view(), one).join("; ");
+        assert!(said.contains(&format!("on {};", second.hostname)), "row {row} is hidden without a word: {said}");
+    }
+
+    fn take(&mut self, step: Step, row: usize) {
+        let active = self.world.view().active_spec(&deployment("shop")).cloned();
+        match (step, active) {
+            (Step::Event(event), _) => self.happen(event, row),
+            (Step::MoveTag { is_major }, _) => self.tag = (self.tag.0 + u32::from(is_major), self.tag.1 + 1),
+            (Step::Edit(pinning), Some(mut spec)) => {
+                spec.services.values_mut().for_each(|service| service.container.user = Some(row.to_string()));
+                // It is refused if the service is pinned to a node that has left.
+                drop(self.world.try_apply(self.pinned(spec, pinning)));
+            }
+            (Step::Split, Some(spec)) if spec.services.values().all(|service| service.replicas == 1) => {
+                self.split(&spec, row)
+            }
+            (Step::Edit(_) | Step::Split, _) => {}
+        }
+        if let Some(spec) = self.world.view().active_spec(&deployment("shop")) {
+            self.major = major(spec).map(str::to_owned);
+        }
+    }
+
     fn is_up(&self, name: &str) -> bool {
         World::is_alive(&self.world.view(), node_id(name))
     }
@@ -141,8 +260,10 @@ impl History {
             Event::StartEmpty => self.choose(None),
             Event::Run => self.run(row),
             Event::Store(event) => {
-                let volume = self.volume;
-                change_store(world, event, |name, service| volume.spec(name, service), &mut self.drained);
+                let mut drained = self.drained.clone();
+                let with_data = |name: &str, service| self.pinned(self.volume.spec(name, service), Pinning::Apply);
+                change_store(world, event, with_data, &mut drained);
+                self.drained = drained;
             }
             Event::Prune(_) | Event::Restore(_) | Event::Use(_) => {}
         }
@@ -151,9 +272,7 @@ impl History {
 
 #[test]
 fn a_copy_that_is_named_after_its_node_is_taken_only_while_a_spec_says_whose_it_is() {
-    let (disks, rows, drained, only_there) = Default::default();
-    let mut history =
-        History { world: World::current(&NODES), volume: VOLUMES[2], disks, rows, drained, home: None, only_there };
+    let mut history = History::new(VOLUMES[2]);
     let apply = |replicas| Event::Store(StoreEvent::Apply { service: "db", replicas, pin: None });
     let [plan, down, delete] =
         [StoreEvent::Plan, StoreEvent::Node("a", NodeState::Down), StoreEvent::Delete].map(Event::Store);
@@ -180,11 +299,10 @@ proptest! {
     #![proptest_config(super::property_config(256))]
 
     #[test]
-    fn a_database_starts_only_on_its_rows(volume in prop::sample::select(&VOLUMES[..]), events in events()) {
-        let (disks, rows, drained, only_there) = Default::default();
-        let mut history = History { world: World::current(&NODES), volume, disks, rows, drained, home: None, only_there };
-        for (row, event) in events.into_iter().enumerate() {
-            history.happen(event, row);
+    fn a_database_starts_only_on_its_rows(volume in prop::sample::select(&VOLUMES[..]), steps in steps()) {
+        let mut history = History::new(volume);
+        for (row, step) in steps.into_iter().enumerate() {
+            history.take(step, row);
             let view = history.world.view();
             for copy in history.only_there.iter().filter_map(|node| view.copy_on(&volume.on(*node), *node)) {
                 prop_assert_ne!(copy.state, CopyState::Older, "its rows are in no other copy: {:?}", copy);

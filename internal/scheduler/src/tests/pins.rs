@@ -18,7 +18,7 @@ fn away() -> Result<ImageInfo, String> {
 }
 
 /// The digest `pg17.2` stands for that version of Postgres. The configuration of `unread` is not known.
-fn config(service: &ServiceSpec) -> (String, Result<ImageConfig, String>) {
+pub(super) fn config(service: &ServiceSpec) -> (String, Result<ImageConfig, String>) {
     let digest = service.container.digest.clone().unwrap();
     let major = digest.strip_prefix("pg").and_then(|version| version.split('.').next());
     let environment = Vec::from_iter(major.map(|major| format!("PG_MAJOR={major}")));
@@ -373,5 +373,17 @@ fn only_a_database_keeps_its_image_when_the_new_one_cannot_be_read() {
         let (digests, warnings) =
             apply(&world, Pinning::Apply, shop([("web", edited(service))]), &image("unread", &[])).unwrap();
         assert!(digests == expected && warnings[0].message.contains("could not be compared"), "{digests} {warnings:?}");
+    }
+}
+
+#[test]
+fn a_renamed_database_keeps_its_major_version() {
+    for policy in [PullPolicy::PreferRemote, PullPolicy::Missing] {
+        let (world, db) = (World::current(&["a"]), with_volume(web(policy)));
+        apply(&world, Pinning::Pull, shop([("db", db.clone())]), &image("pg16.1", &[])).unwrap();
+        let copy = world.view().list::<VolumeCopy>().next().unwrap().clone();
+        world.put(VolumeCopy { is_written: true, ..copy });
+        let (digest, _) = apply(&world, Pinning::Apply, shop([("postgres", db)]), &image("pg17.0", &[])).unwrap();
+        assert_eq!(digest, "pg16.1", "{policy:?}");
     }
 }
