@@ -13,7 +13,7 @@ use jaco_controlplane::{
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
 use jaco_state::{RequestId, View};
-use jaco_types::{Deployment, DeploymentSpec, ErrorCode, Preview, ServiceName, UserError};
+use jaco_types::{Deployment, DeploymentSpec, ErrorCode, Preview, ServiceName, UserError, VolumeCopy};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
@@ -126,6 +126,11 @@ impl Deploy for Api {
             .list::<Preview>()
             .filter(|preview| preview.original.as_str() == request.deployment && !preview.has_ended);
         let previews = living.map(|preview| preview.name.to_string()).collect();
+        let stays = |copy: &&VolumeCopy| {
+            !was_preview && copy.deployment.as_str() == request.deployment && copy.is_written && !copy.is_external()
+        };
+        let kept_volumes =
+            Vec::from_iter(BTreeSet::from_iter(known.list::<VolumeCopy>().filter(stays).map(VolumeCopy::name)));
         let id = request_id(request.request_id)?;
         let index = self
             .parts()
@@ -133,7 +138,13 @@ impl Deploy for Api {
             .delete(&request.deployment, &caller.name, id)
             .await
             .map_err(|error| to_status(&error))?;
-        Ok(Response::new(v1::DeleteResponse { deployment: request.deployment, index, was_preview, previews }))
+        Ok(Response::new(v1::DeleteResponse {
+            deployment: request.deployment,
+            index,
+            was_preview,
+            previews,
+            kept_volumes,
+        }))
     }
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {

@@ -64,7 +64,7 @@ impl Images {
     async fn whole_tree(self: &Arc<Self>, digest: Digest) -> Result<Vec<Digest>, ImageError> {
         self.fetch_tree(&Image { digest, repository: None }).await?;
         let architectures = architectures(&self.store.view());
-        let tree = self.on_disk(move |disk| Ok(Tree::read(disk, digest, &architectures))).await?;
+        let tree = self.on_disk(move |disk| Ok(Tree::read(disk, digest, &architectures)?)).await?;
         if tree.is_whole { Ok(Vec::from_iter(tree.blobs)) } else { Err(ImageError::Missing) }
     }
 }

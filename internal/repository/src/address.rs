@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{AccessError, AddressError};
 
+const MIN_BUCKET_BYTES: usize = 3;
 const MAX_ADDRESS_BYTES: usize = 1024;
 /// It is stored in one record.
 const MAX_LOGIN_BYTES: usize = 64 * 1024;
@@ -49,6 +50,10 @@ impl Address {
                 return Err(AddressError::HasLogin.into());
             }
             let has_bucket = rest.split_once('/').is_some_and(|(host, bucket)| !host.is_empty() && !bucket.is_empty());
+            // restic would retry for 45 s.
+            if has_bucket && rest.split('/').nth(1).is_some_and(|bucket| bucket.len() < MIN_BUCKET_BYTES) {
+                return Err(AddressError::ShortBucket.into());
+            }
             return if has_bucket { Ok(Address::S3(text.to_owned())) } else { Err(AddressError::Form.into()) };
         }
         if let Some(rest) = text.strip_prefix("sftp:") {
@@ -199,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_wrong_address_is_refused_and_not_repeated() {
-        let wrong = "/ backups /a/../b /a:b s3:host s3:https://key:hunter2@host/bucket sftp:box:/srv sftp://u:hunter2@box/a \
+        let wrong = "/ backups /a/../b /a:b s3:host s3:host/ab/c s3:https://key:hunter2@host/bucket sftp:box:/srv sftp://u:hunter2@box/a \
                      sftp:u@-oProxyCommand=x:/a sftp:u@box:~/a sftp://u@box:99999/a rclone:remote:a";
         for text in wrong.split(' ').chain(["", "sftp:u,v@box:/a", "/a\n"]) {
             let error = Address::parse(text).expect_err(text);
@@ -215,18 +220,20 @@ mod tests {
             let login = v1::RepositoryLogin { variables, ssh_key, known_hosts, authority: String::new() };
             Secrets::of_login(&Address::parse(address).unwrap(), login).is_ok()
         };
-        assert!(fits("/a", &[], "") && fits("s3:h/b", &S3_KEYS, "") && fits("sftp:u@h:a", &[], "PRIVATE KEY"));
+        assert!(fits("/a", &[], "") && fits("s3:h/bucket", &S3_KEYS, "") && fits("sftp:u@h:a", &[], "PRIVATE KEY"));
         assert!(
-            !fits("/a", &S3_KEYS, "") && !fits("s3:h/b", &S3_KEYS[..1], "") && !fits("sftp:u@h:a", &[], "ssh-ed25519")
+            !fits("/a", &S3_KEYS, "")
+                && !fits("s3:h/bucket", &S3_KEYS[..1], "")
+                && !fits("sftp:u@h:a", &[], "ssh-ed25519")
         );
-        assert!(!fits("s3:h/b", &[S3_KEYS[0], S3_KEYS[1], "RESTIC_PASSWORD_COMMAND"], ""));
+        assert!(!fits("s3:h/bucket", &[S3_KEYS[0], S3_KEYS[1], "RESTIC_PASSWORD_COMMAND"], ""));
     }
 
     /// The stored form must name the same repository.
     #[test]
     fn fuzz_repository_address() {
         jaco_fuzz::fuzz(
-            ["/mnt/a/", "s3:https://s3.example.com/a/b", "sftp:u@box:/a", "sftp://u@[fd00::1]:23//a"],
+            ["/mnt/a/", "s3:https://s3.example.com/abc/b", "sftp:u@box:/a", "sftp://u@[fd00::1]:23//a"],
             |data| {
                 if let Ok(address) = Address::parse(&String::from_utf8_lossy(data)) {
                     assert_eq!(Address::parse(&address.to_string()).unwrap(), address);

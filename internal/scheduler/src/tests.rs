@@ -152,7 +152,13 @@ impl World {
         world
     }
 
-    /// The same with the newest feature level.
+    /// A copy that goes its own way.
+    fn fork(&self) -> World {
+        let store = MemoryStore::with_state(self.clock.clone(), self.view().into(), Default::default());
+        World { store, clock: self.clock.clone(), planner: RefCell::default(), facts: self.facts.clone() }
+    }
+
+    /// A cluster with the newest feature level.
     pub(crate) fn current(nodes: &[&str]) -> Self {
         let world = World::new(nodes);
         world.put(ClusterMeta { feature_level: ClusterMeta::DIVERGENCE_LEVEL, ..cluster_meta() });

@@ -65,6 +65,12 @@ pub struct StateMachine {
     view: View,
 }
 
+impl From<View> for StateMachine {
+    fn from(view: View) -> Self {
+        StateMachine { view }
+    }
+}
+
 impl View {
     /// The view that a transaction would lead to. Nothing is committed.
     pub fn with(&self, transaction: crate::Transaction) -> Result<View, ProposeError> {

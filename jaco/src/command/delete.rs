@@ -32,6 +32,10 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if !answer.previews.is_empty() && invocation.speaks_text() {
         invocation.note(&format!("Its previews stay until they expire: {}", one_line(&answer.previews.join(", "))));
     }
+    if !answer.kept_volumes.is_empty() && invocation.speaks_text() {
+        let volumes = one_line(&answer.kept_volumes.join(", "));
+        invocation.note(&format!("These volumes stay until `jaco volume remove`: {volumes}"));
+    }
     if answer.was_preview && invocation.speaks_text() {
         invocation.note("It is a preview, so its volumes are deleted too, unless others mount them.");
     } else if invocation.is_verbose() {

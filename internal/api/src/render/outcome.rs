@@ -142,7 +142,9 @@ impl<'a> Change<'a> {
         if active.spec.limits_errors() && self.is_undecided(None) {
             return Judgement::Waiting;
         }
-        notes.extend(self.view.of_deployment::<Rollout>(name).find_map(|rollout| warning(self.deployment, rollout)));
+        notes.extend(
+            self.view.of_deployment::<Rollout>(name).find_map(|rollout| warning(self.view, self.deployment, rollout)),
+        );
         let has_ports = !standings.is_empty() && active.spec.services.values().any(|service| !service.ports.is_empty());
         self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Judgement::Reached(notes))
     }

@@ -3,9 +3,12 @@
 use jaco_controlplane::Explanation;
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{Deployment, Job, JobRun, ReplicaDesired, Rollout, ServiceName, service_key};
+use jaco_types::{Deployment, Job, JobRun, Node, ReplicaDesired, Rollout, ServiceName, service_key};
 
 use super::autoscaling::autoscaling;
+
+/// Responses are watched for a minute after a rollout, and a node that dies then needs some time to count as down.
+const WATCHED_AFTERWARDS_MS: u64 = 120_000;
 
 /// The latest rollout of each service. An aborted one comes before those of the way back.
 pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Rollout> {
@@ -24,17 +27,23 @@ pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl I
             total: rollout.total,
             reason: rollout.reason.clone(),
             details: rollout.details.clone(),
-            warning: warning(deployment, rollout).unwrap_or_default(),
+            warning: warning(view, deployment, rollout).unwrap_or_default(),
         }
     })
 }
 
 /// A warning concerns only the revision that is active.
-pub(super) fn warning(deployment: &Deployment, rollout: &Rollout) -> Option<String> {
+pub(super) fn warning(view: &View, deployment: &Deployment, rollout: &Rollout) -> Option<String> {
     if rollout.target_revision != deployment.active_revision {
         return None;
     }
-    rollout.more_errors.as_ref().map(ToString::to_string)
+    let rise = rollout.more_errors.as_ref()?;
+    let watched =
+        rollout.started_at_ms..rollout.batch_ended_at_ms.unwrap_or(rollout.started_at_ms) + WATCHED_AFTERWARDS_MS;
+    let went_down =
+        |node: &&Node| view.last_down_ms(node.hostname.as_str()).is_some_and(|time| watched.contains(&time));
+    let cause = view.list::<Node>().find(went_down).map(|node| format!("; {} went down at that time", node.hostname));
+    Some(format!("{rise}{}", cause.unwrap_or_default()))
 }
 
 pub(crate) fn jobs<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Job> {

@@ -69,6 +69,29 @@ async fn a_database_grows_by_scale_or_apply_only_with_split_data_and_then_with_a
 }
 
 #[tokio::test]
+async fn a_rollback_announces_the_image_of_a_database_and_a_delete_names_its_volume() {
+    let server = Server::cluster().await;
+    let meta =
+        ClusterMeta { feature_level: jaco_consensus::FEATURE_LEVEL, ..server.store.view().cluster().unwrap().clone() };
+    server.write(|transaction| _ = transaction.put(meta));
+    for image in ["db:1", "db:2"] {
+        server.fake.tags.lock().unwrap().insert(image.into(), format!("sha256:{}", &image[3..]));
+        let compose =
+            format!("{{services: {{db: {{image: '{image}', volumes: ['db:/data']}}}}, volumes: {{db: {{}}}}}}");
+        server.apply("deployment: shop", &compose).await.unwrap();
+    }
+    let request = v1::RollbackRequest { deployment: "shop".into(), to: Some(1), ..Default::default() };
+    let remarks = server.deploy().rollback(request).await.unwrap().into_inner().remarks;
+    assert!(remarks.iter().any(|remark| remark.message.contains("gets another image of db:1")), "{remarks:?}");
+
+    let copy = jaco_types::VolumeCopy::new("jaco_shop_db".into(), NodeId(1), "shop".parse().unwrap(), "db".into());
+    server.write(|transaction| _ = transaction.put(jaco_types::VolumeCopy { is_written: true, ..copy }));
+    let deleted = server.deploy().delete(v1::DeleteRequest { deployment: "shop".into(), request_id: None }).await;
+    assert_eq!(deleted.unwrap().into_inner().kept_volumes, ["shop/db"]);
+    server.end().await;
+}
+
+#[tokio::test]
 async fn a_dry_run_leaves_no_trace() {
     let server = Server::cluster().await;
     let before = server.store.view().index();

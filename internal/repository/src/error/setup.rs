@@ -12,6 +12,8 @@ pub(crate) enum AddressError {
     Form,
     #[error("the address must have no login; put that into the file of --login-file")]
     HasLogin,
+    #[error("the name of a bucket has at least three characters")]
+    ShortBucket,
     #[error("the files of the login have {bytes} bytes, and the limit is {limit}")]
     LoginTooLarge { bytes: usize, limit: usize },
     #[error("--login-file and --repository-ca-file are for a repository on S3")]
@@ -35,6 +37,7 @@ impl From<AddressError> for UserError {
         match &error {
             AddressError::Form
             | AddressError::HasLogin
+            | AddressError::ShortBucket
             | AddressError::OnlyForS3
             | AddressError::OnlyForSftp
             | AddressError::S3Login { .. }

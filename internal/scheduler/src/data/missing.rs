@@ -62,7 +62,9 @@ impl Missing {
             Missing::Lost(copy) => {
                 let host = node_name(view, copy.node);
                 let kind = if copy.is_host_path() { "path" } else { "volume" };
-                let may_be_saved = !copy.is_external() && view.count::<BackupSettings>() > 0;
+                let may_be_saved = !copy.is_external()
+                    && view.preview(&copy.deployment).is_none()
+                    && view.count::<BackupSettings>() > 0;
                 let from_backup = if may_be_saved { "run `jaco backup restore --missing`, or " } else { "" };
                 format!(
                     "the {kind} {} was on {host}, which has left the cluster; {from_backup}{}",

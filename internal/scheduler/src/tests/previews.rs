@@ -196,3 +196,15 @@ fn a_preview_that_no_request_would_wake_never_sleeps() {
         assert!(confined(&world, spec).services.values().all(|service| service.autoscale.is_none()));
     }
 }
+
+#[test]
+fn a_preview_whose_node_has_left_is_not_sent_to_the_backups() {
+    let world = with_preview();
+    world.put(jaco_testkit::backup_settings("/backups"));
+    for (name, is_backed_up) in [("shop", true), (NAME, false)] {
+        let replica = world.replica(&format!("{name}-db-0"));
+        copies(&world, name).into_iter().for_each(|copy| world.put(VolumeCopy { is_written: true, ..copy }));
+        let advice = crate::data::lost_data(&world.view(), &replica).unwrap();
+        assert_eq!(advice.contains("restore --missing"), is_backed_up, "{advice}");
+    }
+}

@@ -279,3 +279,25 @@ fn a_command_for_other_services_waits_for_no_template() {
     shop.put(DeploymentRevision { revision: 3, ..Shop::plain().revision });
     assert_eq!(checked(), ["web"]);
 }
+
+#[test]
+fn a_rise_of_errors_names_the_node_that_went_down_at_that_time() {
+    let shop = Shop::plain();
+    shop.store.commit(Transaction::new("test").audit("node_down", [("hostname", "a")]).clone()).unwrap();
+    let view = shop.store.view();
+    let down_at_ms = view.last_down_ms("a").unwrap();
+    let rise = jaco_types::MoreErrors {
+        route: "shop.test".into(),
+        attempt: 7,
+        before_permille: 0,
+        permille: 300,
+        is_over_limit: false,
+    };
+    for (started_at_ms, is_named) in
+        [(down_at_ms - 23_000, true), (down_at_ms - 600_000, false), (down_at_ms + 1, false)]
+    {
+        let rollout =
+            Rollout { started_at_ms, more_errors: Some(rise.clone()), ..shop.rollout(RolloutState::Completed, false) };
+        assert_eq!(warning(&view, &shop.deployment, &rollout).unwrap().contains("a went down"), is_named);
+    }
+}
