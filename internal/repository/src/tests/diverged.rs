@@ -2,7 +2,7 @@
 
 use jaco_proto::v1::RestoreBackupRequest;
 use jaco_testkit::{cluster_meta, hostname};
-use jaco_types::{BackupSettings, CLUSTER_KEY, ClusterMeta, CopyState, ErrorCode, NodeState, Placement, VolumeCopy};
+use jaco_types::{BackupSettings, CLUSTER_KEY, ClusterMeta, CopyState, ErrorCode, NodeState, Placement};
 
 use super::restores::{apply, backed_up};
 use super::rig::{DB, Rig, node};
@@ -58,9 +58,6 @@ async fn a_copy_stays_diverged_if_it_cannot_be_opened() {
 #[tokio::test(start_paused = true)]
 async fn a_restore_that_a_diverged_copy_blocks_does_not_advise_deleting_it() {
     let rig = diverged().await;
-    // The runtime, which the rig lacks, reports that.
-    let used = VolumeCopy { is_written: true, ..rig.view().copy_on(DB, node("c")).unwrap().clone() };
-    rig.cluster.write(|transaction| _ = transaction.put(used)).unwrap();
     rig.set_state("c", NodeState::Down);
     let to_b = |request: &mut RestoreBackupRequest| {
         (request.node, request.to, request.dry_run) = ("c".into(), "b".into(), true)
