@@ -46,6 +46,8 @@ enum Ended {
     Damaged,
     /// Only a reading that does not follow can tell which lines come next.
     InDoubt,
+    /// The engine sends no tail, as after a truncation of its file.
+    NoTail,
 }
 
 /// Why it is not known which lines of the engine's log are stored.
@@ -147,6 +149,7 @@ impl Reader {
                 Ended::Closed | Ended::NotFound if is_running && !window.follows => Window::at(self.position, true),
                 Ended::Closed | Ended::NotFound => return Ok(()),
                 Ended::InDoubt => Window::at(self.position, false),
+                Ended::NoTail => Window::WHOLE,
                 Ended::TooLate => window.widened(),
                 Ended::Damaged if window.tail == Some(0) => {
                     return Err(LogError::DamagedEngineLog.into());
@@ -240,6 +243,7 @@ impl Reader {
                 Ok(None) if resume.is_seeking() => break Ok(Ended::NotFound),
                 Ok(None) => break Ok(Ended::Closed),
                 Ok(Some(Err(Broken::Failed(error)))) => break Err(error),
+                Ok(Some(Err(Broken::NoTail))) => break Ok(Ended::NoTail),
                 Ok(Some(Err(Broken::Stalled))) => {
                     self.stalled_at = position;
                     break Ok(Ended::InDoubt);

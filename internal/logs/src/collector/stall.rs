@@ -4,6 +4,7 @@
 //! one. So at each silence the engine is asked for its last line, until the reading was once seen to have it.
 //!
 //! A reading also stalls, on any engine, when an operator truncates the log's file. So the question is repeated after longer silences from then on.
+//! Until its next rotation the engine then hangs at each request for a tail, and serves only a reading of the whole log.
 
 use std::time::Duration;
 
@@ -26,11 +27,29 @@ const MAX_LIVE_SILENCE: Duration = Duration::from_secs(60);
 pub(super) enum Broken {
     Failed(UserError),
     Stalled,
+    /// The engine has not begun to send a tail.
+    NoTail,
 }
 
 pub(super) type Lines = BoxStream<'static, Result<LogLine, Broken>>;
 
 pub(super) fn read(logs: &Logs, container: String, reading: Reading, is_watched: bool) -> Lines {
+    let lines = read_watched(logs, container, reading, is_watched);
+    if reading.tail.is_none_or(|tail| tail == 0) {
+        return lines;
+    }
+    // A tail is asked for only if the log has had lines, so its first one is due at once.
+    let begun = async move {
+        match timeout(MIN_LIVE_SILENCE, StreamExt::into_future(lines)).await {
+            Ok((Some(first), rest)) => stream::iter([first]).chain(rest).boxed(),
+            Ok((None, _)) => stream::empty().boxed(),
+            Err(_) => stream::iter([Err(Broken::NoTail)]).boxed(),
+        }
+    };
+    stream::once(begun).flatten().boxed()
+}
+
+fn read_watched(logs: &Logs, container: String, reading: Reading, is_watched: bool) -> Lines {
     let lines = logs.parts().engine.read(&container, reading);
     if !reading.follow || !is_watched {
         return lines.map_err(Broken::Failed).boxed();
@@ -73,6 +92,7 @@ struct Watched {
 impl Watched {
     async fn next(&mut self) -> Option<Result<LogLine, Broken>> {
         let mut live_silence = MIN_LIVE_SILENCE;
+        let mut was_unanswered = false;
         let line = loop {
             if self.last_ns.is_none() {
                 break self.lines.next().await;
@@ -84,12 +104,14 @@ impl Watched {
                 Err(_) => {}
             }
             let Ok(Ok(last)) = timeout(PATIENCE, engines_last(&self.logs, &self.container)).await else {
-                // A busy engine is no reason to give up a reading that has worked.
-                if self.is_live {
+                // A busy engine is no reason to give up a reading that has worked, so it is asked once more.
+                if self.is_live && !was_unanswered {
+                    (was_unanswered, live_silence) = (true, MIN_LIVE_SILENCE);
                     continue;
                 }
                 return Some(Err(Broken::Stalled));
             };
+            was_unanswered = false;
             let owed = last.filter(|last| Some(last.time_ns) > self.last_ns);
             self.unfinished_on =
                 owed.as_ref().filter(|last| last.text.len() >= LONG_LINE_BYTES - 1).map(|last| last.stream);

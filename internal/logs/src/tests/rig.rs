@@ -55,6 +55,10 @@ impl Engine for MemoryEngine {
             return stream::iter([Err(UserError::new(ErrorCode::DockerError, "no such container"))]).boxed();
         };
         let truncations = logs.borrow()[&id].truncations;
+        // The engine looks for a tail behind the end of the file.
+        if truncations > 0 && reading.tail.is_some() {
+            return stream::pending().boxed();
+        }
         let next = move |(mut logs, id, at): (watch::Receiver<BTreeMap<String, EngineLog>>, String, Option<usize>)| async move {
             let at = at?;
             let waits = |log: &EngineLog| {
