@@ -43,7 +43,7 @@ pub struct DockerEngine {
     client: RwLock<Option<Docker>>,
     processes: Processes,
     known_settings: incomplete_images::KnownSettings,
-    /// The folder of the engine's data.
+    /// The engine's folders, and the limits that it ignores.
     info: tokio::sync::OnceCell<jaco_types::EngineInfo>,
     /// Forgotten with each negotiation, as a restart of the engine may change it.
     has_selinux: RwLock<Option<bool>>,

@@ -175,9 +175,9 @@ impl CopyChoice {
             let writers = old.map_or_else(|| first_writers(view, taken), |old| Ok(old.writers.clone()))?;
             let unnamed = view.unnamed_copy(&self.volume);
             let kind = unnamed.unwrap_or(taken).kind.clone();
-            // Data without a name binds its replica only while it counts as written.
             // A restored copy must not wait for its node's report: if the node dies first, the replica would start empty.
             let is_restored = matches!(self.instead_of, Some(GivenUp::Restored { .. }));
+            // Data without a name binds its replica only while it counts as written.
             let is_written = taken.is_written || is_restored || unnamed.is_some() || taken.is_host_path();
             let taken = VolumeCopy { writers, kind, is_written, ..taken.clone() };
             put_newest(&mut transaction, view, if taken.owner().is_some() { taken.attached() } else { taken });
