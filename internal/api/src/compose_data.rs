@@ -2,6 +2,7 @@
 
 mod fixed_names;
 mod foreseen;
+mod images;
 mod missed;
 mod objection;
 mod other_names;
@@ -9,7 +10,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
@@ -18,6 +19,7 @@ use jaco_types::{
 };
 
 pub(crate) use fixed_names::follow_fixed_names;
+pub(crate) use images::RunningImages;
 
 use self::foreseen::after_copies;
 use self::missed::{has_data, is_all_settled, is_settled, may_use_data, missed, passed_over, without_data};
@@ -36,8 +38,7 @@ pub(crate) struct FoundData {
     pub(crate) volumes: Vec<ComposeVolume>,
     /// For a dry run: the view as it will be after the copies, so that its plan puts the services where they will start.
     pub(crate) after_copies: Option<View>,
-    /// The digests that compose runs on that data, by their tags.
-    pub(crate) digests: BTreeMap<String, String>,
+    pub(crate) images: RunningImages,
     pub(crate) remarks: Vec<v1::Remark>,
 }
 
@@ -137,13 +138,13 @@ fn judge(
     if choice == ComposeData::Copy && !request.compose_node.is_empty() {
         findings.keep_to_node(&request.compose_node);
     }
-    found.digests = std::mem::take(&mut findings.digests).into_values().flatten().collect();
     for node in &findings.silent {
         found.remarks.extend(about_silent_node(view, spec, request, node)?);
     }
     let mut volumes = missed(spec, &projects, findings.own.clone());
     volumes.retain(|volume| choice != ComposeData::Unspecified || !is_settled(view, spec, volume));
     refuse_foreign(&by.identity, &by.deployments, &volumes)?;
+    found.images = RunningImages::new(spec, std::mem::take(&mut findings.digests), &volumes);
     let decision = match findings.question(view, spec, request, &volumes) {
         Some(question) => Err(question),
         None => weigh(view, spec, request, &findings, &volumes),

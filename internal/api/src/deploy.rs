@@ -287,7 +287,7 @@ impl Api {
             self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
         let Pinned { lookups, remarks: of_pins, .. } = self
-            .pin_images(&view, &mut resolved.spec, pinning, &of_compose.digests)
+            .pin_images(&view, &mut resolved.spec, pinning, &of_compose.images)
             .await
             .map_err(|error| to_status(&error))?;
         judge_unpinned_images(&view, &resolved.spec, &by, &lookups).map_err(|error| to_status(&error))?;

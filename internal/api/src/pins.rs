@@ -1,6 +1,6 @@
 //! Asks the registries for the tags of a new revision, through the engine of this node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -13,6 +13,7 @@ use jaco_types::{Deployment, DeploymentSpec, ErrorCode, ImageInfo, ServiceSpec, 
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Api;
+use crate::compose_data::RunningImages;
 
 /// The time for all lookups of one call. It lets a registry answer after a dead name server or two, and is within the client's 30 s.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);
@@ -66,13 +67,13 @@ impl Api {
         stream::iter(images).map(read).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
     }
 
-    /// Pins the images of a spec. `running` has the digests that a project keeps when it moves in from docker compose, by their tags.
+    /// Pins the images of a spec. A project that moves in from docker compose keeps those that are `running`.
     pub(crate) async fn pin_images(
         &self,
         view: &View,
         spec: &mut DeploymentSpec,
         pinning: Pinning,
-        running: &BTreeMap<String, String>,
+        running: &RunningImages,
     ) -> Result<Pinned, UserError> {
         // These steps hash every service.
         let (view, mut pinned) = (view.clone(), spec.clone());
@@ -81,7 +82,7 @@ impl Api {
             self.offload(move |_| Ok(pinning.tags(&view, &spec)))
         };
         let mut lookups = self.look_up_tags(tags.await?, LOOKUPS_LIMIT).await;
-        let mut remarks = keep_running_images(&mut lookups, running);
+        let mut remarks = running.keep_in(&mut lookups)?;
         self.add_architectures(&mut lookups).await;
         let compared = {
             let (view, spec, lookups) = (view.clone(), spec.clone(), lookups.clone());
@@ -118,26 +119,10 @@ impl Api {
         if matches!(change, ServiceChange::Restart(_))
             && let Some(mut spec) = restarted()
         {
-            return self.pin_images(view, &mut spec, Pinning::Restart, &BTreeMap::new()).await;
+            return self.pin_images(view, &mut spec, Pinning::Restart, &RunningImages::default()).await;
         }
         Ok(Pinned::default())
     }
-}
-
-/// Puts the digests that compose runs in the place of the registry's, and returns a note for each tag that has moved since.
-fn keep_running_images(lookups: &mut Lookups, running: &BTreeMap<String, String>) -> Vec<v1::Remark> {
-    let mut notes = Vec::new();
-    for (tag, answer) in lookups {
-        let Some(digest) = running.get(tag) else { continue };
-        // Without an answer the nodes take their own copy of the tag. The architectures of the newer image are the best guess.
-        if let Some(found) = answer.as_mut().ok().filter(|found| found.digest != *digest) {
-            found.digest.clone_from(digest);
-            let text =
-                format!("{tag} keeps the image that docker compose has run; `jaco apply --pull` takes the registry's");
-            notes.push(remark_to_wire(Severity::Note, UserError::new(ErrorCode::ValidationFailed, text)));
-        }
-    }
-    notes
 }
 
 fn image_remarks(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<v1::Remark> {

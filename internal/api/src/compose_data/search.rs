@@ -6,6 +6,7 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Node, PullPolicy};
 
+use super::images::Reported;
 use super::{fixed_names, projects};
 use crate::Api;
 
@@ -18,8 +19,8 @@ pub(super) struct Findings {
     pub(super) from_folder: Vec<(String, ComposeVolume)>,
     /// Those of other projects that have a key of the spec.
     pub(super) with_key: Vec<(String, ComposeVolume)>,
-    /// For each host, the digests that compose runs there, by their tags.
-    pub(super) digests: BTreeMap<String, BTreeMap<String, String>>,
+    /// Has every tag that the nodes were asked about.
+    pub(super) digests: Reported,
     /// The nodes that have not answered.
     pub(super) silent: Vec<Node>,
     /// The caller has a limit, so no other project may be named to it.
@@ -32,7 +33,7 @@ impl Findings {
         for volumes in [&mut self.own, &mut self.from_folder, &mut self.with_key] {
             volumes.retain(|(host, _)| host == hostname);
         }
-        self.digests.retain(|host, _| host == hostname);
+        self.digests.values_mut().for_each(|by_host| by_host.retain(|host, _| host == hostname));
         self.silent.retain(|node| node.hostname.as_str() == hostname);
     }
 
@@ -45,7 +46,7 @@ impl Findings {
         };
         self.from_folder.extend(self.own.extract_if(.., is_foreign));
         // The engine may have another deployment's private image under such a tag.
-        self.digests.clear();
+        self.digests.values_mut().for_each(BTreeMap::clear);
         self.is_limited = true;
     }
 }
@@ -76,12 +77,16 @@ impl Api {
         spec: &DeploymentSpec,
         request: &v1::ApplyRequest,
     ) -> Findings {
-        let mut findings = Findings::default();
-        for (node, answer) in self.ask_all(view, question(spec, request)).await {
+        let question = question(spec, request);
+        let digests = question.images.iter().map(|tag| (tag.clone(), BTreeMap::new())).collect();
+        let mut findings = Findings { digests, ..Findings::default() };
+        for (node, answer) in self.ask_all(view, question).await {
             let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
             match answer {
                 Ok(answer) => {
-                    findings.digests.insert(node.hostname.to_string(), answer.digests);
+                    for (tag, digest) in answer.digests {
+                        findings.digests.entry(tag).or_default().insert(node.hostname.to_string(), digest);
+                    }
                     findings.own.extend(on_node(answer.volumes));
                     findings.from_folder.extend(on_node(answer.from_folder));
                     findings.with_key.extend(on_node(answer.with_key));
