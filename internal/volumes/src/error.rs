@@ -98,6 +98,8 @@ pub(crate) enum TargetError {
     Diverged { name: String, host: String, writes: Divergence },
     #[error("{volume} was moved or removed while the restore waited, so nothing was restored; see `jaco volume list`")]
     MovedMeanwhile { volume: String },
+    #[error("another restore of {volume} is under way; wait for it, and check its result before you replace that")]
+    BeingRestored { volume: String },
     #[error("{name} cannot be restored: {ways_out}")]
     UnknownPath { name: String, ways_out: String },
     #[error("{name} is on {host}; restore it there, or remove that copy first")]

@@ -108,7 +108,8 @@ mod staging;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
@@ -141,12 +142,23 @@ pub struct Volumes {
     peers: Arc<dyn Peers>,
     /// Each task ends when its answers are dropped; one that commits a move, when that is decided or the store has stopped.
     tasks: TaskTracker,
+    /// The volumes that a restore has open, or waits for.
+    restoring: Arc<Mutex<BTreeMap<String, Weak<()>>>>,
+}
+
+/// A volume that is open for a restore.
+pub struct RestoreTarget {
+    /// Its name in this node's engine.
+    pub name: String,
+    /// The volume itself.
+    pub volume: Box<dyn OpenVolume>,
+    _claim: Arc<()>,
 }
 
 impl Volumes {
     /// Connects the parts.
     pub fn new(node: NodeId, store: Arc<dyn Store>, disk: Arc<dyn Disk>, peers: Arc<dyn Peers>) -> Self {
-        Volumes { node, store, disk, peers, tasks: TaskTracker::new() }
+        Volumes { node, store, disk, peers, tasks: TaskTracker::new(), restoring: Arc::default() }
     }
 
     /// The cluster's volumes on this node.
@@ -185,17 +197,18 @@ impl Volumes {
         &*self.disk
     }
 
-    /// Opens the volume that a restore writes to, and makes it if the node lacks it. Also returns its name in this node's engine.
+    /// Opens the volume that a restore writes to, and makes it if the node lacks it.
     ///
-    /// It waits for a backup of the volume, and tells `report` so.
+    /// It waits for a backup of the volume, and tells `report` so. It does not wait for another restore, whose result it would replace.
     pub async fn open_for_restore(
         &self,
         name: &str,
         deployment: Option<&DeploymentName>,
         report: &(dyn Fn(&str) + Sync),
-    ) -> Result<(String, Box<dyn OpenVolume>), UserError> {
+    ) -> Result<RestoreTarget, UserError> {
         let before = self.store.view();
         let volume = making::target(&before, name, self.node, deployment)?.volume;
+        let claim = self.claim_for_restore(&volume)?;
         self.disk.until_free(&volume, report).await?;
         let view = self.store.view();
         let is_valid = |view: &View| view.copy_on(&volume, self.node).is_some_and(|copy| !copy.is_superseded());
@@ -210,7 +223,18 @@ impl Volumes {
             Some(spec) => self.disk.open_for_restore(&spec, &target.volume).await?,
             None => self.disk.open(&target.volume).await?,
         };
-        Ok((target.volume, volume))
+        Ok(RestoreTarget { name: target.volume, volume, _claim: claim })
+    }
+
+    fn claim_for_restore(&self, volume: &str) -> Result<Arc<()>, TargetError> {
+        let mut restoring = self.restoring.lock().unwrap_or_else(PoisonError::into_inner);
+        restoring.retain(|_, claim| claim.strong_count() > 0);
+        if restoring.contains_key(volume) {
+            return Err(TargetError::BeingRestored { volume: volume.to_owned() });
+        }
+        let claim = Arc::new(());
+        restoring.insert(volume.to_owned(), Arc::downgrade(&claim));
+        Ok(claim)
     }
 
     /// The deployment that has made a volume here, if that is not the `meant` one.
@@ -285,12 +309,12 @@ impl Volumes {
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
         let report = |doing: &str| output.progress(doing, 0);
-        let (name, mut volume) = self.open_for_restore(name, restore.deployment.as_ref(), &report).await?;
-        let held = [name];
+        let mut target = self.open_for_restore(name, restore.deployment.as_ref(), &report).await?;
+        let held = [target.name.clone()];
         let _hold = self.hold(&held, output).await?;
         if !restore.discards_content {
             output.progress("keeping its content aside, with its services stopped", 0);
-            volume.keep_aside().await?;
+            target.volume.keep_aside().await?;
         }
         output.progress("copying, with its services stopped", 0);
         let archive = stream::try_unfold(archive, |mut archive| async move {
@@ -298,6 +322,6 @@ impl Volumes {
             let piece = piece.map_err(|_| CutOff::ClientSendsNothing)??;
             Ok(piece.map(|piece| (piece, archive)))
         });
-        volume.restore(archive.boxed()).await
+        target.volume.restore(archive.boxed()).await
     }
 }

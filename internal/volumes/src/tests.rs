@@ -154,6 +154,7 @@ async fn a_restore_waits_for_a_backup_and_does_not_write_to_the_copy_that_a_move
     let backup = rig.old.disk().open(NAMES[0]).await.unwrap();
     let mut waiting = std::pin::pin!(restore(&rig));
     assert!(tokio::time::timeout(Duration::from_mins(10), &mut waiting).await.is_err() && !is_restored(&rig));
+    assert!(restore(&rig).await.unwrap_err().message.contains("another restore"), "it would replace the first");
     drop(backup);
     waiting.await.unwrap();
     assert!(is_restored(&rig));

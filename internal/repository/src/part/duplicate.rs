@@ -20,13 +20,13 @@ pub(super) async fn duplicate(
     for wanted in &order.volumes {
         let mut source = volumes.disk().open(&wanted.saved_name).await?;
         let deployment = DeploymentName::new(&wanted.deployment).ok();
-        let (name, mut target) = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
-        check_room(source.measure().await?.used_bytes, target.measure().await?.free_bytes)?;
+        let mut target = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
+        check_room(source.measure().await?.used_bytes, target.volume.measure().await?.free_bytes)?;
         // A node that has just come back may still run a container on the source.
-        let held = [wanted.saved_name.clone(), name];
+        let held = [wanted.saved_name.clone(), target.name.clone()];
         let _hold = volumes.disk().hold(&held, &report).await?;
         report("copying");
-        target.restore(source.pack().await?).await?;
+        target.volume.restore(source.pack().await?).await?;
     }
     Ok(Reached::default())
 }

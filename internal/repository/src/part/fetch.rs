@@ -12,7 +12,7 @@ use jaco_proto::v1::PartAnswer;
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_types::{DeploymentName, UserError};
-use jaco_volumes::{OpenVolume, Output, Room, Staged, Staging};
+use jaco_volumes::{Output, RestoreTarget, Room, Staged, Staging};
 use tokio::sync::Barrier;
 use tokio_util::sync::CancellationToken;
 
@@ -22,9 +22,7 @@ use crate::error::PartError;
 use crate::restic::{Access, Command, volume_path};
 
 struct Target {
-    /// In this node's engine.
-    name: String,
-    volume: Box<dyn OpenVolume>,
+    open: RestoreTarget,
     /// `None` if restic writes to the volume itself.
     scratch: Option<Box<dyn Staged>>,
 }
@@ -56,13 +54,13 @@ async fn fetch_and_replace(
     let fetch_and_hold = async {
         fetch(backups, access, order, output, targets).await?;
         let Order::Hold(_) = orders.confirm(Reached::default()).await? else { return Err(PartError::GivenUp.into()) };
-        let names = Vec::from_iter(targets.iter().map(|target| target.name.clone()));
+        let names = Vec::from_iter(targets.iter().map(|target| target.open.name.clone()));
         let hold = backups.parts().volumes.disk().hold(&names, &report).await?;
         for target in targets.iter_mut() {
             let replaces_content = target.scratch.is_some();
             if replaces_content && !order.discards_content {
                 report("keeping its content aside, with its services stopped");
-                target.volume.keep_aside().await?;
+                target.open.volume.keep_aside().await?;
             }
         }
         Ok(hold)
@@ -84,7 +82,7 @@ async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), U
         Ok(Bytes::new())
     };
     let mut replacements = Vec::new();
-    for Target { volume, scratch, .. } in targets {
+    for Target { open: RestoreTarget { volume, .. }, scratch } in targets {
         let decision = wait_for_decision();
         replacements.push(async move {
             match scratch {
@@ -125,19 +123,19 @@ async fn fetch(
     let mut free = u64::MAX;
     for wanted in &order.volumes {
         let deployment = DeploymentName::new(&wanted.deployment).ok();
-        let (name, mut volume) = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
-        let is_direct = volume.begin_fill().await?;
-        let room = volume.measure().await?;
+        let mut open = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
+        let is_direct = open.volume.begin_fill().await?;
+        let room = open.volume.measure().await?;
         let kept_aside = if order.discards_content { 0 } else { room.used_bytes };
         // A restore unpacks beside the present content, so the data is on the disk twice for a moment.
         needed += if is_direct { wanted.bytes } else { 2 * wanted.bytes + kept_aside };
         free = free.min(room.free_bytes);
-        let scratch = if is_direct { None } else { Some(volumes.disk().scratch(&name).await?) };
-        targets.push(Target { name, volume, scratch });
+        let scratch = if is_direct { None } else { Some(volumes.disk().scratch(&open.name).await?) };
+        targets.push(Target { open, scratch });
     }
     check_room(needed, free)?;
     let names =
-        targets.iter().map(|target| target.scratch.as_ref().map_or(target.name.clone(), |scratch| scratch.name()));
+        targets.iter().map(|target| target.scratch.as_ref().map_or(target.open.name.clone(), |scratch| scratch.name()));
     download(backups, access, order.volumes.iter().zip(Vec::from_iter(names)), output).await
 }
 
