@@ -126,6 +126,16 @@ pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesi
         && (has_unnamed || data_mounts(spec, service).any(is_kept_by))
 }
 
+/// The written copies that a service of this spec would mount, also those from a former name or a deleted deployment.
+pub(crate) fn written_copies<'a>(
+    view: &'a View,
+    spec: &'a DeploymentSpec,
+    name: &'a ServiceName,
+) -> impl Iterator<Item = &'a VolumeCopy> {
+    let has_data = |copy: &&VolumeCopy| copy.deployment == spec.name && copy.is_written && !copy.is_superseded();
+    view.list::<VolumeCopy>().filter(has_data).filter(|copy| view.has_data_in(spec, name, &copy.volume))
+}
+
 /// The volumes, files and paths that a replica writes to on its node, by the names that commands take. With `reschedule: always` a path or a share is the same on all nodes, and is left out.
 pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return Vec::new() };

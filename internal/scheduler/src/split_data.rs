@@ -13,7 +13,7 @@ use jaco_types::{
     is_data_path,
 };
 
-use crate::data::node_name;
+use crate::data::{node_name, written_copies};
 use crate::databases::{is_database_directory, is_database_image};
 use crate::error::SplitDatabase;
 
@@ -85,14 +85,8 @@ impl Change<'_> {
         self.view.active_spec(&self.spec.name)?.services.get(self.name)
     }
 
-    /// The written copies that the service would mount, also those from a former name or a deleted deployment.
     fn copies(&self) -> impl Iterator<Item = &VolumeCopy> {
-        self.view.list::<VolumeCopy>().filter(|copy| {
-            copy.deployment == self.spec.name
-                && copy.is_written
-                && !copy.is_superseded()
-                && self.view.has_data_in(self.spec, self.name, &copy.volume)
-        })
+        written_copies(self.view, self.spec, self.name)
     }
 
     fn exists(&self) -> bool {

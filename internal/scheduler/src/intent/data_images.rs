@@ -12,6 +12,7 @@ use jaco_types::{
     DeploymentSpec, ImageConfig, ImageSource, Reschedule, ServiceName, ServiceSpec, VolumeCopy, repository_and_tag,
 };
 
+use crate::data::written_copies;
 use crate::databases::{is_database_directory, is_database_image};
 
 /// For each digest the configuration of its image, or why that is not known.
@@ -67,20 +68,10 @@ pub(crate) fn predecessor<'v>(
     let active = view.active_spec(&spec.name)?;
     let is_renamed = |(old, _): &(&ServiceName, &ServiceSpec)| {
         !spec.services.contains_key(*old)
-            && written(view, spec, name).any(|copy| view.has_data_in(active, old, &copy.volume))
+            && written_copies(view, spec, name).any(|copy| view.has_data_in(active, old, &copy.volume))
     };
     let (name, before) = active.services.get_key_value(name).or_else(|| active.services.iter().find(is_renamed))?;
     Some(view.with_late_pin((&spec.name, name), before))
-}
-
-/// The copies with data that a service would start on.
-fn written<'a>(
-    view: &'a View,
-    spec: &'a DeploymentSpec,
-    name: &'a ServiceName,
-) -> impl Iterator<Item = &'a VolumeCopy> {
-    let has_data = |copy: &&VolumeCopy| copy.deployment == spec.name && copy.is_written && !copy.is_superseded();
-    view.list::<VolumeCopy>().filter(has_data).filter(|copy| view.has_data_in(spec, name, &copy.volume))
 }
 
 /// A service as the active revision has it, with its pin, if it has data that the new revision takes over.
@@ -169,7 +160,7 @@ fn unknown_predecessor(view: &View, spec: &DeploymentSpec, name: &ServiceName) -
         return None;
     }
     // A copy from docker compose has no writers yet, and keeps its image.
-    written(view, spec, name).find(|copy| !copy.writers.is_empty())?;
+    written_copies(view, spec, name).find(|copy| !copy.writers.is_empty())?;
     let text = format!(
         "{name} starts on existing data, and {image} may be another major version than the one that wrote it; name the version in the tag"
     );
