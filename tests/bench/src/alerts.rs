@@ -2,18 +2,15 @@
 //!
 //! Prometheus has the rules of `packaging/monitoring`, and Alertmanager its default times, with all alerts in one group.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use jaco_e2e::{Project, eventually, web_compose, web_jaco};
 use jaco_lab::{JacodOptions, Lab, Process};
+use serde_json::Value;
 
 use crate::hosts::{form, start_lab};
-use crate::idle::wait;
+use crate::inbox::{Inbox, Message};
 use crate::network::serve;
 use crate::report::{Bar, Figure, Measure, Report};
 use crate::rounds::comparison;
@@ -27,50 +24,24 @@ const LONG: Duration = Duration::from_secs(600);
 const ALERTMANAGER: &str =
     "route: {receiver: hook}\nreceivers: [{name: hook, webhook_configs: [{url: 'http://127.0.0.1:9999/peer'}]}]";
 
-struct Received {
-    sender: String,
-    at: Instant,
-    is_all_clear: bool,
+/// The messages of each sender so far.
+fn counts(inbox: &Inbox) -> [f64; 2] {
+    let received = inbox.messages();
+    SENDERS.map(|sender| received.iter().filter(|message| message.path == sender).count() as f64)
 }
 
-#[derive(Default)]
-struct Inbox(Mutex<Vec<Received>>);
-
-impl Inbox {
-    fn take(&self, stream: &TcpStream) -> anyhow::Result<()> {
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-        let mut reader = BufReader::new(stream);
-        let head = Vec::from_iter(reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
-        let length = head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
-        let body: serde_json::Value = serde_json::from_reader(reader.take(length.context("no length")?))?;
-        let sender = head.first().and_then(|line| line.split(' ').nth(1)).context("no path")?.to_owned();
-        let is_all_clear = body["status"] == "resolved" || body["alerts"][0]["state"] == "resolved";
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(Received {
-            sender,
-            at: Instant::now(),
-            is_all_clear,
-        });
-        Ok((&mut &*stream).write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n")?)
-    }
-
-    /// The messages of each sender so far.
-    fn counts(&self) -> [f64; 2] {
-        let received = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        SENDERS.map(|sender| received.iter().filter(|message| message.sender == sender).count() as f64)
-    }
-
-    /// The seconds from `began` until each sender's first such message.
-    fn wait_for(&self, is_all_clear: bool, began: Instant) -> anyhow::Result<[f64; 2]> {
-        eventually(LONG, "both have sent their message", || {
-            let received = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let fits = |message: &&Received| message.at > began && message.is_all_clear == is_all_clear;
-            let first = |sender| received.iter().filter(fits).find(|message| message.sender == sender);
-            match SENDERS.map(first) {
-                [Some(ours), Some(theirs)] => Ok([ours, theirs].map(|message| (message.at - began).as_secs_f64())),
-                [ours, _] => Err(format!("{} has not", if ours.is_some() { PEER } else { "JACO" })),
-            }
-        })
-    }
+/// The seconds from `began` until each sender's first such message.
+fn wait_for(inbox: &Inbox, is_all_clear: bool, began: Instant) -> anyhow::Result<[f64; 2]> {
+    let resolves = |body: &Value| body["status"] == "resolved" || body["alerts"][0]["state"] == "resolved";
+    eventually(LONG, "both have sent their message", || {
+        let received = inbox.messages();
+        let fits = |message: &&Message| message.at > began && resolves(&message.body) == is_all_clear;
+        let first = |sender| received.iter().filter(fits).find(|message| message.path == sender);
+        match SENDERS.map(first) {
+            [Some(ours), Some(theirs)] => Ok([ours, theirs].map(|message| (message.at - began).as_secs_f64())),
+            [ours, _] => Err(format!("{} has not", if ours.is_some() { PEER } else { "JACO" })),
+        }
+    })
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
@@ -81,21 +52,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let Some(lab) = start_lab(TITLE, 3, report)? else { return Ok(()) };
     form(&lab)?;
     let listener = lab.host(1).inside(|| TcpListener::bind("0.0.0.0:9999"))??;
-    listener.set_nonblocking(true)?;
-    let (inbox, is_over) = (Inbox::default(), AtomicBool::new(false));
-    let figures = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                match listener.accept() {
-                    Ok((stream, _)) => drop(inbox.take(&stream)),
-                    Err(_) => wait(Duration::from_millis(50)),
-                }
-            }
-        });
-        let figures = measure(settings, &lab, &inbox);
-        is_over.store(true, Ordering::Relaxed);
-        figures
-    })?;
+    let figures = Inbox::during(&listener, |inbox| measure(settings, &lab, inbox))?;
     figures.into_iter().for_each(|figure| report.add(Figure { part: 'w', ..figure }));
     Ok(())
 }
@@ -129,18 +86,18 @@ fn measure(settings: &Settings, lab: &Lab, inbox: &Inbox) -> anyhow::Result<[Fig
     for release in 0..=settings.rounds(20, 2) {
         apply(&Project::new(&web_jaco("rolled", 3), &web_compose(&format!("v{release}")))?)?;
     }
-    let in_rollouts = inbox.counts();
+    let in_rollouts = counts(inbox);
     say(&format!("  messages in the rollouts: {in_rollouts:?}"));
 
     let killed_at = Instant::now();
     lab.host(3).kill()?;
-    let told = inbox.wait_for(false, killed_at)?;
+    let told = wait_for(inbox, false, killed_at)?;
     say(&format!("  told after {told:.0?} s"));
     let booted_at = Instant::now();
     lab.host(3).boot()?;
     lab.host(3).start_jacod(&JacodOptions::default())?;
-    let cleared = inbox.wait_for(true, booted_at)?;
-    let ([ours, theirs], [ours_before, theirs_before]) = (inbox.counts(), in_rollouts);
+    let cleared = wait_for(inbox, true, booted_at)?;
+    let ([ours, theirs], [ours_before, theirs_before]) = (counts(inbox), in_rollouts);
 
     let count = |name: &str, [ours, theirs]: [f64; 2], most| Figure {
         part: 'w',

@@ -68,7 +68,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let _s3 = serve(lab.host(4), &format!("{TESTS}/backups/serve-s3 {} /var/lib/s3", lab.host(4).address()))?;
     lab.load_real_images()?;
     let project = Project::new(JACO_YAML, COMPOSE)?;
-    project.write("recovery.key", &form_with_key(&lab)?.1)?;
+    project.write("recovery.key", &form_with_key(&lab)?)?;
     lab.host(1).jaco_json(&["apply", &project.jaco(), "--wait"])?;
     let is_on_2 = lab.host(1).jaco_json(&["volume", "inspect", "shop/data"])?["host"] == "host2";
     let hosts = if is_on_2 { [2, 3] } else { [3, 2] }.map(|number| lab.host(number));

@@ -21,12 +21,14 @@ mod corpus;
 mod dashboard;
 mod engine_api;
 mod failover;
+mod failures;
 mod floor;
 mod hosts;
 mod https;
 mod idle;
 mod image;
 mod images;
+mod inbox;
 mod ingress;
 mod install;
 mod logs;
@@ -72,7 +74,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('h', "the leader is killed", failover::run),
     ('i', "an idle cluster", quiet::run),
     ('j', "a snapshot for a fresh member", install::run),
-    ('k', "joins, and a killed host", hosts::run),
+    ('k', "what a client sees of failures", failures::run),
     ('l', "the network", network::run),
     ('m', "HTTPS", https::run),
     ('n', "projects", projects::run),
@@ -94,6 +96,7 @@ const PARTS: &[(char, &str, Part)] = &[
 const MEASUREMENTS: &[(char, &[&str])] = &[
     ('g', writes::MEASUREMENTS),
     ('i', quiet::MEASUREMENTS),
+    ('k', failures::MEASUREMENTS),
     ('l', network::MEASUREMENTS),
     ('m', https::MEASUREMENTS),
     ('p', swarm::MEASUREMENTS),

@@ -43,6 +43,8 @@ impl FailedRound {
 pub(crate) struct Report {
     rows: Vec<Row>,
     stages: Vec<Stages>,
+    /// Tables with columns of their own: the text, and the key and value in the result file.
+    tables: Vec<(String, &'static str, Value)>,
     /// Measurements that could not run, with the reason.
     skipped: Vec<(String, String)>,
     /// Parts that failed, with the reason.
@@ -59,6 +61,16 @@ impl Report {
     /// Adds a table of where the time of an operation goes.
     pub(crate) fn add_stages(&mut self, stages: Stages) {
         self.stages.push(stages);
+    }
+
+    /// Adds a table whose first line is its header. The result file gets `json` under `key`.
+    pub(crate) fn add_table<const COLUMNS: usize>(
+        &mut self,
+        key: &'static str,
+        lines: &[[String; COLUMNS]],
+        json: Value,
+    ) {
+        self.tables.push((aligned(lines), key, json));
     }
 
     /// Adds a measurement that cannot run here.
@@ -87,6 +99,7 @@ impl Report {
         for stages in &self.stages {
             text.push_str(&format!("\n{}\n{}", stages.title, aligned(&stages.lines())));
         }
+        text.extend(self.tables.iter().map(|(table, ..)| format!("\n{table}")));
         text.push('\n');
         for (what, reason) in &self.skipped {
             text.push_str(&format!("SKIPPED {what}: {reason}\n"));
@@ -123,6 +136,7 @@ impl Report {
         let mut all = about;
         all.insert("figures".to_owned(), self.rows.iter().map(Row::json).collect());
         all.insert("stages".to_owned(), self.stages.iter().map(Stages::json).collect());
+        all.extend(self.tables.iter().map(|(_, key, json)| ((*key).to_owned(), json.clone())));
         all.insert("skipped".to_owned(), named(&self.skipped).into());
         all.insert("failed".to_owned(), named(&self.failed).into());
         all.insert("failed_rounds".to_owned(), json!(self.failed_rounds));

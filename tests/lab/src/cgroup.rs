@@ -187,6 +187,26 @@ fn freezer(hierarchies: &[Hierarchy], host: &Group, frozen: bool) -> Option<Free
     Some((group.join("cgroup.freeze"), value, (group.join("cgroup.events"), wanted)))
 }
 
+/// Limits a host's memory to what it cannot give back, and `spare` bytes more. `None` lifts the limit.
+pub(crate) fn squeeze_memory(host: &Group, spare: Option<u64>) -> anyhow::Result<()> {
+    let layouts = [
+        ("memory.limit_in_bytes", "-1", "memory.usage_in_bytes", ["total_active_file", "total_inactive_file"]),
+        ("memory.max", "max", "memory.current", ["active_file", "inactive_file"]),
+    ];
+    let groups = Vec::from_iter(hierarchies().iter().map(|hierarchy| host.path(hierarchy)));
+    let in_group =
+        |layout: (&'static str, _, _, _)| Some((groups.iter().find(|group| group.join(layout.0).exists())?, layout));
+    let (group, (limit, unlimited, usage, cached)) =
+        layouts.into_iter().find_map(in_group).context("this machine has no memory controller")?;
+    let Some(spare) = spare else { return write(&group.join(limit), unlimited) };
+    let used: u64 = std::fs::read_to_string(group.join(usage))?.trim().parse()?;
+    let statistics = std::fs::read_to_string(group.join("memory.stat"))?;
+    let counters = statistics.lines().filter_map(|line| line.split_once(' '));
+    let cached: u64 =
+        counters.filter(|(name, _)| cached.contains(name)).filter_map(|(_, bytes)| bytes.parse::<u64>().ok()).sum();
+    write(&group.join(limit), &(used.saturating_sub(cached) + spare).to_string())
+}
+
 /// Kills the remaining processes in a host's groups and removes the groups. Waits for processes that were killed before and have not ended
 /// yet.
 pub(crate) fn remove(host: &Group) -> anyhow::Result<()> {

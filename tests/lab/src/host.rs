@@ -159,6 +159,11 @@ impl Host {
         cgroup::set_frozen(&self.spec.group(), false)
     }
 
+    /// Leaves the host this many bytes for its page cache and for growth. `None` lifts the limit.
+    pub fn squeeze_memory(&self, spare: Option<u64>) -> anyhow::Result<()> {
+        cgroup::squeeze_memory(&self.spec.group(), spare)
+    }
+
     /// Fails when the host is frozen: a program that is started in it would be frozen, too, and could not even be killed.
     fn ensure_awake(&self) -> anyhow::Result<()> {
         self.init()?;

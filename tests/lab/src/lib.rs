@@ -8,6 +8,7 @@
 //!   Labs with different names ([`lab_name`]) run side by side.
 //! - [`Host`] runs programs. It can be killed, booted and frozen, and its disk can be filled; [`Host::jacod`] is its daemon.
 //! - [`Network`] cuts links in one or both directions, isolates hosts, drops and delays frames, and undoes all of it.
+//! - A [`Victim`] suffers a [`Fault`] for some time, while the client of [`pooled`] records what an application's users see.
 //! - [`Capabilities`] reports what this machine supports, and what it lacks.
 //!
 //! A lab consists of these processes, all of them this crate's program:
@@ -20,18 +21,21 @@
 pub mod agent;
 mod capabilities;
 mod cgroup;
+mod fault;
 mod host;
 mod lab;
 mod load;
 mod namespace;
 mod network;
 mod options;
+pub mod pooled;
 mod process;
 mod program;
 mod state;
 mod unit;
 
 pub use capabilities::{Capabilities, Capability, Cgroups, need};
+pub use fault::{Fault, Victim};
 pub use host::{Host, Jacod, NEWEST_PROGRAMS};
 pub use lab::{Lab, Timings};
 pub use load::{Requests, change_under_load};

@@ -41,6 +41,11 @@ pub enum DataDisk {
         /// Size of the image file in MiB.
         mib: u32,
     },
+    /// The same, and it also holds `/var/lib/docker`, as the only disk of a server does.
+    WithEngine {
+        /// Size of the image file in MiB.
+        mib: u32,
+    },
     /// A tmpfs: lost when the host is killed, and can be filled up.
     Tmpfs {
         /// Limit in MiB.

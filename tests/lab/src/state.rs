@@ -16,6 +16,9 @@ use crate::cgroup::Group;
 use crate::options::{DataDisk, LabOptions};
 use crate::process::PidRecord;
 
+/// Where a host mounts its [`DataDisk`].
+pub(crate) const DATA_DISK: &str = "/run/lab/disk";
+
 /// How long a keeper may take to remove its lab after the owner has ended.
 const CLEARING: Duration = Duration::from_secs(30);
 

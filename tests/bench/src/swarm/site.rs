@@ -82,7 +82,7 @@ impl Site {
         Ok(Site { side, lab, deployed: None })
     }
 
-    pub(super) fn side(&self) -> Side {
+    pub(crate) fn side(&self) -> Side {
         self.side
     }
 

@@ -16,11 +16,8 @@ use super::{Answer, answer};
 use crate::cgroup::{self, Hierarchy, Kind};
 use crate::namespace::call;
 use crate::options::DataDisk;
-use crate::state::{HostFolder, HostSpec, host_address, host_name, read_json, switch_address};
+use crate::state::{DATA_DISK, HostFolder, HostSpec, host_address, host_name, read_json, switch_address};
 use crate::unit::add_users;
-
-/// The folder in a host's `/run` for files of the lab.
-pub(crate) const RUN: &str = "/run/lab";
 
 /// A link to the programs of a host's engine, if that is not the machine's.
 pub(crate) const OWN_ENGINE: &str = "/etc/docker/programs";
@@ -134,10 +131,10 @@ fn overlay(folder: &HostFolder, name: &str, target: &str) -> anyhow::Result<()> 
 }
 
 fn mount_disks(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
-    let disk = Path::new(RUN).join("disk");
+    let disk = PathBuf::from(DATA_DISK);
     let data = match spec.data_disk {
         DataDisk::Folder => folder.disk("jaco"),
-        DataDisk::Ext4 { .. } => {
+        DataDisk::Ext4 { .. } | DataDisk::WithEngine { .. } => {
             let (image, target) = (folder.image().display().to_string(), disk.display().to_string());
             call("mount", &["-t", "ext4", "-o", "loop", &image, &target])?;
             disk.join("jaco")
@@ -149,7 +146,10 @@ fn mount_disks(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
     };
     make_folder(&data)?;
     bind(&data, "/var/lib/jaco")?;
-    bind(&folder.disk("docker"), "/var/lib/docker")?;
+    let is_shared = matches!(spec.data_disk, DataDisk::WithEngine { .. });
+    let engine = if is_shared { disk.join("docker") } else { folder.disk("docker") };
+    make_folder(&engine)?;
+    bind(&engine, "/var/lib/docker")?;
     bind(&folder.disk("etc-jaco"), "/etc/jaco")?;
     bind(&folder.disk("etc-docker"), "/etc/docker")
 }

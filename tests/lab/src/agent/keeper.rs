@@ -23,8 +23,8 @@ use crate::network::table;
 use crate::options::LabOptions;
 use crate::process::PidRecord;
 use crate::state::{
-    HostFolder, HostSpec, Lock, LockError, Record, SWITCH, hardware_address, host_name, read_json, switch_address,
-    write_json,
+    DATA_DISK, HostFolder, HostSpec, Lock, LockError, Record, SWITCH, hardware_address, host_name, read_json,
+    switch_address, write_json,
 };
 
 /// The request that a keeper is started with.
@@ -203,6 +203,13 @@ fn clear(record: &Record) -> anyhow::Result<()> {
 pub(crate) fn end_host(folder: &HostFolder, group: &Group) -> anyhow::Result<()> {
     // A frozen process cannot be killed (v1). This fails when the host has no groups yet.
     let _ = cgroup::set_frozen(group, false);
+    // Neither can one that waits for a stalled disk.
+    if let Ok(init) = read_json::<PidRecord>(&folder.init())
+        && init.is_alive()
+        && folder.image().exists()
+    {
+        let _ = call("fsfreeze", &["--unfreeze", &format!("/proc/{}/root{DATA_DISK}", init.pid)]);
+    }
     for file in [folder.init(), folder.launcher()] {
         if let Ok(record) = read_json::<PidRecord>(&file) {
             record.kill()?;

@@ -62,7 +62,7 @@ fn boot(folder: &HostFolder) -> anyhow::Result<()> {
 /// Makes the image of a new data disk. For an existing image, waits until the kernel has released it after the host's death, as two mounts
 /// of one image would corrupt it.
 fn prepare_disk(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
-    let DataDisk::Ext4 { mib } = spec.data_disk else { return Ok(()) };
+    let (DataDisk::Ext4 { mib } | DataDisk::WithEngine { mib }) = spec.data_disk else { return Ok(()) };
     let image = folder.image();
     let path = image.display().to_string();
     if image.exists() {

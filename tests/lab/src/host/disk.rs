@@ -1,14 +1,16 @@
-//! Fills, frees and erases a host's disks.
+//! Fills, frees, copies and erases a host's disks.
 
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 
 use super::Host;
+use crate::namespace::call;
 use crate::options::DataDisk;
+use crate::state::DATA_DISK;
 
 /// The file that fills the data disk. It lies beside the data.
 const BALLAST: &str = "/run/lab/disk/ballast";
@@ -52,9 +54,24 @@ impl Host {
 
     fn ballast(&self) -> anyhow::Result<PathBuf> {
         match self.spec.data_disk {
-            DataDisk::Ext4 { .. } | DataDisk::Tmpfs { .. } => self.path(BALLAST),
+            DataDisk::Ext4 { .. } | DataDisk::WithEngine { .. } | DataDisk::Tmpfs { .. } => self.path(BALLAST),
             DataDisk::Folder => bail!("{} has no data disk that could be full: see LabOptions::data_disk", self.name()),
         }
+    }
+
+    /// Copies the image of the data disk, for [`Host::boot_from`].
+    pub fn save_disk(&self, to: &Path) -> anyhow::Result<()> {
+        self.run(&["fsfreeze", "--freeze", DATA_DISK])?.ok()?;
+        let copied = copy_image(&self.folder.image(), to);
+        self.run(&["fsfreeze", "--unfreeze", DATA_DISK])?.ok().and(copied)
+    }
+
+    /// Kills the host, and boots it with a copy of a saved data disk. That takes a tenth of the time in which an engine loads its images.
+    pub fn boot_from(&self, saved: &Path) -> anyhow::Result<()> {
+        self.kill()?;
+        std::fs::remove_file(self.folder.image())?;
+        copy_image(saved, &self.folder.image())?;
+        self.boot()
     }
 
     /// Erases all disks of a host that is off. The next boot is that of a new machine with the same name and address.
@@ -64,4 +81,8 @@ impl Host {
         std::fs::remove_dir_all(&disks).with_context(|| disks.display().to_string())?;
         self.folder.make()
     }
+}
+
+fn copy_image(from: &Path, to: &Path) -> anyhow::Result<()> {
+    call("cp", &["--sparse=always", &from.display().to_string(), &to.display().to_string()]).map(drop)
 }

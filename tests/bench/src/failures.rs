@@ -1,0 +1,143 @@
+//! (k) Measures what the client of a real application sees while one of three hosts has a fault, beside Docker Swarm.
+//!
+//! Every trial gets a new cluster, as a cluster remembers a failure. A trial mostly waits, so the four trials of a fault run at once,
+//! each in its own lab. `k:jaco` and `k:swarm` choose one side, and names such as `k:power-cut` choose faults.
+
+mod outage;
+mod trial;
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use jaco_lab::{Capability, Fault, need};
+use serde_json::json;
+
+use self::trial::{Outcome, Target, Trial};
+use crate::report::{Bar, FailedRound, Measure, Report, Row};
+use crate::swarm::site::Side;
+use crate::{Settings, say};
+
+const TITLE: &str = "(k) what a client sees of failures";
+const SIDES: [(Side, &str); 2] = [(Side::Jaco, "jaco"), (Side::Swarm, "swarm")];
+/// The time between the faults of trials that run at once, so that their recoveries compete less for the CPU.
+const STAGGER: Duration = Duration::from_secs(4);
+const HEADER: [&str; 10] = [
+    "fault",
+    "on",
+    "side",
+    "orders served after, s",
+    "pings served after, s",
+    "failed",
+    "of",
+    "lost rows",
+    "status, s",
+    "alert, s",
+];
+
+/// The sides and the faults.
+pub(crate) const MEASUREMENTS: &[&str] = &{
+    let mut names = [SIDES[0].1; Fault::ALL.len() + 2];
+    names[1] = SIDES[1].1;
+    let mut position = 0;
+    while position < Fault::ALL.len() {
+        names[position + 2] = Fault::ALL[position].1;
+        position += 1;
+    }
+    names
+};
+
+struct Finished {
+    fault: &'static str,
+    side: &'static str,
+    target: Target,
+    outcome: Outcome,
+}
+
+/// Those that the arguments name, or all if they name none of them.
+fn chosen<T: Copy>(settings: &Settings, all: &[(T, &'static str)]) -> Vec<(T, &'static str)> {
+    let named = Vec::from_iter(all.iter().copied().filter(|(_, name)| settings.wants(name)));
+    if named.is_empty() { all.to_vec() } else { named }
+}
+
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    if let Err(error) = need(&[Capability::Docker, Capability::Ext4]) {
+        report.skip(TITLE, format!("{error:#}"));
+        return Ok(());
+    }
+    let disk = trial::disk_with_images()?;
+    let targets = &Target::ALL[..settings.rounds(Target::ALL.len(), 1)];
+    let mut finished = Vec::new();
+    for (fault, fault_name) in chosen(settings, &Fault::ALL) {
+        for (side, side_name) in chosen(settings, &SIDES) {
+            // Swarm's daemon is the engine, which has faults of its own.
+            if side == Side::Swarm && matches!(fault, Fault::DaemonKilled | Fault::DaemonFrozen) {
+                continue;
+            }
+            let trials = Vec::from_iter(targets.iter().map(|target| Trial::prepare(side, *target, disk.path())));
+            for (target, result) in targets.iter().zip(run_at_once(trials, fault)) {
+                match result {
+                    Ok(outcome) => {
+                        let trial = Finished { fault: fault_name, side: side_name, target: *target, outcome };
+                        say(&format!("  {}", trial.line().join(" | ")));
+                        finished.push(trial);
+                    }
+                    Err(error) => report.fail_round(FailedRound {
+                        what: format!("(k) {fault_name} on the {target}"),
+                        round: 1,
+                        candidate: side_name,
+                        is_ours: side == Side::Jaco,
+                        reason: format!("{error:#}"),
+                    }),
+                }
+            }
+        }
+    }
+    add_results(report, &finished);
+    Ok(())
+}
+
+fn run_at_once(trials: Vec<anyhow::Result<Trial>>, fault: Fault) -> Vec<anyhow::Result<Outcome>> {
+    std::thread::scope(|scope| {
+        let start =
+            |(trial, number): (anyhow::Result<Trial>, u32)| scope.spawn(move || trial?.run(fault, STAGGER * number));
+        let running = Vec::from_iter(trials.into_iter().zip(0..).map(start));
+        running.into_iter().map(|trial| trial.join().unwrap_or_else(|_| Err(anyhow!("it has panicked")))).collect()
+    })
+}
+
+impl Finished {
+    fn line(&self) -> [String; 10] {
+        let Outcome { orders, pings, failed, sent, lost_rows, status_s, alert_s, .. } = &self.outcome;
+        let seconds = |time: &Option<f64>| time.map_or_else(|| "-".to_owned(), |time| format!("{time:.0}"));
+        [
+            self.fault.to_owned(),
+            self.target.to_string(),
+            self.side.to_owned(),
+            orders.to_string(),
+            pings.to_string(),
+            failed.to_string(),
+            sent.to_string(),
+            lost_rows.to_string(),
+            seconds(status_s),
+            seconds(alert_s),
+        ]
+    }
+}
+
+fn add_results(report: &mut Report, finished: &[Finished]) {
+    let lines = Vec::from_iter([HEADER.map(str::to_owned)].into_iter().chain(finished.iter().map(Finished::line)));
+    let json = |trial: &Finished| json!({ "fault": trial.fault, "side": trial.side, "target": trial.target, "outcome": trial.outcome });
+    report.add_table("failures", &lines, finished.iter().map(json).collect());
+    let mut add_worst = |name: &str, unit, most: f64, value: &dyn Fn(&Finished) -> Option<f64>| {
+        let [ours, theirs] = SIDES.map(|(_, side)| {
+            let values = finished.iter().filter(|trial| trial.side == side).filter_map(value);
+            Measure::of(values.fold(f64::NAN, f64::max))
+        });
+        report.add(Row::new('k', name, unit, ours).beside("Swarm", theirs).bar(Bar::AtMost(most)));
+    };
+    add_worst("longest outage of single replicas", "s", 30.0, &|trial| {
+        (!trial.target.has_database).then(|| trial.outcome.orders.seconds())
+    });
+    add_worst("longest outage of replicated services", "s", 5.0, &|trial| Some(trial.outcome.pings.seconds()));
+    add_worst("most lost rows", "rows", 0.0, &|trial| Some(trial.outcome.lost_rows as f64));
+}

@@ -1,0 +1,231 @@
+//! Runs one trial: deploys the application on a new cluster, injects a fault under load, and watches client, status and alerts.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, ensure};
+use jaco_lab::pooled::{self, Client, PROJECT, Path};
+use jaco_lab::{DataDisk, Fault, Host, JacodOptions, Lab, LabOptions, Victim, lab_name};
+use serde::Serialize;
+use serde_json::Value;
+use tempfile::NamedTempFile;
+
+use super::outage::{Outage, STEADY};
+use crate::clock::{LONG, LOOK, until};
+use crate::engine_api;
+use crate::idle::wait;
+use crate::inbox::Inbox;
+use crate::swarm::site::{Side, Site};
+
+const DISK: DataDisk = DataDisk::WithEngine { mib: 1536 };
+/// The time from a fault to its repair. An alert of an impaired node waits for a minute.
+const FAULT_LASTS: Duration = Duration::from_secs(90);
+/// A trial ends this long after the repair, if the client is not served before.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const STATUS_INTERVAL: Duration = Duration::from_secs(2);
+const WEBHOOK_PORT: u16 = 9999;
+
+/// The host that gets the fault. It always has Redis, the worker, and one replica each of nginx and the application.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub(super) struct Target {
+    is_leader: bool,
+    pub(super) has_database: bool,
+}
+
+impl Target {
+    pub(super) const ALL: [Target; 4] = [
+        Target { is_leader: false, has_database: false },
+        Target { is_leader: true, has_database: false },
+        Target { is_leader: false, has_database: true },
+        Target { is_leader: true, has_database: true },
+    ];
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_leader { "leader" } else { "follower" })?;
+        f.write_str(if self.has_database { " with database" } else { "" })
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Outcome {
+    pub(super) orders: Outage,
+    pub(super) pings: Outage,
+    pub(super) failed: usize,
+    pub(super) sent: usize,
+    pub(super) lost_rows: usize,
+    /// Seconds until the status named the cause, and until an alert did.
+    pub(super) status_s: Option<f64>,
+    pub(super) alert_s: Option<f64>,
+    /// The number of failed requests for each path and reason.
+    failures: BTreeMap<String, usize>,
+    /// The titles of all messages.
+    alerts: Vec<Value>,
+}
+
+/// Makes the disk from which all hosts boot.
+pub(super) fn disk_with_images() -> anyhow::Result<NamedTempFile> {
+    let lab = Lab::start(LabOptions { hosts: 1, data_disk: DISK, ..LabOptions::default() })?;
+    lab.load_real_images()?;
+    lab.host(1).stop_docker()?;
+    let disk = NamedTempFile::new()?;
+    lab.host(1).save_disk(disk.path()).map(|()| disk)
+}
+
+/// A cluster on which the application runs.
+pub(super) struct Trial {
+    site: Site,
+    target: Target,
+    /// The numbers of hosts.
+    victim: usize,
+    database: usize,
+}
+
+impl Trial {
+    pub(super) fn prepare(side: Side, target: Target, disk: &std::path::Path) -> anyhow::Result<Trial> {
+        let name = format!("{}-{}", lab_name(), target.to_string().replace(' ', "-"));
+        let lab = Lab::start(LabOptions { name, data_disk: DISK, ..LabOptions::default() })?;
+        lab.each(|host| host.boot_from(disk))?;
+        let site = Site::form(side, lab)?;
+        let lab = site.lab();
+        let next = |host: usize| host % lab.hosts().len() + 1;
+        let leader = side.leader(lab)?.number();
+        let victim = if target.is_leader { leader } else { next(leader) };
+        let database = if target.has_database { victim } else { next(victim) };
+        match side {
+            Side::Jaco => {
+                pooled::deploy(lab, lab.host(database), lab.host(victim))?;
+                let add = format!("echo http://{}:{WEBHOOK_PORT}/ | jaco alert add webhook", lab.network().address());
+                lab.host(1).run(&["sh", "-ec", &add])?.ok()?;
+            }
+            Side::Swarm => deploy_on_swarm(lab, lab.host(database), lab.host(victim))?,
+        }
+        Ok(Trial { site, target, victim, database })
+    }
+
+    pub(super) fn run(self, fault: Fault, delay: Duration) -> anyhow::Result<Outcome> {
+        let (lab, client) = (self.site.lab(), Client::default());
+        let host = lab.host(self.victim);
+        client.use_hosts(lab.hosts().iter().filter(|other| other.name() != host.name()));
+        let listener = lab.network().inside(|| TcpListener::bind(("0.0.0.0", WEBHOOK_PORT)))??;
+        Inbox::during(&listener, |inbox| {
+            let (began, status_at) = client.during(lab, || {
+                client.wait_until_served(Duration::from_secs(3), LONG).context("before the fault")?;
+                wait(delay);
+                let watched = self.watch(fault)?;
+                let _shown_in_the_table = client.wait_until_served(STEADY, RECOVERY_TIMEOUT);
+                Ok(watched)
+            })?;
+            let mut requests = client.requests();
+            let lost_rows = pooled::lost_orders(&requests, &pooled::stored_orders(lab.host(self.database))?).len();
+            requests.retain(|request| request.ended > began);
+            let outage = |path| {
+                let own = Vec::from_iter(requests.iter().filter(|request| request.path == path));
+                Outage::of(&own, began, began + FAULT_LASTS)
+            };
+            let mut failures = BTreeMap::new();
+            for request in &requests {
+                let Some(failure) = &request.failure else { continue };
+                *failures.entry(format!("{:?}: {failure}", request.path)).or_default() += 1;
+            }
+            let messages = inbox.messages();
+            let alert = messages.iter().find(|message| names_cause(&message.body["alerts"], host.name(), fault));
+            let seconds = |at: Instant| at.saturating_duration_since(began).as_secs_f64();
+            Ok(Outcome {
+                orders: outage(Path::Order),
+                pings: outage(Path::Ping),
+                failed: failures.values().sum(),
+                sent: requests.len(),
+                lost_rows,
+                status_s: status_at.map(seconds),
+                alert_s: alert.map(|message| seconds(message.at)),
+                failures,
+                alerts: messages.iter().map(|message| message.body["title"].clone()).collect(),
+            })
+        })
+    }
+
+    /// Injects and repairs the fault. Returns when it began, and when the status of another host named it.
+    fn watch(&self, fault: Fault) -> anyhow::Result<(Instant, Option<Instant>)> {
+        let (side, lab, options) = (self.site.side(), self.site.lab(), JacodOptions::default());
+        let (host, witness) = (lab.host(self.victim), lab.host(self.victim % lab.hosts().len() + 1));
+        let is_leader = side.leader(lab)?.name() == host.name();
+        ensure!(is_leader == self.target.is_leader, "the leader has changed before the fault");
+        let victim = match side {
+            Side::Jaco => Victim { lab, host, daemon: Some(&options), mesh_port: 51820 },
+            Side::Swarm => Victim { lab, host, daemon: None, mesh_port: 4789 },
+        };
+        let is_named = || {
+            ensure!(names_cause(&problems(side, witness)?, host.name(), fault));
+            Ok(Instant::now())
+        };
+        let began = Instant::now();
+        std::thread::scope(|scope| {
+            let status = scope.spawn(|| until("the status names it", FAULT_LASTS, STATUS_INTERVAL, is_named).ok());
+            victim.suffer(fault, began + FAULT_LASTS)?;
+            Ok((began, status.join().map_err(|_| anyhow!("the watch of the status has panicked"))?))
+        })
+    }
+}
+
+/// The problems of `jaco status`, or the nodes that Swarm does not call ready in the same form.
+fn problems(side: Side, witness: &Host) -> anyhow::Result<Value> {
+    if side == Side::Jaco {
+        return Ok(witness.jaco_json(&["status"])?["problems"].take());
+    }
+    let not_ready = engine_api::list(witness, "/nodes")?.into_iter().filter(|node| node["Status"]["State"] != "ready");
+    let problem = |node: Value| serde_json::json!({ "subject": node["Description"]["Hostname"], "what": node["Status"]["State"] });
+    Ok(not_ready.map(problem).collect())
+}
+
+/// Whether one of these problems or alerts is about the host, and has a word that would lead an operator to the fault.
+fn names_cause(problems: &Value, host: &str, fault: Fault) -> bool {
+    let words: &[&str] = match fault {
+        Fault::PowerCut | Fault::Reboot | Fault::DaemonKilled | Fault::DaemonFrozen => &["down"],
+        Fault::EngineStopped | Fault::EngineFrozen | Fault::EngineUpgraded => &["docker", "engine"],
+        Fault::DiskFull | Fault::DiskStalled => &["disk"],
+        Fault::DiskReadOnly => &["read-only"],
+        Fault::NoInodes => &["inode"],
+        Fault::OutOfMemory => &["memory"],
+        Fault::MeshOneWay | Fault::MeshBlocked => &["mesh"],
+        Fault::Flapping | Fault::PacketLoss => &["down", "flap", "loses"],
+        Fault::ForwardingOff => &["forward"],
+        Fault::FirewallReloaded => &["firewall", "chain"],
+    };
+    let about_host = problems.as_array().into_iter().flatten().filter(|problem| problem["subject"] == host);
+    about_host.filter_map(|problem| problem["what"].as_str()).any(|what| words.iter().any(|word| what.contains(word)))
+}
+
+/// Puts the services where [`pooled::deploy`] puts them.
+fn deploy_on_swarm(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
+    let first = lab.host(1);
+    let deploy = format!(
+        "cd {PROJECT}; DATABASE_HOST={} docker stack deploy --resolve-image never -c compose.yml -c swarm.yml pooled",
+        database.name()
+    );
+    first.run(&["sh", "-ec", &deploy])?.ok()?;
+    pooled::stored_orders(database)?;
+    let set_others = |availability: &str| {
+        let mut others = lab.hosts().iter().filter(|host| host.name() != single.name());
+        others.try_for_each(|host| {
+            first.docker(&["node", "update", "--availability", availability, host.name()]).map(drop)
+        })
+    };
+    let scale = |service: &str, replicas: usize| {
+        first.docker(&["service", "scale", "--detach", &format!("pooled_{service}={replicas}")])?;
+        until(&format!("{service} runs"), LONG, LOOK, || {
+            let id = engine_api::get(first, &format!("/services/pooled_{service}"))?["ID"].take();
+            let tasks = engine_api::list(first, "/tasks")?;
+            let running = tasks.iter().filter(|task| task["ServiceID"] == id && task["Status"]["State"] == "running");
+            ensure!(running.count() == replicas, "{}", Value::from(tasks.clone()));
+            Ok(())
+        })
+    };
+    set_others("pause")?;
+    ["cache", "worker"].iter().try_for_each(|service| scale(service, 1))?;
+    set_others("active")?;
+    ["app", "proxy"].iter().try_for_each(|service| scale(service, lab.hosts().len()))
+}

@@ -1,0 +1,204 @@
+//! Injects the faults that an application must survive into one host, and repairs them as an operator would.
+//!
+//! The faults of disks need a [`crate::DataDisk::WithEngine`].
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+
+use crate::state::DATA_DISK;
+use crate::{Host, JacodOptions, Lab};
+
+/// The time for which a host is off during a reboot.
+const REBOOT: Duration = Duration::from_secs(20);
+/// A flapping link is down for longer than the default `node_down_after`, and then up.
+const FLAP: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(10)];
+const SPARE_MEMORY: u64 = 16 << 20;
+/// `RestartSec` of the unit.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
+
+/// What happens to a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// It stops at once, and closes no connection.
+    PowerCut,
+    /// Its daemons stop in order, and it boots again after 20 s.
+    Reboot,
+    /// `jacod` gets SIGKILL, and is restarted.
+    DaemonKilled,
+    /// `jacod` gets SIGSTOP.
+    DaemonFrozen,
+    /// The engine stops, and with it the containers.
+    EngineStopped,
+    /// The engine gets SIGSTOP. Its containers keep running.
+    EngineFrozen,
+    /// The engine is replaced by a newer one, which restarts the containers.
+    EngineUpgraded,
+    /// The disk has no free block.
+    DiskFull,
+    /// The file system has become read-only, as after an I/O error.
+    DiskReadOnly,
+    /// Every write to the disk blocks.
+    DiskStalled,
+    /// The disk has no free inode.
+    NoInodes,
+    /// Almost no memory is left for the page cache or for growth.
+    OutOfMemory,
+    /// The host receives no packet of the mesh.
+    MeshOneWay,
+    /// It neither receives nor sends one.
+    MeshBlocked,
+    /// Its link is down for 15 s of every 25 s.
+    Flapping,
+    /// Its link loses 20 % of the packets, in each direction.
+    PacketLoss,
+    /// `net.ipv4.ip_forward` becomes 0.
+    ForwardingOff,
+    /// All rules of nftables are deleted, as by a restart of `nftables.service`.
+    FirewallReloaded,
+}
+
+impl Fault {
+    /// Every fault, with its name.
+    pub const ALL: [(Fault, &str); 18] = [
+        (Fault::PowerCut, "power-cut"),
+        (Fault::Reboot, "reboot"),
+        (Fault::DaemonKilled, "jacod-killed"),
+        (Fault::DaemonFrozen, "jacod-frozen"),
+        (Fault::EngineStopped, "engine-stopped"),
+        (Fault::EngineFrozen, "engine-frozen"),
+        (Fault::EngineUpgraded, "engine-upgraded"),
+        (Fault::DiskFull, "disk-full"),
+        (Fault::DiskReadOnly, "disk-read-only"),
+        (Fault::DiskStalled, "disk-stalled"),
+        (Fault::NoInodes, "no-inodes"),
+        (Fault::OutOfMemory, "out-of-memory"),
+        (Fault::MeshOneWay, "mesh-one-way"),
+        (Fault::MeshBlocked, "mesh-blocked"),
+        (Fault::Flapping, "flapping"),
+        (Fault::PacketLoss, "packet-loss"),
+        (Fault::ForwardingOff, "forwarding-off"),
+        (Fault::FirewallReloaded, "firewall-reloaded"),
+    ];
+}
+
+/// A host that gets a fault.
+#[derive(Debug, Clone, Copy)]
+pub struct Victim<'a> {
+    /// Its lab.
+    pub lab: &'a Lab,
+    /// The host.
+    pub host: &'a Host,
+    /// The options of its `jacod`; `None` under another orchestrator.
+    pub daemon: Option<&'a JacodOptions>,
+    /// The UDP port of the network between the containers.
+    pub mesh_port: u16,
+}
+
+impl Victim<'_> {
+    /// Injects a fault, and repairs it at `end`. Returns when the repair is done, which for a fault that ends by itself is at `end`.
+    pub fn suffer(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
+        self.inject(fault, end).with_context(|| format!("injecting {fault:?}"))?;
+        while Instant::now() < end {
+            pause(RESTART_DELAY, end);
+            // Under a fault of the disk or the memory a start may fail, and systemd would try again.
+            let _ = self.restart_daemons(fault);
+        }
+        self.repair(fault).with_context(|| format!("repairing {fault:?}"))
+    }
+
+    fn inject(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
+        let Victim { lab, host, .. } = *self;
+        match fault {
+            Fault::PowerCut => host.kill(),
+            Fault::Reboot => {
+                if self.daemon.is_some() {
+                    host.jacod().stop()?;
+                }
+                host.stop_docker()?;
+                host.kill()?;
+                pause(REBOOT, end);
+                host.boot()
+            }
+            Fault::DaemonKilled => host.jacod().kill9(),
+            Fault::DaemonFrozen => host.jacod().pause(),
+            Fault::EngineStopped => host.stop_docker(),
+            Fault::EngineFrozen => self.shell("kill -STOP $(cat /run/docker.pid)"),
+            Fault::EngineUpgraded => host.upgrade_docker(),
+            Fault::DiskFull => host.fill_disk(0),
+            Fault::DiskReadOnly => self.shell(&format!("mount -o remount,abort {DATA_DISK}")),
+            Fault::DiskStalled => self.shell(&format!("fsfreeze --freeze {DATA_DISK}")),
+            Fault::NoInodes => {
+                let folder = host.path(DATA_DISK)?.join("small-files");
+                std::fs::create_dir(&folder)?;
+                let failure = (0..u64::MAX).find_map(|name| std::fs::File::create(folder.join(name.to_string())).err());
+                failure
+                    .filter(|error| error.kind() != std::io::ErrorKind::StorageFull)
+                    .map_or(Ok(()), |error| Err(error.into()))
+            }
+            Fault::OutOfMemory => host.squeeze_memory(Some(SPARE_MEMORY)),
+            Fault::MeshOneWay => self.block_mesh("input"),
+            Fault::MeshBlocked => self.block_mesh("input").and_then(|()| self.block_mesh("output")),
+            Fault::Flapping => {
+                while Instant::now() < end {
+                    lab.network().isolate(host)?;
+                    pause(FLAP[0], end);
+                    lab.network().plug_in(host)?;
+                    pause(FLAP[1], end);
+                }
+                Ok(())
+            }
+            Fault::PacketLoss => lab.network().loss(host, 20),
+            Fault::ForwardingOff => self.shell("echo 0 >/proc/sys/net/ipv4/ip_forward"),
+            Fault::FirewallReloaded => self.shell("nft flush ruleset"),
+        }
+    }
+
+    fn repair(&self, fault: Fault) -> anyhow::Result<()> {
+        let Victim { lab, host, .. } = *self;
+        match fault {
+            Fault::Reboot | Fault::DaemonKilled | Fault::EngineUpgraded | Fault::Flapping => {}
+            Fault::PowerCut => host.boot()?,
+            Fault::DaemonFrozen => host.jacod().resume()?,
+            Fault::EngineStopped => host.start_docker()?,
+            Fault::EngineFrozen => self.shell("kill -CONT $(cat /run/docker.pid)")?,
+            Fault::DiskFull => host.free_disk()?,
+            Fault::DiskReadOnly => host.kill().and_then(|()| host.boot())?,
+            Fault::DiskStalled => self.shell(&format!("fsfreeze --unfreeze {DATA_DISK}"))?,
+            Fault::NoInodes => self.shell(&format!("rm -r {DATA_DISK}/small-files"))?,
+            Fault::OutOfMemory => host.squeeze_memory(None)?,
+            Fault::MeshOneWay | Fault::MeshBlocked => self.shell("nft delete table inet provider")?,
+            Fault::PacketLoss => lab.network().loss(host, 0)?,
+            Fault::ForwardingOff => self.shell("echo 1 >/proc/sys/net/ipv4/ip_forward")?,
+            Fault::FirewallReloaded => host.stop_docker().and_then(|()| host.start_docker())?,
+        }
+        self.restart_daemons(fault)
+    }
+
+    /// Does what `Restart=` of the units does on a server.
+    fn restart_daemons(&self, fault: Fault) -> anyhow::Result<()> {
+        let host = self.host;
+        if fault == Fault::OutOfMemory && !host.has_engine_process() {
+            host.start_docker()?;
+        }
+        match self.daemon {
+            Some(options) if host.is_running() && !host.jacod().is_running() => host.spawn_jacod(options).map(drop),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn block_mesh(&self, hook: &str) -> anyhow::Result<()> {
+        let chain =
+            format!("chain {hook} {{ type filter hook {hook} priority -10; udp dport {} drop; }}", self.mesh_port);
+        self.shell(&format!("echo 'table inet provider {{ {chain}; }}' | nft --file -"))
+    }
+
+    fn shell(&self, script: &str) -> anyhow::Result<()> {
+        self.host.run(&["sh", "-ec", script])?.ok().map(drop)
+    }
+}
+
+#[allow(clippy::disallowed_methods)] // A fault has a fixed length.
+fn pause(length: Duration, end: Instant) {
+    std::thread::sleep(length.min(end.saturating_duration_since(Instant::now())));
+}
