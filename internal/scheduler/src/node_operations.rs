@@ -62,6 +62,8 @@ pub struct NodeOperations {
 
 #[derive(Debug, Clone, Copy)]
 struct Progress {
+    /// A new request, and one that adds `force` or a removal, gets the whole time.
+    request: (u64, NodeOperationKind, bool),
     remaining: usize,
     since: Duration,
 }
@@ -99,9 +101,11 @@ impl NodeOperations {
             }
             let updated = with_moves(view, operation);
             let remaining = remaining(view, &updated);
-            let progress = self.progress.entry(operation.node).or_insert(Progress { remaining, since: now });
-            if remaining < progress.remaining {
-                *progress = Progress { remaining, since: now };
+            let request = (operation.requested_at_ms, operation.kind, operation.force);
+            let fresh = Progress { request, remaining, since: now };
+            let progress = self.progress.entry(operation.node).or_insert(fresh);
+            if remaining < progress.remaining || progress.remaining == 0 || request != progress.request {
+                *progress = fresh;
             }
             // An empty node is never late: it waits for raft's membership or for an operator, not for replicas.
             let limit = progress.since.saturating_add(MOVE_LIMIT);

@@ -236,6 +236,21 @@ fn a_removal_times_out_after_five_minutes_without_a_move_and_goes_on_when_it_is_
 }
 
 #[test]
+fn a_forced_drain_gets_the_whole_time_after_an_earlier_one() {
+    for web in [service(2), crate::tests::with_volume(service(2))] {
+        let world = World::new(&["a", "b"]);
+        world.apply(spec("web", [("app", web)]));
+        world.settle();
+        let mut departures = NodeOperations::new();
+        for (force, now) in [(false, SECOND), (true, 2 * MOVE_LIMIT)] {
+            request(&world, "b", NodeOperationKind::Drain, force).unwrap();
+            pass(&world, &mut departures, now, &["a", "b"]);
+        }
+        assert!(!operation(&world, "b").unwrap().timed_out);
+    }
+}
+
+#[test]
 fn another_leader_continues_a_drain_and_grants_the_whole_time_again() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("web", [("app", service(2))]));
