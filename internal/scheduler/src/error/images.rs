@@ -25,6 +25,11 @@ pub(crate) enum ImageError {
     )]
     HeldBack { service: ServiceName, holder: ServiceName, image: String, hazard: String },
     #[error(
+        "{service} has data, and its new image was not applied: {hazard}. Name the old version in the tag of its base image, or \
+         take a backup and apply with `--pull`"
+    )]
+    BuiltOnOtherVersion { service: ServiceName, hazard: String },
+    #[error(
         "image {image:?} of service {service:?} is made for {}, and {misfit}; build it for that architecture, or set \
          `platform` if there is an emulator",
         joined(made_for)
@@ -64,6 +69,9 @@ impl From<ImageError> for UserError {
             }
             ImageError::HeldBack { service, image, .. } | ImageError::OtherArchitecture { service, image, .. } => {
                 coded(ErrorCode::ValidationFailed).with("service", service).with("image", image)
+            }
+            ImageError::BuiltOnOtherVersion { service, .. } => {
+                coded(ErrorCode::ValidationFailed).with("service", service)
             }
             ImageError::NoTag(_) | ImageError::NothingToRemove { .. } => {
                 coded(ErrorCode::ValidationFailed).with("field", "image")

@@ -6,10 +6,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, ImageConfig, ImageSource, Reschedule, ServiceName, ServiceSpec, VolumeCopy, repository_and_tag,
+    DeploymentSpec, ImageConfig, ImageSource, Mount, PullPolicy, Reschedule, ServiceName, ServiceSpec, VolumeCopy,
+    is_data_path, repository_and_tag,
 };
 
 use crate::data::written_copies;
@@ -32,11 +34,15 @@ const VERSIONS: [(&str, usize); 10] = [
     ("COUCHDB_VERSION", 1),
 ];
 
+/// The variables that tell a database where its files are.
+const DATA_DIRECTORIES: [&str; 3] = ["PGDATA", "ETCD_DATA_DIR", "RABBITMQ_MNESIA_BASE"];
+
 /// Why a new image may not work on the data of the old one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Hazard {
     MajorVersion { variable: &'static str, old: String, new: String },
     VolumePaths { old: Vec<String>, new: Vec<String> },
+    DataDirectory { variable: &'static str },
     Unknown { why: String },
 }
 
@@ -54,6 +60,7 @@ impl fmt::Display for Hazard {
                 listed(old),
                 listed(new)
             ),
+            Hazard::DataDirectory { variable } => write!(f, "it changes {variable}, so the service may start empty"),
             Hazard::Unknown { why } => write!(f, "it could not be compared with the old one: {why}"),
         }
     }
@@ -114,13 +121,20 @@ pub(crate) fn hazard(configs: &Configs, old: &str, new: &str) -> Option<Hazard> 
     };
     let (old_paths, new_paths) = (paths(old), paths(new));
     let of_paths = (old_paths != new_paths).then_some(Hazard::VolumePaths { old: old_paths, new: new_paths });
-    // Of the two, an empty start is the harder one to notice.
-    of_paths.or_else(|| VERSIONS.into_iter().find_map(of_version))
+    let has_changed = |variable: &&str| value(old, variable) != value(new, variable);
+    let of_directory =
+        || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| Hazard::DataDirectory { variable });
+    // An empty start is harder to notice than a new version.
+    of_paths.or_else(of_directory).or_else(|| VERSIONS.into_iter().find_map(of_version))
+}
+
+fn value<'c>(config: &'c ImageConfig, variable: &str) -> Option<&'c str> {
+    config.environment.iter().find_map(|entry| entry.strip_prefix(variable)?.strip_prefix('='))
 }
 
 /// The first parts of a version such as `17`, `8.4.3-1.el9` or `1:11.4.2+maria~ubu2404`.
 fn version(config: &ImageConfig, variable: &str, parts: usize) -> Option<String> {
-    let value = config.environment.iter().find_map(|entry| entry.strip_prefix(variable)?.strip_prefix('='))?;
+    let value = value(config, variable)?;
     let without_epoch = value.split_once(':').map_or(value, |(_, rest)| rest);
     let numbers = without_epoch.split(|letter: char| !letter.is_ascii_digit()).take(parts);
     Some(Vec::from_iter(numbers.map(|number| format!("{number:.9}"))).join("."))
@@ -151,20 +165,58 @@ pub fn changed_images(view: &View, spec: &DeploymentSpec) -> Vec<ServiceSpec> {
     spec.services.iter().filter_map(pair).flatten().collect()
 }
 
-/// The warning for a database that comes back to its data after a deletion, with a tag that names no version.
-fn unknown_predecessor(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<ImageChange> {
-    let image = &spec.services.get(name).filter(|service| service.job.is_none())?.container.image;
+/// Whether a service is a database that keeps its data, with a tag such as `latest`, which will stand for another major version one day.
+pub(crate) fn has_floating_version(service: &ServiceSpec) -> bool {
+    let image = &service.container.image;
     let names_version =
         image.contains('@') || repository_and_tag(image).1.starts_with(|first: char| first.is_ascii_digit());
-    if names_version || !is_database_image(image) || predecessor(view, spec, name).is_some() {
-        return None;
-    }
+    !names_version && is_database_image(image) && service.job.is_none() && service.reschedule != Reschedule::Always
+}
+
+/// The warning for such a database that comes back to its data after a deletion, or that will get no pin.
+fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
+    let service = spec.services.get(name).filter(|service| has_floating_version(service))?;
+    let image = &service.container.image;
     // A copy from docker compose has no writers yet, and keeps its image.
-    written_copies(view, spec, name).find(|copy| !copy.writers.is_empty())?;
-    let text = format!(
-        "{name} starts on existing data, and {image} may be another major version than the one that wrote it; name the version in the tag"
-    );
-    Some(ImageChange { text, is_hazardous: true })
+    let has_data = || written_copies(view, spec, name).any(|copy| !copy.writers.is_empty());
+    if predecessor(view, spec, name).is_none() && has_data() {
+        return Some(format!(
+            "{name} starts on existing data, and {image} may be another major version than the one that wrote it; name the version in the tag"
+        ));
+    }
+    (service.pull_policy == PullPolicy::Missing && service.container.pin().is_none()).then(|| {
+        format!(
+            "{name} has no pin, so after a move or a restore {image} may be another major version than the one that wrote its \
+             data; name the version in the tag"
+        )
+    })
+}
+
+/// The warning for a service that mounts its data at another path, or is told to look for it at one.
+fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
+    let before = before_with_data(view, spec, name)?;
+    let (old, new) = (&before.container, &spec.services.get(name)?.container);
+    let is_same_data = |one: &Mount, other: &Mount| match (one, other) {
+        (Mount::Volume { source, .. }, Mount::Volume { source: other, .. }) => source == other,
+        (Mount::Bind { source, .. }, Mount::Bind { source: other, .. }) => source == other && is_data_path(source),
+        (
+            Mount::Volume { .. } | Mount::Bind { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_),
+            _,
+        ) => false,
+    };
+    let of_mount = |old: &Mount| {
+        let mut same = new.mounts.iter().filter(|new| is_same_data(old, new));
+        let is_kept = same.clone().any(|new| Path::new(new.target()) == Path::new(old.target()));
+        let moved = same.next().filter(|_| old.is_writable_state() && !is_kept)?;
+        Some(format!("mounts the data of {} at {} now", old.target(), moved.target()))
+    };
+    let has_changed = |variable: &&str| old.environment.get(*variable) != new.environment.get(*variable);
+    let of_variable =
+        || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| format!("gets another {variable}"));
+    let change = old.mounts.iter().find_map(of_mount).or_else(of_variable)?;
+    Some(format!(
+        "{name} {change}, so it may not find its files, and start empty. They stay in place, and `jaco rollback` returns to them"
+    ))
 }
 
 /// The announcements for a spec with its pins.
@@ -176,15 +228,19 @@ pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> V
             (Some(old), Some(new)) if old == new => return None,
             (Some(old), Some(new)) => hazard(configs, old, new),
             // A dry run has not built the image yet.
-            (_, None) if old.image == new.image || service.image_source == ImageSource::Cluster => return None,
+            (_, None) if service.image_source == ImageSource::Cluster => return None,
+            (None, None) if old.image == new.image => return None,
             (None, _) | (_, None) => Some(Hazard::Unknown { why: "one of the two has no pin".to_owned() }),
         };
-        let what = format!("{name} has data, and gets another image of {}", new.image);
+        let gets = if new.pin().is_some() { "gets" } else { "may get" };
+        let what = format!("{name} has data, and {gets} another image of {}", new.image);
         let text = hazard.as_ref().map_or(what.clone(), |hazard| format!("{what}; {hazard}"));
         Some(ImageChange { text, is_hazardous: hazard.is_some() })
     };
-    let unknown = spec.services.keys().filter_map(|name| unknown_predecessor(view, spec, name));
-    spec.services.iter().filter_map(change).chain(unknown).collect()
+    let others =
+        spec.services.keys().flat_map(|name| [unknown_version(view, spec, name), moved_data_path(view, spec, name)]);
+    let others = others.flatten().map(|text| ImageChange { text, is_hazardous: true });
+    spec.services.iter().filter_map(change).chain(others).collect()
 }
 
 #[cfg(test)]
@@ -206,6 +262,7 @@ mod tests {
             ("MYSQL_VERSION=8.0.40-1.el9", "MYSQL_VERSION=8.4.3-1.el9", "from 8.0 to 8.4"),
             ("MARIADB_VERSION=1:10.11.9+maria~ubu2204", "MARIADB_VERSION=1:11.4.2+maria~ubu2404", "from 10.11 to 11.4"),
             ("REDIS_VERSION=7.4.1", "REDIS_VERSION=8.0.0", "from 7 to 8"),
+            ("PGDATA=/data", "PGDATA=/data/pgdata", "changes PGDATA"),
         ] {
             assert!(hazard([(old, "/data"), (new, "/data")]).contains(expected), "{old}");
         }

@@ -15,9 +15,11 @@ use jaco_types::{
     Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
-use super::data_images::{Configs, Hazard, before_with_data, changed_images, hazard, may_be_database, predecessor};
+use super::data_images::{
+    Configs, Hazard, before_with_data, changed_images, has_floating_version, hazard, may_be_database, predecessor,
+};
 use super::pushes::pushed_for;
-use crate::data::written_by;
+use crate::data::{written_by, written_copies};
 use crate::error::{ImageError, Misfit};
 
 /// For each tag the registry's answer, or why there is none.
@@ -58,7 +60,8 @@ impl Pinning {
 
     /// Writes the pins into the spec, and returns a warning for each service that does not get the image of its tag.
     ///
-    /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that fits no node.
+    /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that fits no node,
+    /// and for a built one that does not fit its database's files.
     pub fn pin(
         self,
         view: &View,
@@ -73,6 +76,7 @@ impl Pinning {
             let before = active_service(view, &asked, name);
             if service.image_source == ImageSource::Cluster {
                 check_fits(view, (&asked.name, name), service)?;
+                self.check_built_database(view, (&asked, name), service, configs)?;
                 continue;
             }
             let mut lookup = lookups.get(&service.container.image);
@@ -96,7 +100,7 @@ impl Pinning {
                     if self == Pinning::Pull {
                         return Err(failure);
                     }
-                    warnings.push(failure);
+                    warnings.extend((service.pull_policy != PullPolicy::Missing).then_some(failure));
                 }
                 None => {
                     let before = before.map(Cow::Borrowed).or_else(|| predecessor(view, &asked, name));
@@ -135,6 +139,30 @@ impl Pinning {
         };
         let (holder, hazard) = spec.services.get_key_value(name).into_iter().chain(&spec.services).find_map(held)?;
         Some((kept, ImageError::HeldBack { service: name.clone(), holder, image: image.clone(), hazard }))
+    }
+
+    /// Refuses a built image that does not fit its database's files, as its base may have moved. The old image cannot stay in its place,
+    /// because it lacks the changes for which the new one was built.
+    fn check_built_database(
+        self,
+        view: &View,
+        (spec, name): (&DeploymentSpec, &ServiceName),
+        service: &ServiceSpec,
+        configs: &Configs,
+    ) -> Result<(), UserError> {
+        let is_asked = self != Pinning::Apply || service.pull_policy == PullPolicy::Always;
+        let found = || {
+            let before = before_with_data(view, spec, name).filter(|before| before.built_from.is_some())?;
+            let (old, new) = (before.container.pin()?, service.container.pin()?);
+            hazard(configs, old, new)
+                .filter(|hazard| !matches!(hazard, Hazard::Unknown { .. }) && may_be_database(&before, configs))
+        };
+        match found() {
+            Some(hazard) if !is_asked && service.built_from.is_some() => {
+                Err(ImageError::BuiltOnOtherVersion { service: name.clone(), hazard: hazard.to_string() }.into())
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// A push is a request for that image, so every apply takes it. A restart takes it for the services that it restarts, and their jobs.
@@ -177,8 +205,12 @@ impl Pinning {
         match (service.pull_policy, self) {
             (PullPolicy::Never, _) => false,
             (_, Pinning::Pull) | (PullPolicy::Always, Pinning::Apply) => true,
-            // The nodes may have an image of their own under this name.
-            (PullPolicy::Missing, _) => false,
+            // The nodes may have an image of their own under this name. But a new database must not get another on each node.
+            (PullPolicy::Missing, _) => {
+                let is_new = predecessor(view, spec, name).is_none()
+                    && written_copies(view, spec, name).all(|copy| copy.writers.is_empty());
+                has_floating_version(service) && is_new
+            }
             (PullPolicy::Always | PullPolicy::PreferRemote, _) => is_replaced(service, before),
         }
     }
@@ -265,7 +297,7 @@ fn pin_for(service: &ServiceSpec, other: &ServiceSpec) -> Option<ImageInfo> {
     // A change to `missing` or `never` asks for the image that the nodes have.
     let wants_local = match service.pull_policy {
         PullPolicy::Never => true,
-        PullPolicy::Missing => other.pull_policy != PullPolicy::Missing,
+        PullPolicy::Missing => other.pull_policy != PullPolicy::Missing && !has_floating_version(service),
         PullPolicy::Always | PullPolicy::PreferRemote => false,
     };
     let is_same =

@@ -387,3 +387,69 @@ fn a_renamed_database_keeps_its_major_version() {
         assert_eq!(digest, "pg16.1", "{policy:?}");
     }
 }
+
+#[test]
+fn a_database_with_a_floating_tag_has_a_pin_also_with_the_policy_missing() {
+    let db = |policy| shop([("db", with_volume(with_image(web(policy), "postgres")))]);
+    for first in [PullPolicy::Missing, PullPolicy::PreferRemote] {
+        let world = World::current(&["a"]);
+        apply(&world, Pinning::Apply, db(first), &image("pg15", &[])).unwrap();
+        assert_eq!(
+            apply(&world, Pinning::Apply, db(PullPolicy::Missing), &image("pg16", &[])).unwrap(),
+            ("pg15".into(), vec![])
+        );
+    }
+    // It may run any version by now, so the registry's must not become its pin.
+    let world = World::current(&["a"]);
+    for answer in [away(), image("pg16", &[])] {
+        let (digest, warnings) = apply(&world, Pinning::Apply, db(PullPolicy::Missing), &answer).unwrap();
+        assert!(
+            digest == "-" && warnings.len() == 1 && warnings[0].message.contains("has no pin"),
+            "{digest} {warnings:?}"
+        );
+    }
+}
+
+#[test]
+fn a_service_with_data_that_loses_its_pin_is_announced() {
+    let world = pinned_to_old(with_volume(web(PullPolicy::PreferRemote)));
+    let (_, warnings) =
+        apply(&world, Pinning::Apply, shop([("web", with_volume(web(PullPolicy::Never)))]), &away()).unwrap();
+    assert!(warnings[0].message.contains("may get another image"), "{warnings:?}");
+}
+
+#[test]
+fn a_built_database_takes_another_major_version_only_with_pull() {
+    let built = |digest: &str| {
+        let mut db = with_volume(web(PullPolicy::PreferRemote));
+        (db.image_source, db.container.digest) = (jaco_types::ImageSource::Cluster, Some(digest.to_owned()));
+        shop([("db", ServiceSpec { built_from: Some(digest.to_owned()), ..db })])
+    };
+    let world = World::current(&["a"]);
+    for digest in ["pg15.1", "pg15.2"] {
+        apply(&world, Pinning::Apply, built(digest), &away()).unwrap();
+    }
+    let refused = apply(&world, Pinning::Apply, built("pg16.1"), &away()).unwrap_err();
+    assert!(refused.message.contains("from 15 to 16") && refused.message.contains("--pull"), "{refused}");
+    assert_eq!(apply(&world, Pinning::Pull, built("pg16.1"), &away()).unwrap().0, "pg16.1");
+}
+
+#[test]
+fn another_path_for_the_data_is_announced() {
+    let warnings = |change: fn(&mut ServiceSpec)| {
+        let mut db = with_volume(web(PullPolicy::PreferRemote));
+        let world = pinned_to_old(db.clone());
+        change(&mut db);
+        format!("{:?}", apply(&world, Pinning::Apply, shop([("web", db)]), &image("old", &[])).unwrap().1)
+    };
+    fn mount_at(db: &mut ServiceSpec, path: &str) {
+        let Mount::Volume { target, .. } = &mut db.container.mounts[0] else { unreachable!() };
+        *target = path.to_owned();
+    }
+    assert!(warnings(|db| mount_at(db, "/var")).contains("mounts the data of /data at /var now, so it may not find"));
+    assert!(
+        warnings(|db| drop(db.container.environment.insert("PGDATA".into(), "/data/pg".into())))
+            .contains("another PGDATA")
+    );
+    assert_eq!(warnings(|db| mount_at(db, "/data/")), "[]");
+}
