@@ -50,7 +50,7 @@ pub use jaco_scheduler::intent::{
 };
 pub use jaco_scheduler::previews::{confine as confine_preview, end_previews};
 pub use jaco_scheduler::{
-    Explanation, explain, is_kept_by_data, lost_data, namesake_on, node_name, question_about_copies,
+    Explanation, explain, is_kept_by_data, is_scaled_down, lost_data, namesake_on, node_name, question_about_copies,
     refuse_split_database, scaling_warnings, shared_data_warnings, staying,
 };
 pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};

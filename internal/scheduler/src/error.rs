@@ -25,4 +25,4 @@ pub(crate) use networks::{NetworkError, RangeOwner};
 pub(crate) use nodes::{JoinError, NodeError, Stranded};
 pub(crate) use previews::{Forbidden, PreviewError};
 pub(crate) use tokens::TokenError;
-pub(crate) use volumes::{CopyError, MoveError, MoveObstacle, OneOffError, SplitDatabase};
+pub(crate) use volumes::{CopyError, MoveError, MoveObstacle, OneOffError, SplitDatabase, TwinDatabase};

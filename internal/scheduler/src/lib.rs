@@ -91,7 +91,7 @@ pub use plan::{Plan, Planner, plan};
 pub use rebalancer::Rebalancer;
 pub use refusal::Refusal;
 pub use shared_data::shared_data_warnings;
-pub use split_data::{refuse_split_database, scaling_warnings};
+pub use split_data::{can_be_opened_unused, is_scaled_down, refuse_split_database, scaling_warnings};
 pub use tombstone::replace_by_tombstone;
 pub use usage::{Answers, Pressure, ReplicaUsage, Requests, RouteAnswers, Usage};
 pub use voters::{MembershipStep, NodeRaftState, Suffrage, membership_step, voters_for};

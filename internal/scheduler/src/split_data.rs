@@ -9,13 +9,13 @@ use std::collections::BTreeSet;
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Mount, Placeholder, Placement, Reschedule, ServiceName, ServiceSpec, UserError, VolumeCopy, Writer,
-    is_data_path,
+    ContainerSpec, Deployment, DeploymentSpec, Mount, Placeholder, Placement, Reschedule, ServiceName, ServiceSpec,
+    UserError, VolumeCopy, VolumeName, Writer, is_data_path, repository_and_tag,
 };
 
 use crate::data::{node_name, written_copies};
 use crate::databases::{is_database_directory, is_database_image};
-use crate::error::SplitDatabase;
+use crate::error::{SplitDatabase, TwinDatabase};
 
 /// A volume or a host path that a service writes to.
 struct Written {
@@ -45,7 +45,7 @@ struct Change<'a> {
     service: &'a ServiceSpec,
 }
 
-/// Errors: `conflict` if this spec gives an existing database with one replica a second one.
+/// Errors: `conflict` if this spec gives an existing database with one replica a second one, or a second service on its files.
 pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     // `reschedule: always` declares the data expendable, as that of a cache.
     let keeps_data = |change: &Change<'_>| change.service.reschedule != Reschedule::Always;
@@ -55,12 +55,19 @@ pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), U
             return Err(SplitDatabase { service: change.name.clone(), data: data.name }.into());
         }
     }
+    for change in changes(view, spec).filter(|change| change.copies().next().is_some()) {
+        if let Some((other, data)) = change.new_twin() {
+            return Err(TwinDatabase { services: [other.clone(), change.name.clone()], data }.into());
+        }
+    }
     Ok(())
 }
 
-/// The warnings for services with data that this spec grows beyond one replica, or shrinks.
+/// The warnings for services with data that this spec grows, shrinks, or runs twice on the same files.
 pub fn scaling_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
-    changes(view, spec).flat_map(|change| change.on_growth().into_iter().chain(change.on_shrinking())).collect()
+    let warnings =
+        |change: Change<'_>| [change.on_growth(), change.on_twin()].into_iter().flatten().chain(change.on_shrinking());
+    changes(view, spec).flat_map(warnings).collect()
 }
 
 fn changes<'a>(view: &'a View, spec: &'a DeploymentSpec) -> impl Iterator<Item = Change<'a>> {
@@ -80,7 +87,47 @@ fn max_replicas(service: &ServiceSpec) -> u32 {
     service.autoscale.as_ref().map_or(replicas, |autoscale| autoscale.max)
 }
 
+/// The volume on which both services run the same database. A service with another command may be a client, such as a backup.
+fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a VolumeName> {
+    let program = |service: &ServiceSpec| {
+        let ContainerSpec { image, entrypoint, command, .. } = &service.container;
+        (repository_and_tag(image).0.to_owned(), entrypoint.clone(), command.clone())
+    };
+    let is_database = |target: &str| is_database_directory(target) || is_database_image(&one.container.image);
+    let mut shared = one.container.mounts.iter().filter(|mount| other.container.mounts.contains(mount));
+    let volume = shared.find_map(|mount| match mount {
+        Mount::Volume { source, target, read_only: false, .. } if is_database(target) && is_data_path(target) => {
+            Some(source)
+        }
+        Mount::Volume { .. } | Mount::Bind { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => {
+            None
+        }
+    });
+    volume.filter(|_| max_replicas(one) > 0 && max_replicas(other) > 0 && program(one) == program(other))
+}
+
 impl Change<'_> {
+    /// An earlier service of the spec that runs the same database on the same volume, unless the active revision has that too.
+    fn new_twin(&self) -> Option<(&ServiceName, String)> {
+        let was_twin = |name: &ServiceName| {
+            let other = self.view.active_spec(&self.spec.name).and_then(|active| active.services.get(name));
+            self.active().zip(other).is_some_and(|(own, other)| shared_database(own, other).is_some())
+        };
+        changes(self.view, self.spec).take_while(|other| other.name != self.name).find_map(|other| {
+            let volume = shared_database(self.service, other.service).filter(|_| !was_twin(other.name))?;
+            let is_per_replica = Placeholder::is_in(&self.spec.engine_volume(volume));
+            (!is_per_replica).then(|| (other.name, self.spec.volume_source(volume).to_owned()))
+        })
+    }
+
+    fn on_twin(&self) -> Option<String> {
+        let (other, volume) = self.new_twin()?;
+        Some(format!(
+            "{other} and {} run the same database on the volume {volume}, which corrupts it; give each a volume of its own",
+            self.name
+        ))
+    }
+
     fn active(&self) -> Option<&ServiceSpec> {
         self.view.active_spec(&self.spec.name)?.services.get(self.name)
     }
@@ -147,7 +194,9 @@ impl Change<'_> {
     }
 
     fn on_growth(&self) -> Option<String> {
-        if !self.grows() {
+        let grows_further =
+            self.active().map(max_replicas).is_some_and(|before| before > 1 && max_replicas(self.service) > before);
+        if !self.grows() && !grows_further {
             return None;
         }
         let (name, exists) = (self.name, self.exists());
@@ -164,8 +213,13 @@ impl Change<'_> {
                 // A new global service, or one with placeholders or anonymous volumes, is written to have data of its own.
                 WrittenKind::PerReplica | WrittenKind::Anonymous | WrittenKind::Outside if !exists => None,
                 WrittenKind::Volume if !exists && is_global => None,
+                WrittenKind::PerReplica if grows_further => None,
                 WrittenKind::PerReplica | WrittenKind::Anonymous => Some(format!(
                     "each new replica of {name} starts empty in {what}; JACO copies no data between replicas"
+                )),
+                WrittenKind::Volume if is_database => Some(format!(
+                    "replicas of {name} that meet on a node run on the same files in {what}, which corrupts a database. On any \
+                     other it starts empty, and JACO copies no data between them"
                 )),
                 WrittenKind::Volume => Some(format!(
                     "the replicas of {name} share {what} only on one node. On any other it starts empty, and JACO copies no \
@@ -192,15 +246,37 @@ impl Change<'_> {
                 && copy.writers.iter().all(|writer| writer.number >= now)
         };
         let warning = |copy: &VolumeCopy| {
+            let (volume, host) = (copy.name(), node_name(self.view, copy.node));
+            let how_to_read = match can_be_opened_unused(self.spec, copy) {
+                true => format!(". To copy it back, run `jaco volume open {volume} --node {host} --as NAME`"),
+                false => String::new(),
+            };
             format!(
-                "no replica of {} will see what was written to {} on {}; the data stays there, and is used again after a scale up",
-                self.name,
-                copy.name(),
-                node_name(self.view, copy.node)
+                "no replica of {} will see what was written to {volume} on {host}; the data stays there, and is used again after \
+                 a scale up{how_to_read}",
+                self.name
             )
         };
         self.copies().filter(is_left).map(warning).collect()
     }
+}
+
+/// Whether a scale down has removed all replicas of a copy. A service with 0 replicas counts as stopped, and its first replica as still
+/// wanted.
+pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
+    let is_removed = |writer: &Writer| {
+        let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.present_writer(writer, copy));
+        present.is_some_and(|(deployment, service)| {
+            let stopped = service.stopped.as_ref().map(|stopped| stopped.replicas);
+            writer.number >= stopped.unwrap_or_else(|| deployment.replicas_of(&writer.service, service)).max(1)
+        })
+    };
+    !copy.writers.is_empty() && copy.writers.iter().all(is_removed)
+}
+
+/// Whether a remaining replica would mount such a copy in a second deployment. The volume of one replica has no other.
+pub fn can_be_opened_unused(spec: &DeploymentSpec, copy: &VolumeCopy) -> bool {
+    spec.volumes.keys().any(|key| spec.holds_its_data(key) && spec.engine_volume(key) == copy.volume)
 }
 
 fn anonymous(path: &str) -> Written {

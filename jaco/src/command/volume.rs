@@ -43,7 +43,7 @@ pub enum Command {
         #[arg(long, value_name = "NODE")]
         instead_of: Option<String>,
     },
-    /// Run a diverged or older copy as a second deployment, to copy data back from it.
+    /// Run a diverged, older or unused copy as a second deployment, to copy data back from it.
     ///
     /// The second deployment has no routes, ports or jobs, but the same secrets. The copy itself stays.
     Open {
@@ -138,6 +138,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::List => invocation.printer().show(&volume::list(&listed)),
         Command::Inspect(choice) => {
             let found = choice.find(&listed.replaced).or_else(|_| choice.find_preferring_used(&listed.volumes))?;
+            let others = listed.volumes.iter().filter(|other| *other != found && name(other) == name(found));
+            others.filter_map(volume::diverged_note).for_each(|note| invocation.warn(&note));
             invocation.printer().show(&volume::detail(found))
         }
         Command::Backup(arguments) => backup::run(arguments, &client, &listed, invocation).await,
@@ -181,7 +183,7 @@ async fn open(
     listed: &ListVolumesResponse,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let copy = choice.find_superseded(&listed.volumes)?;
+    let copy = choice.find_superseded(listed)?;
     let request = RestoreBackupRequest {
         name: copy.deployment.clone(),
         node: copy.host.clone(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_controlplane::{
-    CopyChoice, GivenUp, data_nodes, find_node, is_awaited_by, namesake_on, needs_copy, node_name,
+    CopyChoice, GivenUp, data_nodes, find_node, is_awaited_by, is_scaled_down, namesake_on, needs_copy, node_name,
 };
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
@@ -209,18 +209,6 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
         && copy.is_none_or(|copy| copy.writers.is_empty())
         && view.copies_of(&volume.engine_name).any(|other| !other.writers.is_empty());
     volume
-}
-
-/// A service with 0 replicas counts as stopped, and its first replica as still wanted.
-fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
-    let is_removed = |writer: &Writer| {
-        let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.present_writer(writer, copy));
-        present.is_some_and(|(deployment, service)| {
-            let stopped = service.stopped.as_ref().map(|stopped| stopped.replicas);
-            writer.number >= stopped.unwrap_or_else(|| deployment.replicas_of(&writer.service, service)).max(1)
-        })
-    };
-    !copy.writers.is_empty() && copy.writers.iter().all(is_removed)
 }
 
 /// The services whose replica has an anonymous volume or a file, also if they are stopped.

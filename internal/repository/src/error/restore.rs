@@ -113,7 +113,7 @@ pub(crate) enum SecondError {
     CopiesOnOneNode { volume: String },
     #[error("no node may run the services of {volume} now; see `jaco node list`, and their placement")]
     NoNode { volume: String },
-    #[error("{host} has no diverged or older copy of a volume that {name} mounts; see `jaco volume list`")]
+    #[error("{host} has no diverged, older or unused copy of a volume that {name} mounts; see `jaco volume list`")]
     NoCopy { name: DeploymentName, host: jaco_types::Hostname },
     #[error("a node runs a version that cannot open a copy; upgrade every node first")]
     OlderNodes,

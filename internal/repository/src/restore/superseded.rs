@@ -1,8 +1,9 @@
-//! Describes the diverged and older copies of a deployment on one node as if they were a backup, for `volume open`. Pure.
+//! Describes the diverged, older and unused copies of a deployment on one node as if they were a backup, for `volume open`. Pure.
 
 use std::cmp::Reverse;
 
 use jaco_scheduler::intent::find_node;
+use jaco_scheduler::{can_be_opened_unused, is_scaled_down};
 use jaco_state::{Transaction, View};
 use jaco_types::{ClusterMeta, DeploymentSpec, Hostname, Node, SavedVolume, Stored, UserError, VolumeCopy};
 
@@ -19,7 +20,8 @@ pub(super) fn find<'a>(facts: &Facts<'a>, spec: &DeploymentSpec) -> Result<(&'a 
     let node = find_node(view, &Hostname::new(&facts.request.node)?)?;
     facts.check_has_answered(spec.name.as_str(), node.hostname.as_str())?;
     let is_meant = |copy: &&VolumeCopy| {
-        copy.deployment == spec.name && copy.is_superseded() && facts.has_content(&copy.volume, node.id)
+        let is_unused = is_scaled_down(view, copy) && can_be_opened_unused(spec, copy);
+        copy.deployment == spec.name && (copy.is_superseded() || is_unused) && facts.has_content(&copy.volume, node.id)
     };
     let mut copies = Vec::from_iter(view.on_node::<VolumeCopy>(node.id).filter(is_meant));
     copies.sort_by_key(|copy| Reverse((copy.divergence().map(|writes| writes.until_ms), copy.generation)));

@@ -2,7 +2,7 @@
 
 use jaco_proto::v1::RestoreBackupRequest;
 use jaco_testkit::{cluster_meta, hostname};
-use jaco_types::{BackupSettings, CLUSTER_KEY, ClusterMeta, CopyState, ErrorCode, NodeState, Placement};
+use jaco_types::{BackupSettings, CLUSTER_KEY, ClusterMeta, CopyState, ErrorCode, NodeState, Placement, Writer};
 
 use super::restores::{apply, backed_up};
 use super::rig::{DB, Rig, node};
@@ -65,4 +65,18 @@ async fn a_restore_that_a_diverged_copy_blocks_does_not_advise_deleting_it() {
     let (plan, ended) = rig.restore(to_b).await;
     let said = format!("{plan:?} {ended:?}");
     assert!(said.contains("jaco volume open shop/db --node b") && !said.contains("volume remove"), "{said}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copy_that_a_scale_down_has_left_opens_too() {
+    let rig = backed_up().await;
+    set_level(&rig, ClusterMeta::DIVERGENCE_LEVEL);
+    let mut unused = rig.view().copy_on(DB, node("b")).unwrap().clone();
+    unused.writers = unused.writers.into_iter().map(|writer| Writer { number: 1, ..writer }).collect();
+    rig.cluster.write(|transaction| _ = transaction.put(unused.clone())).unwrap();
+    rig.restore(open).await.1.unwrap();
+    assert_eq!(rig.content("b", "jaco_old_db"), rig.content("b", DB));
+    let view = rig.view();
+    assert_eq!(view.copy_on("jaco_old_db", node("b")).unwrap().writers.first().unwrap().number, 0);
+    assert_eq!(view.copy_on(DB, node("b")), Some(&unused));
 }

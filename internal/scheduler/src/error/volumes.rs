@@ -153,3 +153,24 @@ impl From<SplitDatabase> for UserError {
             .with("reason", "split_data")
     }
 }
+
+/// Two services would run one database's program on the same files.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{} and {} would run the same database on the volume {data}, which corrupts it. Give each a volume of its own; if only one \
+     of them opens the files, pass --split-data",
+    services[0],
+    services[1]
+)]
+pub(crate) struct TwinDatabase {
+    pub(crate) services: [ServiceName; 2],
+    pub(crate) data: String,
+}
+
+impl From<TwinDatabase> for UserError {
+    fn from(error: TwinDatabase) -> Self {
+        UserError::new(ErrorCode::Conflict, error.to_string())
+            .with("service", &error.services[1])
+            .with("reason", "split_data")
+    }
+}

@@ -118,15 +118,35 @@ fn placeholders_are_recommended_only_for_a_new_database_and_allow_growth() {
 }
 
 #[test]
-fn a_deployment_with_several_replicas_is_left_alone_until_it_shrinks() {
+fn a_deployment_with_several_replicas_is_left_alone_until_it_grows_or_shrinks() {
     let world = running(plain("postgres:17", 2));
-    for replicas in [0, 2, 3] {
+    for replicas in [0, 2] {
         let changed = plain("postgres:17", replicas);
         assert_eq!((is_refused(&world, &changed), warnings(&world, &changed)), (false, String::new()), "{replicas}");
     }
+    assert!(!is_refused(&world, &plain("postgres:17", 4)));
+    assert!(warnings(&world, &plain("postgres:17", 4)).contains("run on the same files"));
     let shrunk = warnings(&world, &plain("postgres:17", 1));
     assert!(
         shrunk.starts_with("no replica of db will see what was written to shop/data on b;") && !shrunk.contains('\n'),
         "{shrunk}"
     );
+}
+
+#[test]
+fn a_second_service_does_not_run_a_database_on_the_same_files() {
+    let with_second = |change: fn(&mut ServiceSpec)| {
+        let mut spec = plain("postgres:17", 1);
+        let mut second = spec.services["db"].clone();
+        change(&mut second);
+        spec.services.insert("another".parse().unwrap(), second);
+        spec
+    };
+    let (world, twins) = (running(plain("postgres:17", 1)), with_second(|_| {}));
+    assert!(is_refused(&world, &twins));
+    assert!(!is_refused(&world, &with_second(|backup| backup.container.command = Some(vec!["pg_basebackup".into()]))));
+    let new = World::current(&["a"]);
+    assert!(!is_refused(&new, &twins) && warnings(&new, &twins).starts_with("another and db run the same database"));
+    deploy(&world, twins.clone());
+    assert!(!is_refused(&world, &twins) && warnings(&world, &twins).is_empty(), "it runs already");
 }

@@ -15,7 +15,8 @@ use crate::wait::node::{Goal, until_done};
 /// The volumes and paths of a node that services use.
 fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
     let copies = listed.volumes.iter().chain(&listed.missing).chain(&listed.paths);
-    copies.filter(|copy| copy.host.eq_ignore_ascii_case(hostname) && !copy.services.is_empty()).collect()
+    let is_used = |copy: &Volume| !copy.services.is_empty() && !copy.is_scaled_down;
+    copies.filter(|copy| copy.host.eq_ignore_ascii_case(hostname) && is_used(copy)).collect()
 }
 
 /// Those of them that a later list shows without a service.
@@ -139,6 +140,7 @@ mod tests {
                 copy("left", "a", is_used),
                 copy("stays", "a", true),
                 copy("old", "a", false),
+                Volume { is_scaled_down: true, ..copy("unused", "a", is_used) },
                 copy("left", "b", is_used),
             ],
             ..Default::default()

@@ -77,13 +77,22 @@ impl Choice {
         Ok(only)
     }
 
-    /// The same among the diverged and older copies.
-    pub(super) fn find_superseded<'a>(&self, all: &'a [Volume]) -> Result<&'a Volume, UserError> {
-        let found = self.candidates(all);
-        let superseded = Vec::from_iter(found.iter().copied().filter(|volume| volume.is_older));
+    /// The same among the diverged, older and unused copies.
+    pub(super) fn find_superseded<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
+        let is_named = |host: &&String| self.node.as_ref().is_some_and(|node| node.eq_ignore_ascii_case(host));
+        if let Some(host) = all.unanswered.keys().find(is_named) {
+            let text = format!("{host} does not answer; open its copy when that node is back");
+            return Err(UserError::new(ErrorCode::Unreachable, text));
+        }
+        let found = self.candidates(&all.volumes);
+        let superseded =
+            Vec::from_iter(found.iter().copied().filter(|volume| volume.is_older || volume.is_scaled_down));
         if superseded.is_empty() && !found.is_empty() {
-            let text =
-                format!("{} has no diverged or older copy on {}; see `jaco volume list`", self.volume, hosts(&found));
+            let text = format!(
+                "{} has no diverged, older or unused copy on {}; see `jaco volume list`",
+                self.volume,
+                hosts(&found)
+            );
             return Err(UserError::new(ErrorCode::VolumeNotFound, text));
         }
         self.only(&superseded)
@@ -283,6 +292,17 @@ mod tests {
         assert_eq!(choice(None).find_preferring_used(&all).unwrap().host, "live");
         assert_eq!(choice(None).find(&all).unwrap_err().message, "shop/data is on left, live; choose one with --node");
         assert_eq!(choice(Some("left")).find(&all).unwrap().host, "left");
+    }
+
+    #[test]
+    fn an_unused_copy_can_be_opened_and_that_of_a_silent_node_is_not_denied() {
+        let all = ListVolumesResponse {
+            volumes: vec![copy("live", true), Volume { is_scaled_down: true, ..copy("unused", true) }],
+            unanswered: [("down".to_owned(), String::new())].into(),
+            ..Default::default()
+        };
+        assert_eq!(choice(None).find_superseded(&all).unwrap().host, "unused");
+        assert_eq!(choice(Some("down")).find_superseded(&all).unwrap_err().code, ErrorCode::Unreachable);
     }
 
     #[test]

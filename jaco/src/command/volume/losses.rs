@@ -16,12 +16,17 @@ pub(super) fn of_removal(volume: &Volume, listed: &ListVolumesResponse) -> Strin
         other.host != *host
             && (&other.deployment, &other.source) == (&volume.deployment, &volume.source)
             && !other.services.is_empty()
+            && !other.is_scaled_down
     };
     let what = match listed.volumes.iter().find(is_other_in_use) {
+        _ if volume.is_scaled_down => "with all that a replica has written to it before a scale down".to_owned(),
         _ if !volume.services.is_empty() => {
             format!("the valid copy; without it {} starts empty", volume.services.join(", "))
         }
-        Some(used) if volume.is_older => format!("an older copy; the one in use is on {}", used.host),
+        Some(used) if volume.is_older => format!(
+            "an older copy; the one in use is on {}, and lacks its last writes unless a move has made it",
+            used.host
+        ),
         Some(used) => format!("which may have data that the copy on {} lacks", used.host),
         None => "and no other copy of it is in use".to_owned(),
     };
@@ -53,6 +58,7 @@ mod tests {
         let listed = ListVolumesResponse { volumes: vec![used.clone()], ..Default::default() };
         let older = Volume { is_older: true, ..on("b") };
         for (volume, expected) in [
+            (Volume { is_scaled_down: true, ..used.clone() }, "that a replica has written to it before a scale down"),
             (used, "on a, the valid copy; without it db starts empty"),
             (
                 Volume { divergence: Some(Default::default()), ..older.clone() },
