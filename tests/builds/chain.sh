@@ -30,6 +30,10 @@ apply --build=local
 prints 233 versions
 lacks Building apply
 
+sed -i 's/pull_policy: build/pull_policy: missing/' compose.yml
+says 'base, which is not rebuilt' jaco apply --dry-run
+sed -i 's/pull_policy: missing/pull_policy: build/' compose.yml
+
 # No registry has the base of this project, so only the cluster can answer a pull.
 printf 'FROM scratch\nCOPY version /base\n' >base/Dockerfile
 sed -i 's/stop_signal: SIGKILL/scale: 0/' compose.yml

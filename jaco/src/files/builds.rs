@@ -1,6 +1,6 @@
 //! Has the cluster build the images that an apply needs, and shows the progress.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use jaco_proto::v1::{
     ApplyRequest, ApplyResponse, BuildBase, BuildEvent, BuildInput, BuildRequest, BuildStart, BuildTicket,
     ContextListing, NeededBuild, PushStart, SecretValues,
 };
-use jaco_types::{ContextEntry, ErrorCode, UserError, size_text};
+use jaco_types::{AdditionalContext, ContextEntry, ErrorCode, UserError, size_text};
 use tokio::sync::mpsc;
 
 use super::local_build::{Built, LocalBuild};
@@ -95,6 +95,12 @@ impl Builds {
         if self.contexts.is_empty() {
             return Ok(());
         }
+        for (service, base) in self.bases_not_built() {
+            invocation.warn(&one_line(&format!(
+                "{service} is built on the image of {base}, which is not rebuilt, so a change to its files does not reach \
+                 {service}. Pass `--build`, or give {base} `pull_policy: build`"
+            )));
+        }
         let builds = plan(client, request, invocation).await?.needed_builds;
         let is_needed = |service: &String| builds.iter().any(|needed| needed.services.contains(service));
         for (service, _) in
@@ -119,6 +125,24 @@ impl Builds {
             finished.insert(needed.fingerprint, built);
         }
         Ok(())
+    }
+
+    /// The services that are built, each with a base whose own build runs only on request.
+    fn bases_not_built(&self) -> BTreeSet<(&str, &str)> {
+        let mut pairs = BTreeSet::new();
+        for (service, files) in &self.contexts {
+            let build =
+                self.texts.project().and_then(|project| project.spec.services.get(service.as_str())?.build.as_ref());
+            let named = build.into_iter().flat_map(|build| build.additional_contexts.values()).filter_map(|context| {
+                match context {
+                    AdditionalContext::Service(base) => Some(base),
+                    AdditionalContext::Files(_) | AdditionalContext::Image(_) => None,
+                }
+            });
+            pairs.extend(files.bases.values().chain(named).map(|base| (service.as_str(), base.as_str())));
+        }
+        pairs.retain(|(_, base)| !self.contexts.contains_key(*base));
+        pairs
     }
 
     /// A cluster with an older node takes every base image from its registry.
