@@ -97,8 +97,8 @@ impl Builds {
         }
         for (service, base) in self.bases_not_built() {
             invocation.warn(&one_line(&format!(
-                "{service} is built on the image of {base}, which is not rebuilt, so a change to its files does not reach \
-                 {service}. Pass `--build`, or give {base} `pull_policy: build`"
+                "{service} is built on the image of {base}, which is not rebuilt, so a change to its files does \
+                 not reach {service}. Pass `--build`, or give {base} `pull_policy: build`"
             )));
         }
         let builds = plan(client, request, invocation).await?.needed_builds;

@@ -181,13 +181,14 @@ fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
     let has_data = || written_copies(view, spec, name).any(|copy| !copy.writers.is_empty());
     if predecessor(view, spec, name).is_none() && has_data() {
         return Some(format!(
-            "{name} starts on existing data, and {image} may be another major version than the one that wrote it; name the version in the tag"
+            "{name} starts on existing data, and {image} may be another major version than the one that wrote it; \
+             name the version in the tag"
         ));
     }
     (service.pull_policy == PullPolicy::Missing && service.container.pin().is_none()).then(|| {
         format!(
-            "{name} has no pin, so after a move or a restore {image} may be another major version than the one that wrote its \
-             data; name the version in the tag"
+            "{name} has no pin, so after a move or a restore {image} may be another major version than the one \
+             that wrote its data; name the version in the tag"
         )
     })
 }
