@@ -43,10 +43,11 @@ pub use follow::wake_on_changes;
 pub use forwarded_writes::ClusterWrites;
 pub use founding::JoiningMachine;
 pub use jaco_scheduler::intent::{
-    AllowedBinds, Configs, CopyChoice, GivenUp, Lookups, NewToken, Pinning, RolloutCommand, VolumeMove, changed_images,
-    check_keeps_volumes, check_projects_level, closed_repositories, data_nodes, drop_unsupported_restarts, find_node,
-    forget_pushes, image_changes, is_awaited_by, judge_exec, judge_host_access, judge_image_names, judge_push,
-    judge_reach, judge_unpinned_images, needs_copy, one_off_node, push_image, remove_image, spare_used_paths,
+    AllowedBinds, Configs, CopyChoice, GivenUp, Lookups, NOT_BUILT, NewToken, Pinning, RolloutCommand, VolumeMove,
+    changed_images, check_keeps_volumes, check_projects_level, closed_repositories, data_nodes,
+    drop_unsupported_restarts, find_node, forget_pushes, image_changes, is_awaited_by, judge_exec, judge_host_access,
+    judge_image_names, judge_push, judge_reach, judge_unpinned_images, needs_copy, one_off_node, push_image,
+    remove_image, spare_used_paths,
 };
 pub use jaco_scheduler::previews::{confine as confine_preview, end_previews};
 pub use jaco_scheduler::{

@@ -52,7 +52,7 @@ pub use lost_copies::{NewHomes, new_homes};
 pub use membership::{cordon, find_node, operate, uncordon};
 pub use networks::{create_network, remove_network};
 pub use one_off::one_off_node;
-pub use pins::{Lookups, Pinning};
+pub use pins::{Lookups, NOT_BUILT, Pinning};
 pub use projects::{check_projects_level, find_secret, label_node};
 pub use pushes::{forget_pushes, judge_push, push_image, remove_image};
 pub use put_back::accept_data;

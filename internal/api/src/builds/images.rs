@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use jaco_builds::architecture_for;
+use jaco_controlplane::NOT_BUILT;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
@@ -15,9 +16,6 @@ use jaco_types::{
 use super::order::{check_names, take_in_order};
 use crate::Api;
 use crate::questions::Answerable;
-
-/// What a dry run shows in place of a digest.
-const NOT_BUILT: &str = "(to be built)";
 
 pub(crate) fn check_level(view: &View) -> Result<(), UserError> {
     if view.cluster().is_some_and(ClusterMeta::builds_images) {

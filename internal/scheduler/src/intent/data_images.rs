@@ -94,14 +94,13 @@ pub(crate) fn before_with_data<'v>(
     has_data.then_some(before)
 }
 
-/// Whether a service with data shows a sign of a database. A written volume that only its image declares is one.
-pub(crate) fn may_be_database(service: &ServiceSpec, configs: &Configs) -> bool {
+/// Whether a service with data shows a sign of a database.
+pub(crate) fn is_database(service: &ServiceSpec, configs: &Configs) -> bool {
     let config = service.container.pin().and_then(|pin| configs.get(pin)?.as_ref().ok());
     let states_version =
         |config| VERSIONS.into_iter().any(|(variable, parts)| version(config, variable, parts).is_some());
     is_database_image(&service.container.image)
         || service.container.mounts.iter().any(|mount| is_database_directory(mount.target()))
-        || !service.keeps_data()
         || config.is_some_and(states_version)
 }
 
@@ -165,11 +164,12 @@ pub fn changed_images(view: &View, spec: &DeploymentSpec) -> Vec<ServiceSpec> {
     spec.services.iter().filter_map(pair).flatten().collect()
 }
 
-/// Whether a service is a database that keeps its data, with a tag such as `latest`, which will stand for another major version one day.
+/// Whether a service is a database whose data is not declared expendable, with a tag such as `latest`, which will stand for another major version one day.
 pub(crate) fn has_floating_version(service: &ServiceSpec) -> bool {
     let image = &service.container.image;
-    let names_version =
-        image.contains('@') || repository_and_tag(image).1.starts_with(|first: char| first.is_ascii_digit());
+    let is_version = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
+    // Extensions of Postgres have tags such as `pg16` and `latest-pg16`.
+    let names_version = image.contains('@') || repository_and_tag(image).1.split("pg").any(is_version);
     !names_version && is_database_image(image) && service.job.is_none() && service.reschedule != Reschedule::Always
 }
 
@@ -215,9 +215,7 @@ fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
     let of_variable =
         || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| format!("gets another {variable}"));
     let change = old.mounts.iter().find_map(of_mount).or_else(of_variable)?;
-    Some(format!(
-        "{name} {change}, so it may not find its files, and start empty. They stay in place, and `jaco rollback` returns to them"
-    ))
+    Some(format!("{name} {change}, so it may not find its files, and start empty; no file is deleted"))
 }
 
 /// The announcements for a spec with its pins.

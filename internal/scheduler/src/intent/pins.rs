@@ -11,16 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, ImageInfo, ImageSource, Node, Placement, PullPolicy, ReplicaDesired,
-    Reschedule, ServiceName, ServiceSpec, UserError,
+    Deployment, DeploymentName, DeploymentSpec, ImageInfo, ImageSource, Mount, Node, Placement, PullPolicy,
+    ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
 use super::data_images::{
-    Configs, Hazard, before_with_data, changed_images, has_floating_version, hazard, may_be_database, predecessor,
+    Configs, Hazard, before_with_data, changed_images, has_floating_version, hazard, is_database, predecessor,
 };
 use super::pushes::pushed_for;
 use crate::data::{written_by, written_copies};
 use crate::error::{ImageError, Misfit};
+
+/// What a dry run has in place of the digest of an image that it does not build.
+pub const NOT_BUILT: &str = "(to be built)";
 
 /// For each tag the registry's answer, or why there is none.
 pub type Lookups = BTreeMap<String, Result<ImageInfo, String>>;
@@ -133,8 +136,10 @@ impl Pinning {
             let before = before_with_data(view, spec, holder)?;
             old_pin(holder).filter(|pin| pin.digest == kept.digest && service.container.image == *image)?;
             let hazard = hazard(configs, &kept.digest, digest)?;
-            // An application behind a registry that only the engine reaches could never be updated.
-            let is_held = !matches!(hazard, Hazard::Unknown { .. }) || may_be_database(&before, configs);
+            // An application behind a registry that only the engine reaches could never be updated. A written volume that only
+            // the image declares is typical of a database.
+            let is_held =
+                !matches!(hazard, Hazard::Unknown { .. }) || is_database(&before, configs) || !before.keeps_data();
             is_held.then(|| (holder.clone(), hazard.to_string()))
         };
         let (holder, hazard) = spec.services.get_key_value(name).into_iter().chain(&spec.services).find_map(held)?;
@@ -154,8 +159,8 @@ impl Pinning {
         let found = || {
             let before = before_with_data(view, spec, name).filter(|before| before.built_from.is_some())?;
             let (old, new) = (before.container.pin()?, service.container.pin()?);
-            hazard(configs, old, new)
-                .filter(|hazard| !matches!(hazard, Hazard::Unknown { .. }) && may_be_database(&before, configs))
+            let is_compared = old != new && new != NOT_BUILT && is_database(&before, configs);
+            hazard(configs, old, new).filter(|_| is_compared)
         };
         match found() {
             Some(hazard) if !is_asked && service.built_from.is_some() => {
@@ -206,11 +211,7 @@ impl Pinning {
             (PullPolicy::Never, _) => false,
             (_, Pinning::Pull) | (PullPolicy::Always, Pinning::Apply) => true,
             // The nodes may have an image of their own under this name. But a new database must not get another on each node.
-            (PullPolicy::Missing, _) => {
-                let is_new = predecessor(view, spec, name).is_none()
-                    && written_copies(view, spec, name).all(|copy| copy.writers.is_empty());
-                has_floating_version(service) && is_new
-            }
+            (PullPolicy::Missing, _) => has_floating_version(service) && starts_empty(view, spec, name, service),
             (PullPolicy::Always | PullPolicy::PreferRemote, _) => is_replaced(service, before),
         }
     }
@@ -226,6 +227,14 @@ impl Pinning {
             (_, None) => ImageError::Unpinned { noun, service: name.clone(), image, why },
         }
     }
+}
+
+/// Whether a service is known to start without data. A host path or an external volume may hold some that the node's own image wrote.
+fn starts_empty(view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
+    let is_external = |mount: &Mount| matches!(mount, Mount::Volume { source, .. } if !spec.holds_its_data(source));
+    let has_outside_data =
+        service.container.mounts.iter().any(is_external) || service.data_paths().any(|(_, is_written)| is_written);
+    !has_outside_data && predecessor(view, spec, name).is_none() && written_copies(view, spec, name).next().is_none()
 }
 
 fn is_returning(view: &View, spec: &DeploymentSpec) -> bool {

@@ -411,6 +411,15 @@ fn a_database_with_a_floating_tag_has_a_pin_also_with_the_policy_missing() {
 }
 
 #[test]
+fn with_the_policy_missing_data_from_outside_stays_on_the_image_of_its_node() {
+    let mut spec = shop([("db", with_volume(with_image(web(PullPolicy::Missing), "postgres")))]);
+    let external = jaco_types::VolumeSpec { external: true, ..Default::default() };
+    spec.volumes.insert("data".parse().unwrap(), external);
+    let (digest, warnings) = apply(&World::current(&["a"]), Pinning::Apply, spec, &image("pg16", &[])).unwrap();
+    assert!(digest == "-" && warnings[0].message.contains("has no pin"), "{digest} {warnings:?}");
+}
+
+#[test]
 fn a_service_with_data_that_loses_its_pin_is_announced() {
     let world = pinned_to_old(with_volume(web(PullPolicy::PreferRemote)));
     let (_, warnings) =
@@ -426,9 +435,11 @@ fn a_built_database_takes_another_major_version_only_with_pull() {
         shop([("db", ServiceSpec { built_from: Some(digest.to_owned()), ..db })])
     };
     let world = World::current(&["a"]);
-    for digest in ["pg15.1", "pg15.2"] {
+    for digest in ["pg15.1", "pg15.2", "pg15.2"] {
         apply(&world, Pinning::Apply, built(digest), &away()).unwrap();
     }
+    let unread = apply(&world, Pinning::Apply, built("unread"), &away()).unwrap_err();
+    assert!(unread.message.contains("could not be compared"), "{unread}");
     let refused = apply(&world, Pinning::Apply, built("pg16.1"), &away()).unwrap_err();
     assert!(refused.message.contains("from 15 to 16") && refused.message.contains("--pull"), "{refused}");
     assert_eq!(apply(&world, Pinning::Pull, built("pg16.1"), &away()).unwrap().0, "pg16.1");
