@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use jaco_state::View;
 use jaco_types::{
     ContainerSpec, Deployment, DeploymentSpec, Mount, Placeholder, Placement, Reschedule, ServiceName, ServiceSpec,
-    UserError, VolumeCopy, VolumeName, Writer, is_data_path, repository_and_tag,
+    UserError, VolumeCopy, Writer, is_data_path, repository_and_tag,
 };
 
 use crate::data::{node_name, written_copies};
@@ -55,7 +55,7 @@ pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), U
             return Err(SplitDatabase { service: change.name.clone(), data: data.name }.into());
         }
     }
-    for change in changes(view, spec).filter(|change| change.copies().next().is_some()) {
+    for change in changes(view, spec).filter(|change| keeps_data(change) && change.copies().next().is_some()) {
         if let Some((other, data)) = change.new_twin() {
             return Err(TwinDatabase { services: [other.clone(), change.name.clone()], data }.into());
         }
@@ -87,23 +87,23 @@ fn max_replicas(service: &ServiceSpec) -> u32 {
     service.autoscale.as_ref().map_or(replicas, |autoscale| autoscale.max)
 }
 
-/// The volume on which both services run the same database. A service with another command may be a client, such as a backup.
-fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a VolumeName> {
+/// The mount on which both services run the same database. A service with another command may be a client, such as a backup.
+fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a Mount> {
     let program = |service: &ServiceSpec| {
         let ContainerSpec { image, entrypoint, command, .. } = &service.container;
         (repository_and_tag(image).0.to_owned(), entrypoint.clone(), command.clone())
     };
-    let is_database = |target: &str| is_database_directory(target) || is_database_image(&one.container.image);
-    let mut shared = one.container.mounts.iter().filter(|mount| other.container.mounts.contains(mount));
-    let volume = shared.find_map(|mount| match mount {
-        Mount::Volume { source, target, read_only: false, .. } if is_database(target) && is_data_path(target) => {
-            Some(source)
-        }
-        Mount::Volume { .. } | Mount::Bind { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => {
-            None
-        }
-    });
-    volume.filter(|_| max_replicas(one) > 0 && max_replicas(other) > 0 && program(one) == program(other))
+    let is_shared = |mount: &&Mount| other.container.mounts.contains(mount);
+    let written = || {
+        let is_named = |mount: &&Mount| matches!(mount, Mount::Volume { .. } | Mount::Bind { .. });
+        let mounts = one.container.mounts.iter().filter(is_named);
+        mounts.filter(|mount| mount.is_writable_state() && is_data_path(mount.target()))
+    };
+    // Two databases with data of their own may share a folder for dumps.
+    let shares_all = is_database_image(&one.container.image) && written().all(|mount| is_shared(&mount));
+    let directory = written().filter(is_shared).find(|mount| is_database_directory(mount.target()));
+    let mount = directory.or_else(|| written().next().filter(|_| shares_all));
+    mount.filter(|_| max_replicas(one) > 0 && max_replicas(other) > 0 && program(one) == program(other))
 }
 
 impl Change<'_> {
@@ -114,16 +114,23 @@ impl Change<'_> {
             self.active().zip(other).is_some_and(|(own, other)| shared_database(own, other).is_some())
         };
         changes(self.view, self.spec).take_while(|other| other.name != self.name).find_map(|other| {
-            let volume = shared_database(self.service, other.service).filter(|_| !was_twin(other.name))?;
-            let is_per_replica = Placeholder::is_in(&self.spec.engine_volume(volume));
-            (!is_per_replica).then(|| (other.name, self.spec.volume_source(volume).to_owned()))
+            let mount = shared_database(self.service, other.service).filter(|_| !was_twin(other.name))?;
+            let source = match mount {
+                Mount::Volume { source, .. } => self.spec.engine_volume(source),
+                Mount::Bind { source, .. } => source.clone(),
+                Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => return None,
+            };
+            let names_service =
+                Placeholder::find(&source).any(|(_, found)| matches!(found, Placeholder::Service | Placeholder::Id));
+            let data = self.written().into_iter().find(|data| data.target == mount.target())?;
+            (!names_service).then_some((other.name, data.name))
         })
     }
 
     fn on_twin(&self) -> Option<String> {
-        let (other, volume) = self.new_twin()?;
+        let (other, data) = self.new_twin()?;
         Some(format!(
-            "{other} and {} run the same database on the volume {volume}, which corrupts it; give each a volume of its own",
+            "{other} and {} run the same database on {data}, which corrupts it; give each a volume of its own",
             self.name
         ))
     }

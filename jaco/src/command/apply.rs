@@ -50,7 +50,7 @@ pub struct Arguments {
     /// Take the images that the tags have now.
     #[arg(long)]
     pull: bool,
-    /// Allow a database more replicas, which lack its data.
+    /// Allow a database more replicas, or a second service on its files.
     #[arg(long)]
     split_data: bool,
     /// Build all services, changed or not; =local: on this machine.

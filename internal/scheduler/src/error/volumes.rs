@@ -157,7 +157,7 @@ impl From<SplitDatabase> for UserError {
 /// Two services would run one database's program on the same files.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{} and {} would run the same database on the volume {data}, which corrupts it. Give each a volume of its own; if only one \
+    "{} and {} would run the same database on {data}, which corrupts it. Give each a volume of its own; if only one \
      of them opens the files, pass --split-data",
     services[0],
     services[1]

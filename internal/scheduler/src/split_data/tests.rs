@@ -150,3 +150,21 @@ fn a_second_service_does_not_run_a_database_on_the_same_files() {
     deploy(&world, twins.clone());
     assert!(!is_refused(&world, &twins) && warnings(&world, &twins).is_empty(), "it runs already");
 }
+
+#[test]
+fn twins_are_told_by_their_data_and_not_by_a_shared_folder_for_dumps() {
+    let are_twins = |volume_name: Option<&str>, change: fn(&mut ServiceSpec, &str)| {
+        let mut spec = shop("postgres:17", 1, |_, volume| volume.literal_name = volume_name.map(str::to_owned));
+        spec.services.insert("another".parse().unwrap(), spec.services["db"].clone());
+        spec.services.iter_mut().for_each(|(name, service)| change(service, name.as_str()));
+        warnings(&World::current(&["a"]), &spec).contains("run the same database")
+    };
+    assert!(are_twins(Some("db-{{.Replica.Index}}"), |_, _| {}));
+    assert!(!are_twins(Some("db-{{.Replica.Service}}"), |_, _| {}));
+    assert!(!are_twins(None, |service, name| {
+        let mut own = service.container.mounts[0].clone();
+        let Mount::Volume { source, target, .. } = &mut own else { unreachable!() };
+        (*source, *target) = (name.parse().unwrap(), "/var/lib/postgresql/data".to_owned());
+        service.container.mounts.push(own);
+    }));
+}

@@ -24,7 +24,7 @@ pub(super) fn of_removal(volume: &Volume, listed: &ListVolumesResponse) -> Strin
             format!("the valid copy; without it {} starts empty", volume.services.join(", "))
         }
         Some(used) if volume.is_older => format!(
-            "an older copy; the one in use is on {}, and lacks its last writes unless a move has made it",
+            "an older copy; unless a move left it behind, it may have writes that the copy on {} lacks",
             used.host
         ),
         Some(used) => format!("which may have data that the copy on {} lacks", used.host),
@@ -64,7 +64,7 @@ mod tests {
                 Volume { divergence: Some(Default::default()), ..older.clone() },
                 "that no other copy has; `jaco volume open",
             ),
-            (older, "on b, an older copy; the one in use is on a"),
+            (older, "on b, an older copy; unless a move left it behind, it may have writes that the copy on a lacks"),
             (on("b"), "may have data that the copy on a lacks"),
             (Volume { source: "files".into(), ..on("b") }, "no other copy of it is in use"),
             (Volume { replaced_at_ms: 1, ..on("a") }, "that a restore has replaced"),
