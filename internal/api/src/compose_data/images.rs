@@ -11,25 +11,32 @@ use jaco_types::{DeploymentSpec, ErrorCode, ImageInfo, UserError};
 /// For each tag, the digest that each host reports.
 pub(super) type Reported = BTreeMap<String, BTreeMap<String, String>>;
 
-/// For each tag, the digests that compose runs. Only the tag of a service with data is listed with none, or with several.
+/// What compose runs under each tag. Only the tag of a service with data is listed with no digest, or with several.
 #[derive(Debug, Default)]
-pub(crate) struct RunningImages(BTreeMap<String, BTreeSet<String>>);
+pub(crate) struct RunningImages(BTreeMap<String, Running>);
+
+#[derive(Debug)]
+struct Running {
+    /// Each digest, with one of its hosts.
+    hosts: BTreeMap<String, String>,
+    has_data: bool,
+}
 
 impl RunningImages {
-    /// If there are `volumes` to copy, only the hosts that have them count.
+    /// If there are `volumes` to copy, only the hosts that have them count: those of the tag's services, or else of the project.
     pub(super) fn new(spec: &DeploymentSpec, reported: Reported, volumes: &[ComposeVolume]) -> Self {
-        let has_data = |tag: &str| {
-            spec.services.iter().filter(|(_, service)| service.container.image == tag).any(|(name, service)| {
-                service.keeps_data() || volumes.iter().any(|volume| volume.service == name.as_str())
-            })
-        };
         let mut images = BTreeMap::new();
         for (tag, mut by_host) in reported {
-            by_host.retain(|host, _| volumes.is_empty() || volumes.iter().any(|volume| volume.host() == host));
-            let digests = BTreeSet::from_iter(by_host.into_values());
-            let moves_in = !volumes.is_empty() || !digests.is_empty();
-            if digests.len() == 1 || (moves_in && has_data(&tag)) {
-                images.insert(tag, digests);
+            let services = || spec.services.iter().filter(|(_, service)| service.container.image == tag);
+            let is_own = |volume: &&ComposeVolume| services().any(|(name, _)| volume.service == name.as_str());
+            let own = Vec::from_iter(volumes.iter().filter(is_own));
+            let has_data = !own.is_empty() || services().any(|(_, service)| service.keeps_data());
+            let deciding = if own.is_empty() { Vec::from_iter(volumes) } else { own };
+            by_host.retain(|host, _| deciding.is_empty() || deciding.iter().any(|volume| volume.host() == host));
+            let hosts = BTreeMap::from_iter(by_host.into_iter().map(|(host, digest)| (digest, host)));
+            let moves_in = !volumes.is_empty() || !hosts.is_empty();
+            if hosts.len() == 1 || (moves_in && has_data) {
+                images.insert(tag, Running { hosts, has_data });
             }
         }
         RunningImages(images)
@@ -44,15 +51,17 @@ impl RunningImages {
             remarks.push(remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, text)));
         };
         for (tag, answer) in lookups {
-            let Some(digests) = self.0.get(tag) else { continue };
+            let Some(Running { hosts, has_data }) = self.0.get(tag) else { continue };
             let keeps = format!("{tag} keeps the image that docker compose has run");
-            match (Vec::from_iter(digests).as_slice(), &mut *answer) {
+            match (Vec::from_iter(hosts.keys()).as_slice(), &mut *answer) {
                 ([digest], Ok(found)) if found.digest == **digest => {}
                 // The architectures of the newer image are the best estimate.
                 ([digest], Ok(found)) => {
                     found.digest.clone_from(digest);
                     remark(Severity::Note, format!("{keeps}; `jaco apply --pull` takes the registry's"));
                 }
+                // Each node may have built its own.
+                ([_], Err(_)) if !has_data => {}
                 ([digest], Err(why)) => {
                     remark(Severity::Warning, format!("{keeps}, but other nodes may be unable to pull it: {why}"));
                     *answer = Ok(ImageInfo { digest: (*digest).clone(), architectures: BTreeSet::new() });
@@ -64,8 +73,9 @@ impl RunningImages {
                          copy of its data. If that is a database, name its version in the tag"
                     ),
                 ),
-                (several, _) => {
-                    let several = Vec::from_iter(several.iter().map(|digest| digest.as_str())).join(" and ");
+                (_, _) => {
+                    let several = Vec::from_iter(hosts.iter().map(|(digest, host)| format!("{digest} on {host}")));
+                    let several = several.join(" and ");
                     let text = format!(
                         "docker compose runs different images of {tag} on several nodes: {several}. Write the one \
                          that fits the data as `image: {tag}@DIGEST`, or apply with `--pull` to take the registry's"
@@ -86,9 +96,11 @@ mod tests {
     fn moved_in(reported: &[(&str, &str)], with_data: &[&str], lookup: Result<&str, &str>) -> (String, String) {
         let spec = jaco_testkit::deployment_spec("notes", [("db", jaco_testkit::service("db:1", 1))]);
         let by_host = reported.iter().map(|(host, digest)| ((*host).to_owned(), (*digest).to_owned())).collect();
-        let volumes = Vec::from_iter(with_data.iter().map(|host| ComposeVolume {
-            service: "db".into(),
-            copy: Some(v1::VolumeOnNode { host: (*host).into(), ..Default::default() }),
+        let of_another_service = with_data.first().map(|_| ("web", "b"));
+        let volumes = with_data.iter().map(|host| ("db", *host)).chain(of_another_service);
+        let volumes = Vec::from_iter(volumes.map(|(service, host)| ComposeVolume {
+            service: service.into(),
+            copy: Some(v1::VolumeOnNode { host: host.into(), ..Default::default() }),
             ..Default::default()
         }));
         let lookup = lookup.map(|digest| ImageInfo { digest: digest.into(), architectures: BTreeSet::new() });
@@ -105,7 +117,7 @@ mod tests {
         let reported = [("a", "old"), ("b", "newer")];
         assert_eq!(moved_in(&reported, &["a"], Ok("newest")).0, "old");
         let (_, said) = moved_in(&reported, &["a", "b"], Ok("newest"));
-        assert!(said.starts_with("refuses") && said.contains("newer and old"), "{said}");
+        assert!(said.starts_with("refuses") && said.contains("newer on b and old on a"), "{said}");
         assert_eq!(moved_in(&reported, &[], Ok("newest")), ("newest".into(), String::new()), "without data");
     }
 
@@ -113,6 +125,7 @@ mod tests {
     fn the_image_is_kept_while_its_registry_does_not_answer() {
         let (pin, said) = moved_in(&[("a", "old")], &["a"], Err("no such host"));
         assert!(pin == "old" && said.contains("no such host"), "{pin} {said}");
+        assert_eq!(moved_in(&[("a", "old")], &[], Err("no such host")), Default::default(), "without data");
     }
 
     #[test]
