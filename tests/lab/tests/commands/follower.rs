@@ -116,9 +116,13 @@ fn logs(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     deploy(follower, "lone", 1)?;
     let owner = only_host(follower, "lone")?;
     for number in (1..=3).filter(|number| *number != owner) {
-        let detail = cluster.host(number).jaco_json(&["get", "replica", "lone-web-0"])?;
+        // A node uses another's report again for a second, and the wait of the apply has just fetched one.
+        let detail = eventually(Duration::from_secs(20), &format!("host{number} knows of its health"), || {
+            let detail = cluster.host(number).jaco_json(&["get", "replica", "lone-web-0"]);
+            let detail = detail.map_err(|error| format!("{error:#}"))?;
+            if detail["last_health_at"].is_string() { Ok(detail) } else { Err(detail.to_string()) }
+        })?;
         ensure!(detail["host"] == format!("host{owner}") && detail["state"] == "running", "{detail}");
-        ensure!(detail["last_health_at"].is_string(), "host{number} knows nothing of its health: {detail}");
         let usage = cluster.host(number).jaco_json(&["top", "lone"])?;
         let replica = &usage["replicas"][0];
         let measured = replica["memory_bytes"].as_u64().is_some_and(|bytes| bytes > 0);

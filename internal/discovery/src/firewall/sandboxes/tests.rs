@@ -81,6 +81,10 @@ impl Scene {
         for port in ports {
             socket.send_to(b"?", (PUBLIC, port)).unwrap();
         }
+        // A slow kernel leaves the last packets in its backlog for ksoftirqd. One to the socket itself queues up behind them.
+        socket.send_to(b"?", (source, 9)).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        socket.recv(&mut [0]).unwrap();
         let entries = self.node.inside(|| std::fs::read_to_string("/proc/thread-self/net/nf_conntrack")).unwrap();
         entries.matches(&format!("src={source} dst={PUBLIC} sport=9 ")).count()
     }
