@@ -2,6 +2,7 @@
 //!
 //! A node that was offline misses the joins of other nodes, and one of these may be the leader now. A certificate alone does
 //! not prove that: an attacker with a copy of one node's disk can sign certificates. So this node asks the nodes that it knows.
+//! If it knows only one, and that has been replaced, [`trusts_certificates`] decides.
 
 mod questions;
 
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use jaco_client::NodeClient;
+use jaco_client::{NodeCallError, NodeClient};
 use jaco_identity::JoinedNode;
 use jaco_proto::v1;
 use jaco_state::{Leadership, Store, View};
@@ -99,13 +100,28 @@ impl KnownNodes {
                 async move { self.client.ask(known, &address, request, QUESTION).await }
             })
             .collect();
+        let mut is_alone = questions.len() == 1;
         while let Some(answer) = questions.next().await {
-            if answer.is_ok_and(|answer| answer.confirmed) {
-                return true;
+            match answer {
+                Ok(answer) if answer.confirmed => return true,
+                Ok(_) | Err(NodeCallError::Answered(_)) => is_alone = false,
+                Err(_) => {}
             }
         }
-        false
+        let is_trusted = is_alone && trusts_certificates(view, node);
+        if is_trusted {
+            tracing::warn!(%node, "accepted an unknown node by its certificate, as the only known node does not answer");
+        }
+        is_trusted
     }
+}
+
+/// Whether the certificate of an unknown node is enough while the only known node cannot be reached.
+///
+/// The questions guard against the disk of a removed node, so a known removal rules that out. The remaining risk is a node that has joined
+/// and was removed while this one was off. The alternative is a node that never catches up.
+pub fn trusts_certificates(view: &View, node: NodeId) -> bool {
+    view.count::<Tombstone>() == 0 && view.version::<Node>(&node.to_string()).is_none()
 }
 
 /// The nodes that the answer to a join names: every node except the joining one.

@@ -54,7 +54,9 @@ pub use jaco_scheduler::{
     Explanation, explain, is_kept_by_data, is_scaled_down, lost_data, namesake_on, node_name, question_about_copies,
     refuse_split_database, scaling_warnings, shared_data_warnings, staying,
 };
-pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};
+pub use known_nodes::{
+    KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing, trusts_certificates,
+};
 pub use membership_loop::{
     LEADER_LOOPS, LeaderLoops, LivenessPass, MembershipPass, MembershipPassError, OperationsPass, RaftMembership,
 };

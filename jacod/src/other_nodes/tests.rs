@@ -15,7 +15,7 @@ use jaco_identity::{
 };
 use jaco_state::{Leadership, ProposeError, Store, SystemClock, Transaction};
 use jaco_testkit::{CLUSTER_ID, INCARNATION, cluster_meta, ready_node};
-use jaco_types::{Claim, ClaimKind, ErrorCode, Node, NodeId};
+use jaco_types::{Claim, ClaimKind, ErrorCode, Node, NodeId, Tombstone};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -182,12 +182,26 @@ async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&R
     transaction.put(cluster).put(first.node.clone()).put(second.node.clone());
     old.commit(transaction).unwrap();
     old.set_leadership(Leadership::Follower { leader: None });
-    let known = KnownNodes::new(second.node.id, Arc::new(old), second.node_client.clone(), Vec::new());
+    let old = Arc::new(old);
+    let without_memory = || KnownNodes::new(second.node.id, old.clone(), second.node_client.clone(), Vec::new());
+    let known = without_memory();
     let key = |running: &RunningNode| running.node.public_keys[0].clone();
     let from = Ipv4Addr::LOCALHOST.into();
     assert!(known.confirm(third.node.id, &key(third), from).await);
     assert!(!known.confirm(third.node.id, &key(first), from).await, "another key");
     assert!(!known.confirm(NodeId(0x5eed), &key(third), from).await, "another node");
+
+    // The only node that it knows is gone, and another server has its address.
+    let mut transaction = Transaction::new("system");
+    transaction.put(Node { cluster_address: third.node.cluster_address.clone(), ..first.node.clone() });
+    old.commit(transaction).unwrap();
+    assert!(without_memory().confirm(third.node.id, &key(third), from).await, "it would never catch up");
+    assert!(!without_memory().confirm(first.node.id, &key(third), from).await, "a known node with another key");
+    let mut transaction = Transaction::new("system");
+    let hostname = third.node.hostname.clone();
+    transaction.put(Tombstone { node: NodeId(9), hostname, public_keys: Vec::new(), removed_at_ms: 0 });
+    old.commit(transaction).unwrap();
+    assert!(!without_memory().confirm(third.node.id, &key(third), from).await, "a removed node may have signed it");
 }
 
 /// A call fails if a node answers in the name of another one.

@@ -106,6 +106,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     leaving::a_node_leaves_and_joins_again,
     leaving::the_leader_can_leave,
     leaving::a_node_joins_after_the_founder_has_left,
+    leaving::a_learner_catches_up_after_its_only_known_node_was_replaced,
     leaving::a_dead_node_is_removed_by_force,
     losses::a_lost_majority_comes_back,
     losses::a_cluster_with_new_addresses_comes_back_by_one_command,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use jaco_consensus::{BoxStream, PeerRequest, PeerResponse, RaftTarget, Transport, TransportError};
 use jaco_controlplane::{
     NODE_CERTIFICATE_VALIDITY, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing,
+    trusts_certificates,
 };
 use jaco_identity::{JoinedNode, MAX_VALIDITY, renewal_reason};
 use jaco_state::{BoxFuture, Store};
@@ -148,31 +149,40 @@ async fn accepts(world: &World, judge: NodeId, caller: NodeId) -> bool {
         Standing::Removed | Standing::OtherIncarnation => false,
         Standing::Unknown(_) => {
             let named = world.certificates.named_to(judge);
-            is_named_at_join(&view, judge, &named, caller, &certificate.public_key)
-                || is_confirmed(world, &nodes_to_ask(&view, &named), judge, caller, &certificate.public_key).await
+            if is_named_at_join(&view, judge, &named, caller, &certificate.public_key) {
+                return true;
+            }
+            let mut witnesses = nodes_to_ask(&view, &named);
+            witnesses.retain(|witness, _| *witness != judge && *witness != caller);
+            let confirmed = ask(world, &witnesses, judge, caller, &certificate.public_key).await;
+            confirmed.unwrap_or_else(|| witnesses.len() == 1 && trusts_certificates(&view, caller))
         }
     }
 }
 
-/// Whether one of these nodes answers the judge and knows the caller.
-async fn is_confirmed(
+/// Whether one of these nodes knows the caller; `None` if none responds to the judge.
+async fn ask(
     world: &World,
     witnesses: &BTreeMap<NodeId, String>,
     judge: NodeId,
     caller: NodeId,
     public_key: &str,
-) -> bool {
-    for witness in witnesses.keys().copied().filter(|witness| *witness != judge && *witness != caller) {
+) -> Option<bool> {
+    let mut verdict = None;
+    for witness in witnesses.keys().copied() {
         let Some(member) = world.member(witness) else { continue };
         let request = tokio::time::timeout(Duration::from_secs(1), async {
             world.network.pass(judge, witness).await && world.network.pass(witness, judge).await
         });
         let knows = standing(&member.store.view(), caller, public_key, INCARNATION) == Standing::Known;
-        if knows && request.await == Ok(true) {
-            return true;
+        if request.await == Ok(true) {
+            if knows {
+                return Some(true);
+            }
+            verdict = Some(false);
         }
     }
-    false
+    verdict
 }
 
 /// Whether both ends of a new connection for sessions accept each other. A removed node is accepted, as it learns of its removal there.

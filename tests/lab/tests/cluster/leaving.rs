@@ -120,6 +120,18 @@ pub(crate) fn a_node_joins_after_the_founder_has_left(rig: &mut Rig) -> anyhow::
     cluster.settled(&[2, 3])
 }
 
+/// The learner knows neither the new leader nor a node that could confirm it.
+pub(crate) fn a_learner_catches_up_after_its_only_known_node_was_replaced(rig: &mut Rig) -> anyhow::Result<()> {
+    let cluster = rig.cluster(2)?;
+    cluster.host(2).kill()?;
+    cluster.node_becomes(1, 2, &["down"], LONG)?;
+    cluster.add(3, 1)?;
+    cluster.node_becomes(1, 3, &["ready"], LONG)?;
+    cluster.host(3).jaco(&["node", "remove", "host1"])?.ok()?;
+    revive(&cluster, 2)?;
+    cluster.settled(&[2, 3])
+}
+
 /// A dead node is removed with `--force`. When it comes back, it learns that it was removed.
 pub(crate) fn a_dead_node_is_removed_by_force(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
