@@ -289,7 +289,8 @@ impl Runtime {
         self.shared.images.clean_up(cleanup).await
     }
 
-    /// Brings changed secrets to running containers, deletes the files of containers that are gone, and reports written volumes.
+    /// Ends a freeze that was left behind, brings changed secrets to running containers, deletes the files of containers that are gone, and
+    /// reports written volumes.
     pub async fn tend_files(&self) -> Result<(), UserError> {
         let shared = &self.shared;
         let is_mounted = |path: &std::path::Path| {
@@ -297,7 +298,8 @@ impl Runtime {
                 || shared.mounted.borrow().as_ref().is_none_or(|mounted| mounted.contains(path))
         };
         let files = &shared.runner.files;
-        let tended = files.refresh_secrets().await.and(files.remove_unused(is_mounted).await);
+        let thawed = shared.end_left_freeze().await;
+        let tended = thawed.and(files.refresh_secrets().await).and(files.remove_unused(is_mounted).await);
         let holdings = shared.holdings.borrow().clone().unwrap_or_default();
         tended
             .and(files.report_holdings(&holdings).await)

@@ -3,9 +3,11 @@
 //! Invariants:
 //! - a frozen container stays in routing, is not probed, and counts no failure;
 //! - while the volumes are settled, no container starts or stops on them;
+//! - a file names the containers of a freeze while they may be paused, so that the next daemon can thaw them;
 //! - a freeze counts only if the freezer confirms that it has lasted until the work was done.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -19,9 +21,10 @@ use super::interventions::{Intervention, Way};
 use super::open_volume::OpenVolume;
 use super::{Runtime, Shared};
 use crate::engine::{Engine, ProcessState};
-use crate::error::FreezeError;
+use crate::error::{FileError, FreezeError};
 use crate::files::freezer::{Freezer, Said};
 use crate::files::helper::Pieces;
+use crate::files::ledger::make_private;
 use crate::files::staged::Staged;
 
 /// A freezer that has not ended this long after its limit counts as lost.
@@ -141,6 +144,7 @@ impl Settled {
         let shared = &self.shared;
         let engine = &*self.shared.runner.engine;
         let _turn = shared.frozen.turn.lock().await;
+        shared.thaw_listed().await?;
         let mut freezer = shared.runner.files.start_freezer().await?;
         // A container that a user has paused stays so, and shows as that.
         let mut running = Vec::new();
@@ -149,13 +153,49 @@ impl Settled {
                 running.push(container.clone());
             }
         }
+        shared.list_frozen(&running).map_err(FileError::Io)?;
         let frozen = Frozen::begin(shared, running);
         freezer.freeze(&self.containers, limit).await;
         let ended = timeout(limit + FREEZER_PATIENCE, work_while_frozen(&mut freezer, work)).await.ok().flatten();
         drop(freezer);
-        // One that stays paused shows in the status.
-        drop(timeout(ENGINE_PATIENCE, join_all(frozen.containers.iter().map(|id| see_thawed(engine, id)))).await);
+        if timeout(ENGINE_PATIENCE, join_all(frozen.containers.iter().map(|id| see_thawed(engine, id)))).await.is_ok() {
+            // Otherwise the next pass over the files does it.
+            drop(shared.thaw_listed().await);
+        }
         ended.unwrap_or(Err(Failure::FreezerLost)).map_err(|failure| failure.into_error(limit))
+    }
+}
+
+impl Shared {
+    /// `None` for a runtime without a directory.
+    fn frozen_list(&self) -> Option<PathBuf> {
+        Some(self.runner.files.options.layout.files.join("frozen")).filter(|path| path.is_absolute())
+    }
+
+    /// The file needs no sync, as no pause survives a power cut.
+    fn list_frozen(&self, containers: &[String]) -> std::io::Result<()> {
+        let Some(path) = self.frozen_list() else { return Ok(()) };
+        make_private(&self.runner.files.options.layout.files)?;
+        std::fs::write(path, containers.join("\n"))
+    }
+
+    /// Ends a freeze that has outlived both its daemon and its freezer, or their patience with the engine.
+    pub(super) async fn end_left_freeze(&self) -> Result<(), UserError> {
+        let Ok(_turn) = self.frozen.turn.try_lock() else { return Ok(()) };
+        self.thaw_listed().await
+    }
+
+    /// The caller holds the turn.
+    async fn thaw_listed(&self) -> Result<(), UserError> {
+        let Some(path) = self.frozen_list().filter(|path| path.exists()) else { return Ok(()) };
+        let engine = &self.runner.engine;
+        for container in std::fs::read_to_string(&path).map_err(FileError::Io)?.lines() {
+            if engine.inspect(container).await?.is_some_and(|found| found.state == ProcessState::Paused) {
+                engine.unpause(container).await?;
+                tracing::warn!(container, "unpaused a container that an interrupted backup had left paused");
+            }
+        }
+        Ok(std::fs::remove_file(path).map_err(FileError::Io)?)
     }
 }
 

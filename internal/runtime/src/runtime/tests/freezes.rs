@@ -4,7 +4,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream, Lines};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::holds::{VOLUME, with_job};
+use super::holds::{VOLUME, add_job, with_job};
 use super::*;
 use crate::engine::{OutputStream, ProcessState, StartedExec, Volume};
 use crate::files::cached::CachedCopy;
@@ -135,6 +135,29 @@ async fn the_daemon_ends_the_freeze_of_a_freezer_that_dies_or_hangs() {
         assert!(result.unwrap_err().message.contains("the copy was given up"));
         assert!(!is_paused(&fixture));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_daemon_ends_a_freeze_whose_daemon_and_freezer_have_died_but_not_a_users_pause() {
+    let folder = tempfile::tempdir().unwrap();
+    let in_folder = |options: &mut Options| options.files.layout.files = folder.path().to_owned();
+    let fixture = add_job(Fixture::with(in_folder)).await;
+    let (mut freezer, settled) = (Freezer::of(&fixture), settled(&fixture).await);
+    tokio::select! {
+        _ = settled.freeze_for(LIMIT, std::future::pending()) => unreachable!(),
+        () = async {
+            freezer.freeze().await;
+            fixture.runtime.shared.end_left_freeze().await.unwrap();
+        } => assert!(is_paused(&fixture), "a freeze that goes on is left alone"),
+    }
+    let mut options = Options::for_test(fixture.engine.clone(), fixture.bench.store.clone(), NODE);
+    in_folder(&mut options);
+    let next = Runtime::new(options);
+    drop(next.tend_files().await);
+    assert!(!is_paused(&fixture));
+    fixture.engine.change("shop-web-0", "pause", |container, _| container.state = ProcessState::Paused);
+    drop(next.tend_files().await);
+    assert!(is_paused(&fixture));
 }
 
 #[tokio::test(start_paused = true)]

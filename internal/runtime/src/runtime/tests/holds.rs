@@ -11,7 +11,11 @@ pub(super) const VOLUME: &str = "jaco_shop_data";
 
 /// The service `web` and the run of a job are up, on one volume.
 pub(super) async fn with_job() -> Fixture {
-    let (fixture, mut web) = (Fixture::new(), testing::service("image"));
+    add_job(Fixture::new()).await
+}
+
+pub(super) async fn add_job(fixture: Fixture) -> Fixture {
+    let mut web = testing::service("image");
     let source = VolumeName::new("data").unwrap();
     let mount = Mount::Volume { source, target: "/data".to_owned(), read_only: false, nocopy: false, subpath: None };
     web.container.mounts.push(mount);
