@@ -1,10 +1,17 @@
-//! Reads the room on this node's disks and their history, for [`jaco_problems::DiskWatches`].
+//! Reads the room on this node's disks and their history, for [`jaco_problems::DiskWatches`] and for the node's status.
 
 use std::path::Path;
 
 use jaco_history::History;
 use jaco_problems::{Disk, Disks};
 use jaco_proto::v1;
+use jaco_state::{Transaction, View};
+use jaco_types::{Actor, DISK_PRESSURE_DETAIL, NodeId, NodeStatus};
+use rustix::fs::{AtFlags, CWD, StatVfs, StatxFlags};
+
+/// What a disk must have left, or a hundredth of it if that is less.
+const MIN_FREE_BYTES: u64 = 256 << 20;
+const MIN_FREE_INODES: u64 = 10_000;
 
 /// The engine's disk is that of the first of its folders that is not on the disk of `data_dir`. Blocks.
 pub(crate) fn measure_disks(data_dir: &Path, engine_folders: [&Path; 2]) -> Option<Disks> {
@@ -19,6 +26,50 @@ pub(crate) fn measure_disks(data_dir: &Path, engine_folders: [&Path; 2]) -> Opti
     let engine_folder =
         engine_folders.into_iter().find(|folder| device(folder).is_some_and(|own| Some(own) != device(data_dir)));
     Some(Disks { data: measure(data_dir)?, engine: engine_folder.and_then(measure) })
+}
+
+/// Says which of the disks of these folders is read-only, or has too little left for a new container. The disks of a node that `has_pressure` need twice
+/// as much to recover, so that the report does not come and go. Blocks.
+pub(crate) fn pressure(folders: &[&Path], has_pressure: bool) -> Option<String> {
+    let factor = if has_pressure { 2 } else { 1 };
+    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    folders.iter().find_map(|folder| {
+        let mount = rustix::fs::statx(CWD, *folder, AtFlags::empty(), StatxFlags::MNT_ID).ok()?.stx_mnt_id;
+        let read_only = is_read_only(&mounts, mount).then_some("is read-only; `dmesg` shows whether it has failed");
+        let lack = read_only.or_else(|| lack(&rustix::fs::statvfs(*folder).ok()?, factor))?;
+        Some(format!("the disk of {} {lack}", folder.display()))
+    })
+}
+
+/// Reads the options of the file system, which are last in a line of `mountinfo`. Those of the mount say nothing, as the unit makes most
+/// mounts read-only. From Linux 6.15 on, ext4 shows `emergency_ro` after an error.
+fn is_read_only(mounts: &str, mount: u64) -> bool {
+    let line = mounts.lines().find(|line| line.split(' ').next().is_some_and(|id| id.parse() == Ok(mount)));
+    let options = line.and_then(|line| line.rsplit(' ').next()).unwrap_or_default();
+    options.split(',').any(|option| ["ro", "emergency_ro", "shutdown"].contains(&option))
+}
+
+/// A file system without a limit, such as the inodes of btrfs, reports a total of 0.
+fn lack(disk: &StatVfs, factor: u64) -> Option<&'static str> {
+    let is_low = |free: u64, total: u64, minimum: u64| free < factor * minimum.min(total / 100);
+    if is_low(disk.f_favail, disk.f_files, MIN_FREE_INODES) {
+        return Some("has almost no free inodes; find the many small files with `du --inodes`");
+    }
+    is_low(disk.f_bavail, disk.f_blocks, MIN_FREE_BYTES / disk.f_frsize.max(1)).then_some("is full")
+}
+
+/// The transaction that puts the pressure into the node's status; `None` if it is there.
+pub(crate) fn pressure_report(view: &View, node: NodeId, pressure: Option<String>) -> Option<Transaction> {
+    view.cluster().filter(|cluster| cluster.has_conditions())?;
+    let key = node.to_string();
+    let mut status = view.get::<NodeStatus>(&key)?.clone();
+    if status.details.remove(DISK_PRESSURE_DETAIL) == pressure {
+        return None;
+    }
+    status.details.extend(pressure.map(|text| (DISK_PRESSURE_DETAIL.to_owned(), text)));
+    let mut transaction = Transaction::new(Actor::Runtime);
+    transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key)).put(status);
+    Some(transaction)
 }
 
 /// The curves of this node; none if the history cannot be read. Blocks.
@@ -41,6 +92,27 @@ mod tests {
         let engine = |layers: &Path| measure_disks(folder.path(), [folder.path(), layers]).unwrap().engine;
         assert_eq!(engine(Path::new("/dev")).unwrap().folder, "/dev");
         assert!(engine(folder.path()).is_none());
+    }
+
+    #[test]
+    fn a_failed_file_system_is_read_only_and_a_protected_mount_is_not() {
+        let mounts = "1 0 8:1 / / ro,relatime shared:1 - ext4 /dev/sda1 rw,errors=remount-ro\n\
+                      2 1 8:2 / /a rw - btrfs /dev/sda2 ro,subvol=/\n\
+                      3 1 8:3 / /b rw - ext4 /dev/sda3 rw,emergency_ro";
+        assert_eq!([0, 1, 2, 3].map(|mount| is_read_only(mounts, mount)), [false, false, true, true]);
+    }
+
+    #[test]
+    fn a_disk_has_pressure_without_bytes_or_inodes_and_needs_more_to_recover() {
+        let lack_with = |free_mib: u64, (f_favail, f_files), factor| {
+            let mut disk = rustix::fs::statvfs("/").unwrap();
+            (disk.f_frsize, disk.f_blocks, disk.f_bavail) = (1 << 20, 100_000, free_mib);
+            (disk.f_favail, disk.f_files) = (f_favail, f_files);
+            lack(&disk, factor)
+        };
+        assert_eq!([1, 2].map(|factor| lack_with(300, (0, 0), factor)), [None, Some("is full")]);
+        assert!(lack_with(50_000, (99, 10_000), 1).unwrap().contains("inodes"));
+        assert_eq!(lack_with(50_000, (100, 10_000), 1), None);
     }
 
     #[test]

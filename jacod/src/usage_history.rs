@@ -11,13 +11,13 @@ use jaco_ingress::{Finished, Ingress, RouteStats};
 use jaco_problems::{DiskWatches, RecentAnswers};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage, UsagePeriod};
-use jaco_state::{Clock, Store};
+use jaco_state::{Clock, Store, commit};
 use jaco_task::{Backoff, OnExit, Supervisor, TaskContext};
 use jaco_types::{EngineInfo, NodeId, ReplicaObserved, Route, Stored, VolumeCopy};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::disks::{measure_disks, own_curves};
+use crate::disks::{measure_disks, own_curves, pressure, pressure_report};
 
 pub(crate) const USAGE_HISTORY: &str = "usage-history";
 
@@ -48,6 +48,7 @@ impl Sampler {
                     () = context.shutdown.cancelled() => {}
                     () = sampler.take_samples(&sizes, &engine) => {}
                     () = sampler.ask_engine(&sizes, &engine) => {}
+                    () = sampler.report_disk_pressure(&engine) => {}
                 }
                 drop(tokio::task::spawn_blocking(move || sampler.history.write()).await);
                 Ok::<(), Infallible>(())
@@ -92,6 +93,26 @@ impl Sampler {
             (disks, disk_watches) = recorded.await.unwrap_or_default();
             let (routes, ignored_limits) = (recent_answers.report(end_ms), Vec::from_iter(ignored_limits));
             self.vitals.send_replace(v1::Vitals { disks, routes, ignored_limits, ..Default::default() });
+        }
+    }
+
+    /// Apart from the samples, which wait for the engine and write to a disk.
+    async fn report_disk_pressure(&self, engine: &watch::Sender<EngineInfo>) {
+        let mut found = None;
+        loop {
+            sleep(Duration::from_millis(SAMPLE_MS)).await;
+            let EngineInfo { data_root, layer_root, .. } = engine.borrow().clone();
+            let (data_dir, has_pressure, knows_engine) =
+                (self.data_dir.clone(), found.is_some(), !data_root.is_empty());
+            let measure = move || pressure(&[Path::new(&data_root), Path::new(&layer_root), &data_dir], has_pressure);
+            found = tokio::task::spawn_blocking(measure).await.unwrap_or_default();
+            // Until the engine has named its folders, an earlier report about them stays.
+            if (knows_engine || found.is_some())
+                && let Some(report) = pressure_report(&self.store.view(), self.node, found.clone())
+                && let Err(error) = commit(&self.store, report).await
+            {
+                tracing::debug!(%error, "the state of the disks is reported with the next sample");
+            }
         }
     }
 

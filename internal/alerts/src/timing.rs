@@ -15,6 +15,7 @@ pub(crate) fn wait(kind: Kind) -> Duration {
     Duration::from_secs(match kind {
         Kind::NoMajority
         | Kind::NodeDown
+        | Kind::NodeFlapping
         | Kind::DiskFull
         | Kind::DataWaits
         | Kind::DataDiverged
@@ -40,6 +41,7 @@ pub(crate) fn calm(kind: Option<Kind>) -> Duration {
         Some(Kind::DiskFull) => 600,
         Some(
             Kind::NodeImpaired
+            | Kind::NodeFlapping
             | Kind::DataWaits
             | Kind::DataDiverged
             | Kind::RolloutFailed

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{Node, NodeId, NodeState, NodeStatus};
+use jaco_types::{Node, NodeId, NodeState, NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState};
 use tokio::time::Instant;
 
 use crate::Api;
@@ -55,6 +55,12 @@ pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
     let key = node.to_string();
     view.get::<Node>(&key).is_none()
         || view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Down)
+}
+
+/// Whether its node has reported it as running, and has lost its engine since.
+pub(crate) fn is_unobserved(view: &View, desired: &ReplicaDesired) -> bool {
+    view.get::<NodeStatus>(&desired.node.to_string()).is_some_and(|status| !status.conditions().can_run)
+        && view.get::<ReplicaObserved>(desired.id.as_str()).is_some_and(|seen| seen.state == ReplicaState::Running)
 }
 
 fn by_id(reports: Vec<v1::ReplicaReport>) -> Report {

@@ -59,6 +59,7 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
     let mut problems = nodes::down(view);
     if !selection.is_limited {
         problems.extend(nodes::impaired(view, facts));
+        problems.extend(nodes::flapping(view, facts.now_ms));
     }
     let of_nodes = problems.len();
     for deployment in view.list::<Deployment>().filter(|deployment| is_selected(deployment.name.as_str())) {

@@ -1,11 +1,12 @@
 //! Finds the problems of nodes. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, Deployment, Hostname, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired,
+    BackupSettings, DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL, Deployment, EVICTED_DETAIL, Hostname, ISOLATION_DETAIL,
+    MESH_ISOLATED_DETAIL, MESH_PEERS_DETAIL, Node, NodeMark, NodeOperation, NodeState, NodeStatus, ReplicaDesired,
     VolumeCopy, size_text,
 };
 
@@ -13,10 +14,11 @@ use crate::Facts;
 use crate::problem::{Kind, Problem};
 use crate::vitals::is_nearly_full;
 
-/// The detail of a node that has no room for the raft log.
-const DISK_FULL_DETAIL: &str = "disk_full";
-/// The details of a node that can start no container.
-const STOPPING_DETAILS: [&str; 2] = ["docker", "isolation"];
+/// The details that have a problem of their own.
+const DISK_DETAILS: [&str; 2] = [DISK_FULL_DETAIL, DISK_PRESSURE_DETAIL];
+/// A node flaps when it has gone down or was evicted this often within [`FLAP_WINDOW_MS`].
+const FLAP_COUNT: usize = 3;
+const FLAP_WINDOW_MS: u64 = 10 * 60_000;
 const HOUR_MS: u64 = 3_600_000;
 
 /// The problem of a node that has had no majority since this time. All else that it knows may be old.
@@ -57,6 +59,26 @@ pub(crate) fn down(view: &View) -> Vec<Problem> {
         }
     };
     with_status(view).filter(|(_, status)| status.is_silent()).map(problem).collect()
+}
+
+/// The nodes that fail again and again. No single outage may last long enough for an alert, so this problem spans them.
+pub(crate) fn flapping(view: &View, now_ms: u64) -> Vec<Problem> {
+    let recent = view.audit().rev().take_while(|record| now_ms.abs_diff(record.time_ms) < FLAP_WINDOW_MS);
+    let mut outages: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    for record in recent.filter(|record| ["node_down", "node_evicted"].contains(&record.event.as_str())) {
+        outages.entry(record.payload.get("hostname").map_or("", String::as_str)).or_default().push(record.time_ms);
+    }
+    let problem = |node: &Node| {
+        let host = node.hostname.as_str();
+        let times = outages.get(host).filter(|times| times.len() >= FLAP_COUNT)?;
+        let what = format!("{host} is flapping: it fails again and again");
+        let advice = format!(
+            "check its link, its engine and its load; `jaco node drain {host}` keeps replicas off it meanwhile"
+        );
+        let since_ms = times.iter().rev().nth(FLAP_COUNT - 1).copied();
+        Some(Problem { since_ms, ..Problem::new(Kind::NodeFlapping, host, &what, &advice) })
+    };
+    view.list::<Node>().filter_map(problem).collect()
 }
 
 /// Whether an operator has emptied the node, and so may switch it off. A replica that has stayed for its data is missed all the same.
@@ -100,8 +122,15 @@ fn ignored_limits(view: &View, node: &Node, vitals: &v1::Vitals) -> Option<Strin
 
 fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Option<Problem> {
     let host = node.hostname.as_str();
-    let details = status.details.iter().filter(|(key, _)| *key != DISK_FULL_DETAIL);
+    let is_isolated = |status: &NodeStatus| status.details.contains_key(MESH_ISOLATED_DETAIL) && !status.is_silent();
+    let is_caused_elsewhere =
+        |key: &str| key == MESH_PEERS_DETAIL && !is_isolated(status) && view.list::<NodeStatus>().any(is_isolated);
+    let is_reason = |key: &str| !DISK_DETAILS.contains(&key) && key != EVICTED_DETAIL && !is_caused_elsewhere(key);
+    let details = status.details.iter().filter(|(key, _)| is_reason(key));
     let mut reasons = Vec::from_iter(details.map(|(key, text)| format!("{key}: {text}")));
+    if status.is_evicted() && !reasons.is_empty() {
+        reasons.push("it is evicted".to_owned());
+    }
     if status.state == NodeState::DrainTimeout {
         reasons.push("its drain has taken too long".to_owned());
     }
@@ -114,7 +143,7 @@ fn details(view: &View, node: &Node, status: &NodeStatus, vitals: Option<&v1::Vi
     }
     let what = format!("{host} is impaired ({})", reasons.join("; "));
     let advice = format!("run `jaco doctor` on {host}, and `jaco node status {host}`");
-    let is_critical = STOPPING_DETAILS.iter().any(|key| status.details.contains_key(*key));
+    let is_critical = !status.conditions().can_serve() || status.details.contains_key(ISOLATION_DETAIL);
     Some(Problem { is_critical, ..Problem::new(Kind::NodeImpaired, host, &what, &advice) })
 }
 
@@ -127,6 +156,7 @@ fn disks(node: &Node, status: &NodeStatus, vitals: Option<&v1::Vitals>) -> Optio
         _ if status.details.contains_key(DISK_FULL_DETAIL) => {
             (format!("the disk of the data directory on {host} is full, so that it stores no change"), true)
         }
+        _ if let Some(pressure) = status.details.get(DISK_PRESSURE_DETAIL) => (format!("on {host}, {pressure}"), true),
         Some(disk) if is_nearly_full(disk) => {
             let folder = &disk.folder;
             let size = size_text(disk.size_bytes);

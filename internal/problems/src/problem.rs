@@ -31,6 +31,8 @@ kinds! {
     NodeDown = "node_down",
     /// A node runs, but lacks its engine, its network or the right time.
     NodeImpaired = "node_impaired",
+    /// A node goes down, or is evicted, again and again.
+    NodeFlapping = "node_flapping",
     /// A disk of a node is nearly full, or soon will be.
     DiskFull = "disk_full",
     /// Replicas wait for a decision about their data.

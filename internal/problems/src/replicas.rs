@@ -22,19 +22,25 @@ struct Replica<'a> {
     /// What its present node has reported, perhaps of the container before.
     observed: Option<&'a ReplicaObserved>,
     is_node_silent: bool,
+    /// Its node cannot run containers, or is evicted. A node that only lacks the mesh may serve its own clients.
+    is_node_failing: bool,
 }
 
 impl Replica<'_> {
     fn works(&self) -> bool {
         let serves = |seen: &ReplicaObserved| seen.state == ReplicaState::Running || seen.outgoing.is_some();
-        self.observed
-            .is_some_and(|seen| seen.state == ReplicaState::Completed || (serves(seen) && !self.is_node_silent))
+        self.observed.is_some_and(|seen| {
+            seen.state == ReplicaState::Completed || (serves(seen) && !self.is_node_silent && !self.is_node_failing)
+        })
     }
 
     /// Why it does not work, unless it is only on its way.
     fn failure(&self) -> Option<String> {
         if self.is_node_silent {
             return Some(format!("{} does not answer", self.desired.hostname));
+        }
+        if self.is_node_failing {
+            return Some(format!("{} cannot serve", self.desired.hostname));
         }
         let seen = self.observed.filter(|seen| seen.generation == self.desired.generation)?;
         let code = seen.code.filter(|code| *code != ErrorCode::DependsOnUnmet);
@@ -88,10 +94,14 @@ impl<'a> Service<'a> {
         (name, spec): (&'a ServiceName, &ServiceSpec),
         desired: &[&'a ReplicaDesired],
     ) -> Self {
+        let status = |desired: &ReplicaDesired| view.get::<NodeStatus>(&desired.node.to_string());
         let replica = |desired: &'a ReplicaDesired| Replica {
             desired,
             observed: view.get::<ReplicaObserved>(desired.id.as_str()).filter(|seen| seen.node == desired.node),
-            is_node_silent: view.get::<NodeStatus>(&desired.node.to_string()).is_some_and(NodeStatus::is_silent),
+            is_node_silent: status(desired).is_some_and(NodeStatus::is_silent),
+            is_node_failing: status(desired).is_some_and(|status| {
+                !status.conditions().can_run || status.is_evicted() && !status.conditions().can_serve()
+            }),
         };
         let mut replicas = Vec::from_iter(desired.iter().copied().map(replica));
         let wanted = if spec.placement == Placement::Global {

@@ -62,6 +62,14 @@ pub enum NetworkProblem {
     Mesh,
     /// Other nodes do not answer through the mesh.
     MeshPeers,
+    /// Most of them do not.
+    MeshIsolated,
+    /// The kernel forwards no packets.
+    Forwarding,
+    /// Another firewall drops them.
+    ForwardDrops,
+    /// Another program has deleted the engine's chains.
+    EngineFirewall,
     /// The rules of the engine or of the host's firewall may drop our packets.
     HostFirewall,
     /// A container with several networks lacks routes.
@@ -71,11 +79,20 @@ pub enum NetworkProblem {
 }
 
 impl NetworkProblem {
+    /// Whether a node reports it only from [`jaco_types::ClusterMeta::CONDITIONS_LEVEL`] on.
+    pub(crate) fn needs_conditions(self) -> bool {
+        [Self::MeshIsolated, Self::Forwarding, Self::ForwardDrops, Self::EngineFirewall].contains(&self)
+    }
+
     /// Every kind, with its key in the details of a node's status.
-    pub const KEYS: [(NetworkProblem, &str); 6] = [
-        (NetworkProblem::Isolation, "isolation"),
+    pub const KEYS: [(NetworkProblem, &str); 10] = [
+        (NetworkProblem::Isolation, jaco_types::ISOLATION_DETAIL),
         (NetworkProblem::Mesh, jaco_types::MESH_DETAIL),
         (NetworkProblem::MeshPeers, jaco_types::MESH_PEERS_DETAIL),
+        (NetworkProblem::MeshIsolated, jaco_types::MESH_ISOLATED_DETAIL),
+        (NetworkProblem::Forwarding, jaco_types::FORWARDING_DETAIL),
+        (NetworkProblem::ForwardDrops, jaco_types::FORWARD_DROPS_DETAIL),
+        (NetworkProblem::EngineFirewall, jaco_types::ENGINE_FIREWALL_DETAIL),
         (NetworkProblem::HostFirewall, "host_firewall"),
         (NetworkProblem::ContainerRoutes, "container_routes"),
         (NetworkProblem::Redirects, "redirects"),

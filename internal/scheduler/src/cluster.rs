@@ -56,14 +56,23 @@ pub(crate) struct ClusterNode<'a> {
     pub(crate) is_reporting: bool,
     /// See [`jaco_types::ShortSilences`].
     pub(crate) unsteady_until_ms: Option<u64>,
-    /// Its mesh device fails, so its containers reach no other node.
-    pub(crate) lacks_mesh: bool,
+    /// See [`jaco_types::NodeConditions::is_healthy`]. Another node gets only replicas that can go nowhere else.
+    pub(crate) is_healthy: bool,
+    /// See [`NodeStatus::is_evicted`].
+    pub(crate) is_evicted: bool,
+    /// See [`jaco_types::NodeConditions::can_run`].
+    pub(crate) can_run: bool,
     pub(crate) capacity: Cow<'a, Amounts>,
     /// Desired replicas of all deployments, those of this pass included.
     pub(crate) load: Load,
 }
 
 impl ClusterNode<'_> {
+    /// Whether it is evicted for its engine, and so cannot report the end of a container.
+    pub(crate) fn has_lost_engine(&self) -> bool {
+        self.is_evicted && !self.can_run
+    }
+
     /// Whether the node may take one more replica with this need.
     pub(crate) fn can_take(&self, need: &Need) -> bool {
         self.eligible && self.lack(need).is_none()
@@ -250,7 +259,9 @@ fn read_node<'a>(view: &'a View, node: &'a Node, facts: &Facts) -> ClusterNode<'
             && operation.is_some_and(|operation| operation.force || operation.kind == NodeOperationKind::Remove),
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
         unsteady_until_ms: status.and_then(|status| status.short_silences.unsteady_until_ms(facts.wall_ms)),
-        lacks_mesh: status.is_some_and(|status| status.details.contains_key(jaco_types::MESH_DETAIL)),
+        is_healthy: status.is_none_or(|status| status.conditions().is_healthy() && !status.is_evicted()),
+        is_evicted: status.is_some_and(NodeStatus::is_evicted),
+        can_run: status.is_none_or(|status| status.conditions().can_run),
         capacity: match facts.capacity.get(&node.id) {
             Some(reported) if node.resources.is_empty() => {
                 Cow::Owned([(CPUS.to_owned(), reported.nano_cpus), (MEMORY.to_owned(), reported.memory)].into())

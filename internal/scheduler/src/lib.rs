@@ -49,6 +49,7 @@ mod dependencies;
 mod deployment;
 mod draft;
 mod error;
+mod eviction;
 pub mod exclusive;
 mod explain;
 mod facts;
@@ -82,6 +83,7 @@ mod voters;
 
 pub use autoscaler::Autoscaler;
 pub use data::{is_kept_by_data, lost_data, namesake_on, node_name, question_about_copies};
+pub use eviction::Evictions;
 pub use explain::{Explanation, Rehearsal, explain, rehearse, staying};
 pub use facts::{Capacity, Facts, LeaseTerms, Leases};
 pub use liveness::{RECONNECT, Sessions, UNREACHABLE_AFTER, judge};

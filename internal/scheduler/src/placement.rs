@@ -88,10 +88,10 @@ impl<'a> Placer<'a> {
         let can_take = |node: NodeId| {
             is_allowed(node) && !full.contains(&node) && cluster.get(node).is_some_and(|node| node.can_take(need))
         };
-        // A node without the mesh gets only what can go nowhere else.
-        let is_in_mesh = |node: NodeId| cluster.get(node).is_some_and(|node| !node.lacks_mesh);
+        // An unhealthy node gets only what can go nowhere else.
+        let is_healthy = |node: NodeId| cluster.get(node).is_some_and(|node| node.is_healthy);
         let node = self
-            .choose(cluster, number, |node| can_take(node) && is_in_mesh(node))
+            .choose(cluster, number, |node| can_take(node) && is_healthy(node))
             .or_else(|| self.choose(cluster, number, can_take))?;
         *self.counts.entry(node).or_insert(0) += 1;
         cluster.add_load(node, need);
@@ -112,7 +112,7 @@ impl<'a> Placer<'a> {
     /// The move that levels out the eligible nodes when two of them differ by two replicas or more. It goes from the
     /// node with the most replicas of the service (then the most loaded, then the last by host name) to the one with
     /// the fewest that can take a replica.
-    pub(crate) fn levelling(&self, cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> Levelling {
+    pub(crate) fn levelling(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(&ClusterNode<'_>) -> bool) -> Levelling {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
         let fullest =
             cluster.eligible().max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
@@ -120,12 +120,12 @@ impl<'a> Placer<'a> {
         let emptier = || {
             cluster.eligible().filter(|node| {
                 count(node.id) + 2 <= count(from)
-                    && !excluded.contains_key(&node.id)
+                    && is_allowed(node)
                     && self.rules.max_replicas_per_node.is_none_or(|most| count(node.id) < most as usize)
             })
         };
         let to = emptier()
-            .filter(|node| node.can_take(&self.need) && node.unsteady_until_ms.is_none() && !node.lacks_mesh)
+            .filter(|node| node.can_take(&self.need) && node.unsteady_until_ms.is_none() && node.is_healthy)
             .min_by_key(|node| (count(node.id), node.load.replicas));
         match to {
             Some(to) => Levelling::Move { from, to: to.id },

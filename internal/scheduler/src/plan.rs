@@ -130,9 +130,11 @@ impl Planner {
                     fell_silent = true
                 }
                 Kind::NodeSchedulability => concerns_all = true,
-                // The details of a status change often, and no decision depends on them.
+                // The details of a status change often, and decisions depend only on their sum.
                 Kind::NodeStatus => {
-                    let state = |status: Option<&NodeStatus>| status.map(|status| status.state);
+                    let state = |status: Option<&NodeStatus>| {
+                        status.map(|status| (status.state, status.conditions(), status.is_evicted()))
+                    };
                     concerns_all |= state(change.before()) != state(change.after());
                 }
                 Kind::NodeMark => {

@@ -243,7 +243,7 @@ impl Rebalancer {
             (!self.moved.contains_key(&option.replica.id), Skip::CooldownReplica),
             (
                 dst.unsteady_until_ms.is_none()
-                    && !dst.lacks_mesh
+                    && dst.is_healthy
                     && (!has_room || request.refusal(cluster, dst).is_none()),
                 Skip::NoEligibleDst,
             ),

@@ -1,6 +1,7 @@
 //! Plans the replicas of one service: their number, nodes and settings, and which of them change now.
 
 mod companion;
+mod evictions;
 mod moves;
 mod places;
 mod rolling;
@@ -186,6 +187,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let levelled = self.next_levelling_move(cluster, placer, places, created.is_empty() && replaced.is_empty());
         let mut unplaced = Vec::new();
         for (position, place) in places.iter().enumerate() {
+            if place.replica.as_ref().is_some_and(|replica| self.evict(cluster, placer, place, replica)) {
+                continue;
+            }
             match (&place.replica, created.get(&position), levelled) {
                 (None, Some(node), _) => self.create(cluster, place, *node),
                 (None, None, _) => unplaced.push(place),
@@ -407,14 +411,21 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn planned(&self, cluster: &Cluster<'_>, record: Cow<'a, ReplicaDesired>, is_settled: bool) -> PlannedReplica<'a> {
         let observed = observed(self.input.view, &record);
         let is_fresh = observed.is_some_and(|observed| observed.attempt == record.attempt);
+        let is_unobserved = cluster.get(record.node).is_some_and(|node| !node.can_run)
+            && observed.is_some_and(|observed| observed.state == ReplicaState::Running);
+        let (state, code) = match observed {
+            Some(_) if is_unobserved => (Some(ReplicaState::Pending), Some(jaco_types::ErrorCode::DockerError)),
+            Some(observed) => (Some(observed.state), observed.code.filter(|_| is_fresh)),
+            None => (None, None),
+        };
         PlannedReplica {
             is_current: record.revision == self.input.deployment.active_revision && record.spec_hash == self.hash,
             is_settled,
             is_on_trial: observed.is_some_and(|observed| observed.trial.is_some()),
             awaits_health: observed.is_some_and(ReplicaObserved::awaits_health),
             node_lost: !cluster.availability(record.node).is_alive() && !is_completed(observed),
-            state: observed.map(|observed| observed.state),
-            code: if is_fresh { observed.and_then(|observed| observed.code) } else { None },
+            state,
+            code,
             is_fresh,
             record,
         }

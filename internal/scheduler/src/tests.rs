@@ -9,6 +9,7 @@ mod copies;
 mod data;
 mod dependencies;
 mod events;
+mod evictions;
 mod exclusive;
 mod histories;
 mod host_access;

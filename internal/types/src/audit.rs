@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 84] = [
+pub const AUDIT_TYPES: [&str; 85] = [
     "apply",
     "delete",
     "rollback",
@@ -86,6 +86,7 @@ pub const AUDIT_TYPES: [&str; 84] = [
     "dashboard_login",
     "preview_expired",
     "dashboard_logout",
+    "node_evicted",
 ];
 
 /// The type of that name, letter case ignored.

@@ -5,6 +5,7 @@
 mod actor;
 mod audit;
 mod client_address;
+mod conditions;
 mod deployment_limit;
 mod engine_info;
 mod entity;
@@ -31,6 +32,7 @@ mod urgency;
 pub use actor::Actor;
 pub use audit::{AUDIT_TYPES, audit_type};
 pub use client_address::client_network;
+pub use conditions::*;
 pub use deployment_limit::DeploymentLimit;
 pub use engine_info::EngineInfo;
 pub use entity::*;
@@ -44,8 +46,8 @@ pub use name::{
 pub use naming::{
     AWAITS_HEALTH_DETAIL, BESIDE_COMPOSE_PREFIX, CLOCK_SKEW_DETAIL, CUT_OFF_DETAIL, DATA_WAITS_DETAIL, FINAL_DETAIL,
     KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, OLD_CONTAINER_DETAIL, PENDING_DETAIL, PERMANENT_DETAIL,
-    PUT_BACK_DETAIL, SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, TRACE_TARGET, derived_volume_name, given_volume_name, label,
-    rule, store_key, volume_name,
+    PUT_BACK_DETAIL, REPEATED_DETAIL, SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, TRACE_TARGET, derived_volume_name,
+    given_volume_name, label, rule, store_key, volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
 pub use pool_usage::PoolUsage;

@@ -86,6 +86,9 @@ pub const SHUTDOWN_DETAIL: &str = "shutdown";
 /// The detail of a problem that does not pass by itself: a user must change something first.
 pub const PERMANENT_DETAIL: &str = "permanent";
 
+/// The detail of a problem that has come back in several attempts in a row.
+pub const REPEATED_DETAIL: &str = "repeated";
+
 /// The detail of a replica that has failed, and has no attempt left.
 pub const FINAL_DETAIL: &str = "final";
 /// The detail of an error which says that a node still works on what was asked for.

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use jaco_state::{Clock, Store, Transaction, View};
 use jaco_testkit::{JumpingClock, SeededStore, replica_observed};
 use jaco_types::{
-    ErrorCode, ExclusiveSlot, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, ReplicaDesired, ReplicaId,
-    ReplicaObserved, ReplicaRole, ReplicaState, ServiceSpec, Stored, Tombstone, TrialState, VolumeCopy,
+    ENGINE_DETAIL, ErrorCode, ExclusiveSlot, MESH_ISOLATED_DETAIL, Node, NodeId, NodeSchedulability, NodeState,
+    NodeStatus, PERMANENT_DETAIL, REPEATED_DETAIL, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaRole,
+    ReplicaState, ServiceSpec, Stored, Tombstone, TrialState, VolumeCopy,
 };
 use tokio::time::Instant;
 
@@ -22,6 +23,9 @@ use crate::random::Random;
 use crate::sabotage::Sabotage;
 use crate::versions::Program;
 use crate::world::{Container, World};
+
+/// The image that no registry has.
+pub(crate) const MISSING_IMAGE: &str = "missing";
 
 pub(crate) struct Agent {
     pub(crate) world: Arc<World>,
@@ -53,6 +57,12 @@ impl Agent {
                 return;
             }
             if view.get::<Node>(&self.node.to_string()).is_none() {
+                continue;
+            }
+            let trouble = self.world.trouble(self.node);
+            self.report_trouble(&view, trouble).await;
+            // The containers go on without the engine, as with `live-restore`.
+            if trouble == Some(ENGINE_DETAIL) {
                 continue;
             }
             self.act(&view, is_caught_up).await;
@@ -96,6 +106,9 @@ impl Agent {
     async fn start(&self, view: &View, desired: &ReplicaDesired) {
         let Some(service) = service_of(view, desired) else { return };
         let (exclusive, program) = (service.exclusive, Program::of(service));
+        if service.container.image == MISSING_IMAGE {
+            return;
+        }
         if exclusive && !self.world.is_broken(Sabotage::NoLease) && !self.has_right(desired).await {
             return;
         }
@@ -139,6 +152,23 @@ impl Agent {
         let is_owner = view.get::<ExclusiveSlot>(key).is_some_and(|slot| slot.owner == self.node && !slot.released);
         let is_wanted = view.get::<ReplicaDesired>(key) == Some(desired);
         is_owner && is_wanted && self.guard.may_start(self.clock.monotonic())
+    }
+
+    async fn report_trouble(&self, view: &View, trouble: Option<&str>) {
+        let key = self.node.to_string();
+        let Some(before) = view.get::<NodeStatus>(&key) else { return };
+        let mut status = before.clone();
+        status.details.retain(|detail, _| ![ENGINE_DETAIL, MESH_ISOLATED_DETAIL].contains(&detail.as_str()));
+        status.details.extend(trouble.map(|detail| (detail.to_owned(), String::new())));
+        if trouble == Some(ENGINE_DETAIL) && status.state == NodeState::Ready {
+            status.state = NodeState::Joining;
+        }
+        if status != *before {
+            let mut transaction = Transaction::new("runtime");
+            transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key)).put(status);
+            // The next pass repeats it.
+            drop(self.store.propose(transaction).await);
+        }
     }
 
     async fn report(&self, view: &View) {
@@ -189,6 +219,11 @@ impl Agent {
         }
         if desired.role == ReplicaRole::EndedRun && container.is_none() {
             return plain(ReplicaState::Stopped);
+        }
+        if service_of(view, desired).is_some_and(|service| service.container.image == MISSING_IMAGE) {
+            let details = [PERMANENT_DETAIL, REPEATED_DETAIL].map(|key| (key.to_owned(), "true".to_owned())).into();
+            let code = Some(ErrorCode::ImagePullFailed);
+            return ReplicaObserved { code, details, started_at_ms: None, ..plain(ReplicaState::Pending) };
         }
         let current =
             container.filter(|container| container.generation == desired.generation && container.gone_at.is_none());

@@ -76,7 +76,7 @@ pub(crate) fn is_back(view: &View, world: &World) -> bool {
         .is_none_or(|home| world.hosts_running(Program::Database) == [home])
 }
 
-fn spec() -> DeploymentSpec {
+pub(crate) fn spec() -> DeploymentSpec {
     let (mut db, keys) = (service("database", 1), Vec::from_iter(VolumeName::new("data")));
     db.container.mounts.extend(keys.iter().cloned().map(|source| Mount::Volume {
         source,

@@ -29,6 +29,8 @@ pub enum Invariant {
     BaselineHasRun,
     /// Wherever the database runs, it has every row that it has written.
     NoRowLost,
+    /// No replica moves for a short or a shared fault, or back and forth, and neither data nor an exclusive replica leaves a node without its engine.
+    NoHarmfulEviction,
     /// No node leaves unless it was removed.
     NoUnaskedLeave,
     /// A server that was put back or copied finds that out before it starts anything, and a copy takes no vote and no entry.

@@ -1,5 +1,6 @@
 //! Runs one seed: a cluster with clients and faults, checked after each step.
 
+mod failing_nodes;
 mod faults;
 mod lost_node;
 mod servers;
@@ -141,6 +142,7 @@ impl Run {
             Scenario::RandomFaults => self.trouble().await?,
             Scenario::LongPartition => self.lose_node(Loss::CutOff).await?,
             Scenario::DeadDaemon => self.lose_node(Loss::DaemonKilled).await?,
+            Scenario::FailingNodes => self.fail_nodes().await?,
         }
         self.recover().await?;
         let (operations, undecided) = self.judge()?;

@@ -9,4 +9,6 @@ pub enum Scenario {
     LongPartition,
     /// The daemon of a node with an exclusive replica is killed, and stays down until another node runs that replica.
     DeadDaemon,
+    /// Nodes keep sending heartbeats while they lose their engine or the mesh: briefly, all at once, for long, and again and again.
+    FailingNodes,
 }

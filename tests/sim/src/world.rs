@@ -80,6 +80,8 @@ struct Inner {
     migrated: BTreeSet<u64>,
     /// Nodes that an operator has asked to remove. That says that their containers do not count.
     given_up: BTreeSet<NodeId>,
+    /// The detail with which a host reports that it cannot serve.
+    troubles: BTreeMap<NodeId, &'static str>,
 }
 
 impl World {
@@ -200,6 +202,17 @@ impl World {
     /// The containers of a host.
     pub(crate) fn containers(&self, node: NodeId) -> BTreeMap<ReplicaId, Container> {
         self.lock().containers.get(&node).cloned().unwrap_or_default()
+    }
+
+    /// Gives these hosts, and no others, the fault that this detail of a status stands for.
+    pub(crate) fn set_trouble(&self, nodes: &[NodeId], detail: &'static str) {
+        self.trace.note(format_args!("nodes with {detail}: {nodes:?}"));
+        self.lock().troubles = nodes.iter().map(|node| (*node, detail)).collect();
+    }
+
+    /// The detail with which a host reports that it cannot serve.
+    pub(crate) fn trouble(&self, node: NodeId) -> Option<&'static str> {
+        self.lock().troubles.get(&node).copied()
     }
 
     /// Records that an operator asks to remove a node.

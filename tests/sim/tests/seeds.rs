@@ -88,6 +88,11 @@ fn without_its_guard_a_lost_node_overlaps_in_every_seed() {
     }
 }
 
+#[test]
+fn evictions_move_nothing_for_a_short_or_shared_fault_and_neither_data_nor_back_and_forth() {
+    passed(&["--seeds", "2", "--scenario", &argument(&Scenario::FailingNodes)]);
+}
+
 /// The invariant that a sabotage must violate.
 fn violated_by(sabotage: Sabotage) -> Invariant {
     match sabotage {

@@ -17,7 +17,7 @@ use jaco_types::{
 
 use super::replica::is_current;
 use super::scheduling::warning;
-use crate::replica_reports::is_lost;
+use crate::replica_reports::{is_lost, is_unobserved};
 
 /// A node that cannot open a published port has reported it by this time after the change.
 const PORTS_TRIED_MS: u64 = 2_000;
@@ -161,7 +161,7 @@ impl<'a> Change<'a> {
 
     fn standing(&self, replica: &ReplicaDesired, active: &DeploymentRevision) -> Standing<'a> {
         let seen = self.view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| is_current(replica, seen));
-        let is_lost = is_lost(self.view, replica.node);
+        let is_lost = is_lost(self.view, replica.node) || is_unobserved(self.view, replica);
         let is_held = !replica.waiting_on.is_empty() && seen.is_none_or(|seen| seen.container_id.is_none());
         let Some(seen) = seen.filter(|seen| !is_held && (!is_lost || seen.state == ReplicaState::Completed)) else {
             return if is_held && !is_lost { Standing::Held } else { Standing::Working };

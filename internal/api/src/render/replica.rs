@@ -9,7 +9,7 @@ use jaco_types::{
     ReplicaId, ReplicaObserved, ReplicaRole, ReplicaState, ServiceName, ServiceSpec, SpecHash, StateChange,
 };
 
-use crate::replica_reports::{Reports, is_lost};
+use crate::replica_reports::{Reports, is_lost, is_unobserved};
 
 /// Selects replicas; `None` means any.
 #[derive(Debug, Clone, Copy, Default)]
@@ -124,6 +124,10 @@ fn desired_replica(
     }
     if is_lost(view, desired.node) {
         fill_lost(&mut replica, view, desired);
+    } else if is_unobserved(view, desired) {
+        replica.state = v1::ReplicaState::Pending.into();
+        replica.code = Some(ErrorCode::DockerError.as_str().to_owned());
+        replica.message = Some(format!("its state is unknown: the engine of {} does not respond", desired.hostname));
     }
     fill_report(&mut replica, report);
     replica
@@ -245,7 +249,7 @@ fn best_state(view: &View, deployment: &DeploymentName, service: &ServiceName) -
         .filter(|desired| desired.service == *service)
         .filter_map(|desired| {
             let observed = view.get::<ReplicaObserved>(desired.id.as_str())?;
-            Some(if is_lost(view, desired.node) {
+            Some(if is_lost(view, desired.node) || is_unobserved(view, desired) {
                 ReplicaState::Pending
             } else if is_current(desired, observed) {
                 observed.state

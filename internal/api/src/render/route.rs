@@ -11,7 +11,7 @@ use jaco_types::{
     RouteOptions, UserError,
 };
 
-use crate::replica_reports::is_lost;
+use crate::replica_reports::{is_lost, is_unobserved};
 
 /// The routes of a domain or of all, in match order within each domain: longest path first, the catch-all last.
 pub(crate) fn routes(view: &View, domain: Option<&str>) -> Vec<v1::Route> {
@@ -40,7 +40,7 @@ fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route
         else {
             continue;
         };
-        let runs = observed.state == ReplicaState::Running;
+        let runs = observed.state == ReplicaState::Running && !is_unobserved(view, desired);
         ready += u32::from(runs && observed.generation == desired.generation);
         // Until the new container runs, the outgoing one goes on answering.
         if runs || observed.outgoing.is_some() {

@@ -1,9 +1,9 @@
-//! Marks silent nodes as `unreachable` or `down`, and publishes what nodes report in their sessions.
+//! Marks silent nodes as `unreachable` or `down`, evicts those that cannot serve, and publishes what nodes report in their sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::judge;
+use jaco_scheduler::{Evictions, judge};
 use jaco_state::{ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::Node;
@@ -14,11 +14,12 @@ use crate::sessions::{SessionTable, publish};
 pub struct LivenessPass {
     store: Arc<dyn Store>,
     table: SessionTable,
+    evictions: Evictions,
 }
 
 impl LivenessPass {
     pub(super) fn new(store: Arc<dyn Store>, table: SessionTable) -> Self {
-        LivenessPass { store, table }
+        LivenessPass { store, table, evictions: Evictions::default() }
     }
 }
 
@@ -33,6 +34,7 @@ impl LoopBody for LivenessPass {
         let Some((term, sessions)) = self.table.tick() else { return Ok(()) };
         let view: View = self.store.view();
         let mut transactions = judge(&view, term, self.table.own(), &sessions);
+        transactions.extend(self.evictions.judge(&view, term, sessions.leading_for));
         let reports = self.table.reports();
         let reported = reports.iter().filter_map(|(node, report)| {
             let node = view.get::<Node>(&node.to_string())?;

@@ -15,7 +15,7 @@ use crate::feature_level::{ALLOWED_BINDS_LEVEL, PUBLIC_NAMES_LEVEL};
 
 /// Keys of the conditions in [`NodeStatus::details`].
 pub(crate) const CLOCK_SKEW_CONDITION: &str = jaco_types::CLOCK_SKEW_DETAIL;
-pub(crate) const DISK_FULL_CONDITION: &str = "disk_full";
+pub(crate) const DISK_FULL_CONDITION: &str = jaco_types::DISK_FULL_DETAIL;
 
 /// Text of the condition for a full disk.
 const DISK_FULL: &str = "the disk of the data directory has no room for the raft log; free some";

@@ -165,3 +165,49 @@ fn a_diverged_copy_is_a_problem_once_its_node_is_back() {
     scene.set_state("b", NodeState::Down);
     assert!(scene.summary().contains("(data_diverged:shop/db@b)"), "{}", scene.summary());
 }
+
+#[test]
+fn a_running_replica_on_a_node_that_cannot_serve_is_missing() {
+    use jaco_types::{ENGINE_DETAIL, EVICTED_DETAIL, MESH_ISOLATED_DETAIL};
+    let summary = |details: &[&str]| {
+        let scene = Scene::new();
+        details.iter().for_each(|detail| scene.set_detail("c", detail, "no answer"));
+        scene.summary()
+    };
+    for details in [&[ENGINE_DETAIL][..], &[MESH_ISOLATED_DETAIL, EVICTED_DETAIL]] {
+        assert_eq!(summary(details), "!node_impaired:c, !replicas_missing:shop/db < node_impaired:c");
+    }
+    assert_eq!(summary(&[MESH_ISOLATED_DETAIL]), "!node_impaired:c");
+    assert_eq!(summary(&[EVICTED_DETAIL]), "", "it serves again");
+}
+
+#[test]
+fn the_peers_of_an_isolated_node_are_not_impaired_for_missing_it() {
+    let scene = Scene::new();
+    scene.set_detail("a", jaco_types::MESH_PEERS_DETAIL, "c does not answer");
+    assert_eq!(scene.summary(), "node_impaired:a");
+    scene.set_detail("c", jaco_types::MESH_ISOLATED_DETAIL, "no answer");
+    assert!(!scene.summary().contains("node_impaired:a"), "{}", scene.summary());
+}
+
+#[test]
+fn a_disk_without_inodes_is_full() {
+    let scene = Scene::new();
+    scene.set_detail("c", jaco_types::DISK_PRESSURE_DETAIL, "the disk of /data has almost no free inodes");
+    assert_eq!(scene.summary(), "!disk_full:c");
+    assert!(scene.all()[0].what.contains("inodes"));
+}
+
+#[test]
+fn a_node_that_goes_down_again_and_again_has_one_problem_that_lasts_between_its_outages() {
+    let mut scene = Scene::new();
+    let after_each_outage = [(); 4].map(|()| {
+        scene.set_state("a", NodeState::Down);
+        scene.pass(MINUTE);
+        scene.set_state("a", NodeState::Ready);
+        scene.summary()
+    });
+    assert_eq!(after_each_outage, ["", "", "node_flapping:a", "node_flapping:a"]);
+    scene.pass(10 * MINUTE);
+    assert_eq!(scene.summary(), "");
+}

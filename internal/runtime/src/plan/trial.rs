@@ -10,8 +10,6 @@ use super::completion::milliseconds;
 use super::{FinalState, Memory, Run, SUSTAINED_MS, Wanted, World, is_serving};
 use crate::engine::Container;
 
-/// Failed pulls, creations or starts in a row that fail a trial. One may be a hiccup of the registry.
-const FAILED_STEPS: u32 = 3;
 /// Least time from a container's start until its health check must pass.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Added to the time that a slower health check needs.
@@ -54,7 +52,7 @@ pub(super) fn judge(
         .problem
         .as_ref()
         .is_some_and(|problem| problem.state == ReplicaState::Failed || problem.code == ErrorCode::ImagePullFailed);
-    let has_failed = memory.failures > 0 || (is_own_problem && memory.failed_steps >= FAILED_STEPS);
+    let has_failed = memory.failures > 0 || (is_own_problem && memory.keeps_failing());
     let state = if has_failed { TrialState::Failed } else { TrialState::Open };
     let Some(current) = current.filter(|current| current.is_up()) else {
         return Some(TrialProgress::new(state, None));

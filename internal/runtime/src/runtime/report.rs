@@ -7,8 +7,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_state::{AuditRecord, Transaction, View};
 use jaco_types::{
-    Actor, ExclusiveSlot, Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus, ReplicaId,
-    ReplicaObserved, StateChange, Tombstone,
+    Actor, ENGINE_DETAIL, ExclusiveSlot, ISOLATION_DETAIL, Node, NodeId, NodeOperation, NodeSchedulability, NodeState,
+    NodeStatus, ReplicaId, ReplicaObserved, StateChange, Tombstone,
 };
 
 use crate::network::{NetworkProblem, NetworkStatus};
@@ -145,9 +145,12 @@ pub(super) fn node_status(
         NodeState::Joining | NodeState::Ready | NodeState::IsolationUnavailable => true,
         NodeState::DrainTimeout | NodeState::Draining | NodeState::Unreachable | NodeState::Down => false,
     };
-    let of_network =
-        NetworkProblem::KEYS.map(|(problem, key)| (key, network.problems.get(&problem).map(String::as_str)));
-    for (key, reason) in of_network.into_iter().chain([("docker", engine.err())]) {
+    let has_conditions = view.cluster().is_some_and(|cluster| cluster.has_conditions());
+    let of_network = NetworkProblem::KEYS.map(|(problem, key)| {
+        let reason = network.problems.get(&problem).filter(|_| has_conditions || !problem.needs_conditions());
+        (key, reason.map(String::as_str))
+    });
+    for (key, reason) in of_network.into_iter().chain([(ENGINE_DETAIL, engine.err())]) {
         match reason {
             Some(reason) => status.details.insert(key.to_owned(), reason.to_owned()),
             None => status.details.remove(key),
@@ -168,7 +171,7 @@ pub(super) fn node_status(
     let schedulable = status.state == NodeState::Ready;
     let mut transaction = Transaction::new(Actor::Runtime);
     if let Some(reason) = unisolated
-        && before.is_none_or(|before| !before.details.contains_key("isolation"))
+        && before.is_none_or(|before| !before.details.contains_key(ISOLATION_DETAIL))
     {
         let hostname = view.get::<Node>(&key).map(|node| node.hostname.to_string()).unwrap_or_default();
         transaction.audit(

@@ -152,7 +152,10 @@ impl Binding<'_> {
     /// Whether data on this node draws a replica there.
     fn binds(&self, node: NodeId) -> bool {
         match self.cluster.availability(node) {
-            Availability::Active => self.is_in_manifest(node),
+            Availability::Active => {
+                let is_evicted = self.cluster.get(node).is_some_and(|node| node.is_evicted);
+                self.is_in_manifest(node) && !(is_evicted && self.service.reschedule == Reschedule::Always)
+            }
             Availability::Draining | Availability::Down => {
                 self.is_in_manifest(node)
                     && self.service.reschedule != Reschedule::Always

@@ -2,9 +2,12 @@
 //!
 //! Decides when a replica may stay, how it moves, and what must end before it starts on the new node.
 
+use std::cell::LazyCell;
+
 use jaco_types::Reschedule;
 
 use super::*;
+use crate::cluster::ClusterNode;
 use crate::exclusive::{Assignment, MayStart};
 use crate::placement::Levelling;
 
@@ -121,7 +124,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let slot = self.input.view.get::<ExclusiveSlot>(place.id.as_str()).filter(|slot| !slot.released)?;
         let may_run = self.only_node(place).is_none_or(|node| node == slot.owner)
             && !self.input.ties.excluded.contains_key(&slot.owner)
-            && cluster.get(slot.owner)?.can_take(&self.need);
+            && cluster.get(slot.owner).is_some_and(|owner| owner.can_take(&self.need) && !owner.is_evicted);
         (self.input.spec.exclusive && may_run).then_some(slot.owner)
     }
 
@@ -161,7 +164,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let view = self.input.view;
         let elsewhere = view.get::<ReplicaObserved>(id.as_str()).filter(|observed| observed.node != node);
         let still_there = self.order == ReplaceOrder::StopFirst
-            && elsewhere.is_some_and(|observed| cluster.availability(observed.node).is_alive());
+            && elsewhere.is_some_and(|observed| self.awaits_stop_on(cluster, observed.node));
         let may_still_work = self.input.ties.is_awaited
             && elsewhere.is_some_and(|observed| {
                 cluster.is_missed(observed.node) && !observed.has_ended() && observed.state != ReplicaState::Stopped
@@ -284,8 +287,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.audit(event, facts.into_iter().chain(left));
     }
 
+    /// Whether a move off this node waits for its report that the old container is gone. A node without its engine cannot report that,
+    /// but may keep its containers. So only what must never run twice waits for it.
+    fn awaits_stop_on(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
+        let must_not_overlap = self.input.spec.exclusive || self.input.ties.is_awaited || self.input.spec.is_stateful();
+        let has_lost_engine = cluster.get(node).is_some_and(ClusterNode::has_lost_engine);
+        cluster.availability(node).is_alive() && (must_not_overlap || !has_lost_engine)
+    }
+
     fn move_kind(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>) -> MoveKind {
-        let is_alive = |node: NodeId| cluster.availability(node).is_alive();
+        let is_alive = |node: NodeId| self.awaits_stop_on(cluster, node);
         if !is_alive(replica.record.node) {
             // The node that it had before may be back, with its container.
             let last_seen = self.input.view.get::<ReplicaObserved>(replica.record.id.as_str());
@@ -294,6 +305,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return if must_stop { MoveKind::StopFirst } else { MoveKind::AtOnce };
         }
         match self.order {
+            ReplaceOrder::StopFirst if self.cannot_be_created(replica) => MoveKind::AtOnce,
             ReplaceOrder::StopFirst => MoveKind::StopFirst,
             ReplaceOrder::StartFirst if replica.serves => MoveKind::Overlapping,
             ReplaceOrder::StartFirst => MoveKind::AtOnce,
@@ -349,7 +361,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if !may_be_levelled {
             return None;
         }
-        let (from, to) = match placer.levelling(cluster, &self.input.ties.excluded) {
+        let left = LazyCell::new(|| self.hosts_left(|id| places.iter().any(|place| place.id.as_str() == id)));
+        let is_allowed = |node: &ClusterNode<'_>| {
+            !self.input.ties.excluded.contains_key(&node.id) && !left.contains(&node.hostname.as_str())
+        };
+        let (from, to) = match placer.levelling(cluster, is_allowed) {
             Levelling::Even => return None,
             Levelling::Full => {
                 self.plan.needs_another_pass = true;

@@ -90,6 +90,13 @@ impl ClusterMeta {
     pub const NAMED_CONTEXTS_LEVEL: u32 = 8;
     /// First feature level with [`Node::public_addresses`]. A node of a lower level would drop them when it writes the record.
     pub const PUBLIC_ADDRESSES_LEVEL: u32 = 8;
+    /// First feature level with evictions and the newer details of [`crate::NodeConditions`]. A node of a lower level would never clear them.
+    pub const CONDITIONS_LEVEL: u32 = 8;
+
+    /// Whether every node supports [`Self::CONDITIONS_LEVEL`].
+    pub fn has_conditions(&self) -> bool {
+        self.feature_level >= Self::CONDITIONS_LEVEL
+    }
 
     /// Whether every node supports [`Self::NAMED_CONTEXTS_LEVEL`].
     pub fn has_named_contexts(&self) -> bool {

@@ -13,7 +13,7 @@ use crate::address;
 use crate::parts::{Tone, counted, empty, left_out, nothing, section, state, table, text};
 use crate::visit::{Visit, Visitor};
 
-const CHANGES: [&str; 11] = [
+const CHANGES: [&str; 12] = [
     "apply",
     "rollback",
     "scale",
@@ -24,6 +24,7 @@ const CHANGES: [&str; 11] = [
     "rollout_aborted",
     "node_down",
     "node_recovered",
+    "node_evicted",
     "node_drain",
 ];
 const MOST_CHANGES: usize = 6;

@@ -55,7 +55,7 @@ pub(super) fn render(causes: &[Cause<'_>], shown_deployment: &str, now_ms: u64) 
 
 fn links(problem: &Problem, shown_deployment: &str) -> Markup {
     let section = match problem.kind.as_str() {
-        "no_majority" | "node_down" | "node_impaired" => Some(("/nodes", "Nodes")),
+        "no_majority" | "node_down" | "node_impaired" | "node_flapping" => Some(("/nodes", "Nodes")),
         "disk_full" => Some(("/charts", "Charts of the nodes")),
         "certificate" => Some(("/routes", "Routes")),
         "backup" => Some(("/backups", "Backups")),

@@ -10,7 +10,7 @@ use jaco_consensus::FEATURE_LEVEL;
 use jaco_scheduler::intent::{self, ApplyRequest};
 use jaco_state::View;
 use jaco_testkit::{deployment_spec, service};
-use jaco_types::{Node, NodeId, NodeSchedulability, ReplicaId, Requester, RevisionKind, ServiceSpec};
+use jaco_types::{DeploymentSpec, Node, NodeId, NodeSchedulability, ReplicaId, Requester, RevisionKind, ServiceSpec};
 use tokio::time::Instant;
 
 use super::Run;
@@ -36,7 +36,7 @@ impl Run {
     /// Deploys exclusive replicas, loses a node that runs some, and waits until they run elsewhere. The recovery brings the node back.
     pub(super) async fn lose_node(&mut self, loss: Loss) -> Result<(), Failure> {
         self.until("the cluster can lose a node", Run::can_lose_node).await?;
-        self.meanwhile(deploy(self.world.clone(), self.random.split())).await?;
+        self.meanwhile(deploy(self.world.clone(), self.random.split(), exclusive_spec())).await?;
         self.until("the exclusive replicas run", |run| run.replicas_outside(None).len() == REPLICAS as usize).await?;
         let mut owners = self.up();
         owners.retain(|node| !self.world.containers(*node).is_empty());
@@ -55,7 +55,7 @@ impl Run {
     }
 
     /// Whether the cluster has finished forming: it has enough voters and its last feature level, and every node takes replicas.
-    fn can_lose_node(&self) -> bool {
+    pub(super) fn can_lose_node(&self) -> bool {
         let view = self.model.view();
         let knows_voters = |node: &Node| {
             let status = self.store(node.id).map(|store| store.status());
@@ -74,10 +74,13 @@ impl Run {
     }
 }
 
-async fn deploy(world: Arc<World>, random: Random) {
-    let solo = ServiceSpec { exclusive: true, ..service("solo:1", REPLICAS) };
+pub(super) fn exclusive_spec() -> DeploymentSpec {
+    deployment_spec("queue", [("solo", ServiceSpec { exclusive: true, ..service("solo:1", REPLICAS) })])
+}
+
+pub(super) async fn deploy(world: Arc<World>, random: Random, spec: DeploymentSpec) {
     let request = ApplyRequest {
-        spec: Arc::new(deployment_spec("queue", [("solo", solo)])),
+        spec: Arc::new(spec),
         jaco_yaml: String::new(),
         compose_yaml: String::new(),
         by: Requester::local(),
@@ -86,7 +89,7 @@ async fn deploy(world: Arc<World>, random: Random) {
         nodes_without_data: Default::default(),
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
-    if !persist(&world, &random, "deploys exclusive replicas", plan).await {
-        world.fail(Invariant::Available.violated("exclusive replicas are refused by a cluster without faults"));
+    if !persist(&world, &random, "deploys", plan).await {
+        world.fail(Invariant::Available.violated("a deployment is refused by a cluster without faults"));
     }
 }

@@ -1,5 +1,7 @@
 //! Updates the memory of a replica when one of its steps begins, fails or succeeds.
 
+use jaco_types::REPEATED_DETAIL;
+
 use super::{ClosedPort, ImageState, Memory, Problem, Run};
 use crate::engine::Container;
 use crate::now::Now;
@@ -7,6 +9,8 @@ use crate::plan::{Step, backoff};
 
 /// Pause between two tries of a port that is closed.
 const PORT_PAUSE_MS: u64 = 500;
+/// Failed pulls, creations or starts in a row that fail a trial, or move a replica. One may be a hiccup of the registry.
+const MAX_FAILED_STEPS: u32 = 3;
 
 impl Memory {
     /// A step begins.
@@ -27,11 +31,19 @@ impl Memory {
     }
 
     /// A step failed: remembers why, and waits longer after each failure.
-    pub fn step_failed(&mut self, problem: Problem, now: Now) {
+    pub fn step_failed(&mut self, mut problem: Problem, now: Now) {
         self.failed_steps = self.failed_steps.saturating_add(1);
+        if self.keeps_failing() {
+            problem.details.insert(REPEATED_DETAIL.to_owned(), "true".to_owned());
+        }
         self.retry_at = Some(now.mono_ms + backoff(self.failed_steps));
         self.next_attempt_ms = None;
         self.problem = Some(problem);
+    }
+
+    /// Whether several steps in a row have failed.
+    pub(in crate::plan) fn keeps_failing(&self) -> bool {
+        self.failed_steps >= MAX_FAILED_STEPS
     }
 
     /// A step could not be carried out for a reason outside the replica: it is tried again after a second.

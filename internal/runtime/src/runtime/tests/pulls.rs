@@ -35,3 +35,13 @@ async fn replicas_share_a_pull_and_a_failed_pull_is_tried_again() {
     fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Succeeds);
     fixture.running().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_third_failed_pull_in_a_row_is_reported_as_repeated() {
+    let fixture = Fixture::new();
+    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Fails("no such host".to_owned()));
+    fixture.want("other", 1);
+    fixture.until(|observed| observed.details.contains_key(jaco_types::REPEATED_DETAIL)).await;
+    let observed = fixture.bench.observed("shop-web-0").unwrap();
+    assert_eq!((fixture.engine.state().pulled.len(), observed.started_at_ms), (3, None));
+}

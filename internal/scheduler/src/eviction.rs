@@ -1,0 +1,83 @@
+//! Decides when the replicas leave a node that sends heartbeats but cannot serve. `service/evictions.rs` moves them.
+//!
+//! A move must never be worse than the fault. So a fault must last, it must be that of a minority, and nodes are evicted one at a time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jaco_state::{Transaction, View};
+use jaco_types::{Actor, EVICTED_DETAIL, Node, NodeId, NodeStatus};
+
+/// Minimum time between two evictions, in which a fault that spreads shows as one of the majority.
+const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
+/// The wait for an engine, in units of `node_down_after`. A restart of the engine takes 10 s for the containers to stop, and then some.
+const ENGINE_WAIT: u32 = 2;
+/// The time for which a node must serve before its eviction ends. A restarted daemon takes over 10 s to find a blocked mesh again.
+const RECOVERY_WAIT: Duration = Duration::from_secs(20);
+const EVICTED: &str = "the replicas that may move start on other nodes";
+
+/// What one leader knows of the nodes that cannot serve. Times are on the leader's own clock.
+#[derive(Debug, Default)]
+pub struct Evictions {
+    term: u64,
+    failing_since: BTreeMap<NodeId, Duration>,
+    /// The evicted nodes that serve again.
+    serving_since: BTreeMap<NodeId, Duration>,
+    /// When an eviction was last proposed, and of which node. A refused proposal is repeated at once.
+    last_eviction: Option<(NodeId, Duration)>,
+}
+
+impl Evictions {
+    /// The transactions that begin or end an eviction. `now` is the time since this leader's election.
+    pub fn judge(&mut self, view: &View, term: u64, now: Duration) -> Vec<Transaction> {
+        let Some(cluster) = view.cluster().filter(|cluster| cluster.has_conditions()) else { return Vec::new() };
+        if term != self.term {
+            *self = Evictions { term, ..Evictions::default() };
+        }
+        let heard = view.list::<NodeStatus>().filter(|status| !status.is_silent());
+        let (serving, failing): (Vec<_>, Vec<_>) = heard.partition(|status| status.conditions().can_serve());
+        let since = |status: &NodeStatus| self.failing_since.get(&status.id).copied().unwrap_or(now);
+        // The time of a shared fault does not count, or its end would evict the node that recovers last.
+        let is_of_minority = serving.len() > failing.len();
+        let counted = failing.iter().filter(|_| is_of_minority);
+        self.failing_since = counted.map(|status| (status.id, since(status))).collect();
+
+        let since = |status: &NodeStatus| self.serving_since.get(&status.id).copied().unwrap_or(now);
+        let recovering = serving.iter().filter(|status| status.is_evicted());
+        self.serving_since = recovering.map(|status| (status.id, since(status))).collect();
+        let recovered = serving.iter().filter(|status| {
+            self.serving_since.get(&status.id).is_some_and(|since| now.saturating_sub(*since) >= RECOVERY_WAIT)
+        });
+        let mut transactions = Vec::from_iter(recovered.map(|status| set_evicted(view, term, status, false)));
+        let is_overdue = |status: &&&NodeStatus| {
+            let wait = cluster.node_down_after() * if status.conditions().can_run { 1 } else { ENGINE_WAIT };
+            self.failing_since.get(&status.id).is_some_and(|since| now.saturating_sub(*since) >= wait)
+        };
+        if let Some(status) = failing.iter().filter(|status| !status.is_evicted()).find(is_overdue)
+            && self
+                .last_eviction
+                .is_none_or(|(node, at)| node == status.id || now.saturating_sub(at) >= EVICTION_INTERVAL)
+        {
+            self.last_eviction = Some((status.id, now));
+            transactions.push(set_evicted(view, term, status, true));
+        }
+        transactions
+    }
+}
+
+fn set_evicted(view: &View, term: u64, status: &NodeStatus, is_evicted: bool) -> Transaction {
+    let key = status.id.to_string();
+    let mut transaction = Transaction::new(Actor::System);
+    transaction.check_term(term).check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
+    let mut status = status.clone();
+    if is_evicted {
+        status.details.insert(EVICTED_DETAIL.to_owned(), EVICTED.to_owned());
+        transaction.audit("node_evicted", view.get::<Node>(&key).map(|node| ("hostname", node.hostname.to_string())));
+    } else {
+        status.details.remove(EVICTED_DETAIL);
+        // A node that fails again and again becomes unsteady, and then levelling brings no replica back.
+        status.short_silences = status.short_silences.one_more(view.now_ms());
+    }
+    transaction.put(status);
+    transaction
+}

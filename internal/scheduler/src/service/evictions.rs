@@ -1,0 +1,98 @@
+//! Moves replicas off an evicted node, and off one on which their container cannot be created.
+//!
+//! These moves are offers: a replica stays as it is unless a healthy node takes it. Data stays unless the manifest calls it disposable, and so does a
+//! global replica.
+
+use jaco_state::AuditRecord;
+use jaco_types::{DeploymentRevision, ErrorCode, REPEATED_DETAIL, Reschedule, RestartMode};
+
+use super::*;
+use crate::cluster::ClusterNode;
+
+/// A replica that has failed on this many nodes is at fault itself.
+const MAX_NODES_TRIED: usize = 3;
+const START_FAILED: &str = "start_failed";
+
+impl<'a> ServicePlanner<'a, '_, '_> {
+    /// Moves a replica if its node cannot run it, and another can. Returns whether it has.
+    pub(super) fn evict(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        placer: &mut Placer<'_>,
+        place: &Place<'a>,
+        replica: &ExistingReplica<'a>,
+    ) -> bool {
+        let record = replica.record;
+        let is_evicted = cluster.get(record.node).is_some_and(|node| node.is_evicted);
+        if !(is_evicted || self.cannot_be_created(replica)) || !self.is_free_to_leave(cluster, place, replica) {
+            return false;
+        }
+        let left = if is_evicted { Vec::new() } else { self.hosts_left(|id| id == record.id.as_str()) };
+        if left.len() + 1 >= MAX_NODES_TRIED {
+            return false;
+        }
+        let is_untried = |node: &&ClusterNode<'_>| !left.contains(&node.hostname.as_str()) && node.id != record.node;
+        let healthy = cluster.eligible().filter(|node| node.is_healthy);
+        let targets = BTreeSet::from_iter(healthy.filter(is_untried).map(|node| node.id));
+        let is_target = |node| targets.contains(&node) && self.may_go_to(None, place, node);
+        let Some(node) = placer.place(cluster, place.number, is_target) else {
+            self.plan.needs_another_pass = true;
+            return false;
+        };
+        self.audit_move(
+            "replica_rescheduled",
+            cluster,
+            record,
+            node,
+            if is_evicted { "node_evicted" } else { START_FAILED },
+        );
+        self.move_to(cluster, replica, node);
+        true
+    }
+
+    fn is_free_to_leave(&self, cluster: &Cluster<'_>, place: &Place<'a>, replica: &ExistingReplica<'a>) -> bool {
+        let (spec, data) = (self.input.spec, self.input.ties.data.get(&place.number));
+        // Containers outlive an engine that hangs, or has `live-restore`.
+        let node = cluster.get(replica.record.node);
+        let may_overlap = (spec.exclusive || spec.is_stateful()) && node.is_some_and(ClusterNode::has_lost_engine);
+        let is_evicted = node.is_some_and(|node| node.is_evicted);
+        let leaves_data = spec.reschedule == Reschedule::Always && is_evicted;
+        let runs_once = spec.restart == RestartMode::No || self.input.ties.is_awaited || is_completed(replica.observed);
+        let is_bound = place.pinned.is_some()
+            || (spec.is_stateful() && !leaves_data)
+            || data.is_some_and(|data| data.is_held_by_follower(replica.record.node))
+            || !may_move(cluster, spec, replica.record);
+        // A move would never end if its new node is evicted, or cannot create the container.
+        let is_moving = self.moving.contains(&place.number) && !is_evicted && !self.cannot_be_created(replica);
+        let moves_anyway = !replica.stays || is_moving;
+        !(may_overlap || runs_once || is_bound || moves_anyway)
+    }
+
+    /// Whether the pull or the creation of its container keeps failing, for a reason that may be its node's. A container that starts
+    /// and exits would do so anywhere, and a rollout judges its own containers.
+    pub(super) fn cannot_be_created(&self, replica: &ExistingReplica<'a>) -> bool {
+        let is_of_node = |seen: &ReplicaObserved| {
+            matches!(seen.code, Some(ErrorCode::DockerError | ErrorCode::ImagePullFailed))
+                && !seen.has_permanent_problem()
+        };
+        let has_never_run = |seen: &ReplicaObserved| seen.started_at_ms.is_none() && seen.outgoing.is_none();
+        !self.input.spec.exclusive
+            && replica.record.trial.is_none()
+            && replica.observed.is_some_and(|seen| {
+                seen.details.contains_key(REPEATED_DETAIL) && is_of_node(seen) && has_never_run(seen)
+            })
+    }
+
+    /// The hosts that these replicas have left for such failures, since the active revision was applied.
+    pub(super) fn hosts_left(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<&'a str> {
+        let ServiceInput { view, deployment, .. } = self.input;
+        let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
+        let applied_at_ms = view.get::<DeploymentRevision>(&key).map_or(0, |revision| revision.applied_at_ms);
+        let is_such_move = |event: &&AuditRecord| {
+            event.payload.get("reason").is_some_and(|reason| reason == START_FAILED)
+                && event.payload.get("replica_id").is_some_and(|id| is_chosen(id))
+        };
+        let since_apply = view.audit().rev().take_while(|event| event.time_ms >= applied_at_ms);
+        since_apply.filter(is_such_move).filter_map(|event| Some(event.payload.get("src")?.as_str())).collect()
+    }
+}
