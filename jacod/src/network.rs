@@ -11,7 +11,7 @@ use jaco_ingress::Ingress;
 use jaco_proto::v1::{self, check_mesh_response::Device};
 use jaco_runtime::{NetworkProblem, Networks};
 use jaco_state::{BoxFuture, Store, View};
-use jaco_types::{ErrorCode, MeshPeer, Node, NodeId, UserError};
+use jaco_types::{DISK_PRESSURE_DETAIL, ErrorCode, MeshPeer, Node, NodeId, NodeStatus, UserError};
 
 use crate::certificates::ROUTES_WAIT;
 use crate::config::Config;
@@ -37,6 +37,7 @@ pub(crate) fn build(
         dns_forwarders: config.dns_forwarders.clone(),
         dns_forwarder_timeout: config.dns_forwarder_timeout,
         unavailable_ports: ingress.unavailable_ports(),
+        echoes: ingress.echoes(),
     })
 }
 
@@ -63,10 +64,15 @@ impl NodeNetwork for OwnNetwork {
             let mut problems = self.discovery.status().borrow().clone().unwrap_or_default().problems;
             // The paths tell the same, and are newer.
             problems.remove(&NetworkProblem::MeshPeers);
+            problems.remove(&NetworkProblem::MeshIsolated);
             let problems = NetworkProblem::KEYS
                 .iter()
                 .filter_map(|(problem, key)| Some(((*key).to_owned(), problems.remove(problem)?)));
-            Ok(v1::CheckMeshResponse { device: device.into(), paths, problems: problems.collect() })
+            // `jaco doctor` cannot see the engine's disk by itself.
+            let details = view.get::<NodeStatus>(&self.node.to_string()).map(|status| &status.details);
+            let pressure = details.and_then(|details| details.get_key_value(DISK_PRESSURE_DETAIL));
+            let problems = problems.chain(pressure.map(|(key, reason)| (key.clone(), reason.clone()))).collect();
+            Ok(v1::CheckMeshResponse { device: device.into(), paths, problems })
         })
     }
 

@@ -3,7 +3,7 @@
 //! nginx takes an upstream for dead after one cut connection, and answers 502 when that has happened to all of them.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
@@ -12,14 +12,11 @@ use jaco_types::{ReplicaDesired, ReplicaObserved, Subnet};
 use serde::{Deserialize, Serialize};
 
 use crate::local::LocalContainer;
+use crate::tcp_sockets::{self, State, TcpSocket};
 
 /// The connections of a pool never end, so each of their services pays this in full. A longer request has the container's stop grace.
 const LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
-/// States of a socket, as `/proc/net/tcp` has them.
-const ESTABLISHED: &str = "01";
-const SYN_RECEIVED: &str = "03";
-const LISTENING: &str = "0A";
 
 /// The addresses from which other containers call one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +57,7 @@ impl Callers {
     pub(crate) fn await_end(&self) -> io::Result<()> {
         let begun = Instant::now();
         loop {
-            if !self.are_connected(&tcp_sockets()?) || begun.elapsed() >= LIMIT {
+            if !self.are_connected(&tcp_sockets::list()?) || begun.elapsed() >= LIMIT {
                 return Ok(());
             }
             #[allow(clippy::disallowed_methods)]
@@ -69,55 +66,14 @@ impl Callers {
         }
     }
 
-    fn are_connected(&self, sockets: &str) -> bool {
-        let sockets: Vec<TcpSocket<'_>> = sockets.lines().filter_map(TcpSocket::read).collect();
-        let listening: Vec<&str> =
-            sockets.iter().filter(|socket| socket.state == LISTENING).map(|socket| socket.port).collect();
-        let is_caller = |remote: Ipv4Addr| {
-            !self.except.contains(&remote) && self.subnets.iter().any(|subnet| subnet.contains(&remote))
+    fn are_connected(&self, sockets: &[TcpSocket]) -> bool {
+        let listening: Vec<u16> =
+            sockets.iter().filter(|socket| socket.state == State::Listening).map(|socket| socket.port).collect();
+        let is_caller = |remote: SocketAddrV4| {
+            !self.except.contains(remote.ip()) && self.subnets.iter().any(|subnet| subnet.contains(remote.ip()))
         };
-        let mut open = sockets.iter().filter(|socket| [ESTABLISHED, SYN_RECEIVED].contains(&socket.state));
+        let mut open = sockets.iter().filter(|socket| [State::Established, State::SynReceived].contains(&socket.state));
         open.any(|socket| listening.contains(&socket.port) && socket.remote.is_some_and(is_caller))
-    }
-}
-
-/// The lines of `/proc/net/tcp` and `tcp6` in the network namespace of the calling thread.
-fn tcp_sockets() -> io::Result<String> {
-    let read = |name: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
-    // For each list the kernel walks its table of the whole host, which takes milliseconds. Most containers use one family only.
-    let list = |family: &str| {
-        let unused = format!("TCP{family}: inuse 0");
-        let counts = read(&format!("sockstat{family}")).unwrap_or_default();
-        if counts.lines().any(|line| line.starts_with(&unused)) {
-            Ok(String::new())
-        } else {
-            read(&format!("tcp{family}"))
-        }
-    };
-    // A kernel may lack IPv6.
-    Ok(list("")? + &list("6").unwrap_or_default())
-}
-
-/// A line of `/proc/net/tcp` or `tcp6`.
-struct TcpSocket<'a> {
-    port: &'a str,
-    /// `None` for a remote address of IPv6.
-    remote: Option<Ipv4Addr>,
-    state: &'a str,
-}
-
-impl<'a> TcpSocket<'a> {
-    fn read(line: &'a str) -> Option<Self> {
-        let mut columns = line.split_whitespace().skip(1);
-        let ((_, port), (remote, _)) = (columns.next()?.split_once(':')?, columns.next()?.split_once(':')?);
-        // The kernel prints each four bytes of an address as a number of the machine.
-        let word = |at: usize| u32::from_str_radix(remote.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
-        let bytes: Vec<u8> = (0..remote.len()).step_by(8).filter_map(word).flatten().collect();
-        let remote = match <[u8; 16]>::try_from(bytes.as_slice()) {
-            Ok(bytes) => Ipv6Addr::from(bytes).to_ipv4_mapped(),
-            Err(_) => <[u8; 4]>::try_from(bytes).ok().map(Ipv4Addr::from),
-        };
-        Some(TcpSocket { port, remote, state: columns.next()? })
     }
 }
 
@@ -156,7 +112,7 @@ mod tests {
         let callers =
             |except: [u8; 4]| Callers { subnets: vec!["127.0.0.0/26".parse().unwrap()], except: vec![except.into()] };
         let are_connected = |except| {
-            let sockets = namespace.inside(tcp_sockets).unwrap();
+            let sockets = namespace.inside(tcp_sockets::list).unwrap();
             callers(except).are_connected(&sockets)
         };
         for any in ["0.0.0.0:80", "[::]:81"] {

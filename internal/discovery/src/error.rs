@@ -130,6 +130,8 @@ pub(crate) enum LoopError {
     Mesh(String),
     #[error("the engine's rules may drop the traffic between nodes: {0}")]
     AcceptRules(HelperError),
+    #[error("net.ipv4.ip_forward cannot be read: {0}")]
+    Forwarding(io::Error),
     #[error(transparent)]
     Bridges(NetworkError),
     #[error("the engine has not finished all changes of networks yet")]

@@ -5,6 +5,7 @@ mod conntrack;
 pub(crate) mod container;
 mod encode;
 mod expressions;
+mod reset;
 mod sandboxes;
 mod table;
 #[cfg(test)]
@@ -17,7 +18,7 @@ use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket,
 use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
-use table::{ElementChanges, Set, Table};
+use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 
 /// How often the table is read before it counts as different. A listing can miss entries while any program changes its own table.
 const READINGS: usize = 3;
@@ -41,6 +42,15 @@ impl FirewallError {
     fn is_lack_of_module(&self) -> bool {
         matches!(self, FirewallError::Refused(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EOPNOTSUPP)))
     }
+}
+
+/// Attempts of containers to open a connection through the mesh, since the table was written.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Attempts {
+    /// Those that our table has let pass.
+    pub(crate) allowed: u64,
+    /// Those that all other tables have let pass too.
+    pub(crate) forwarded: u64,
 }
 
 /// The firewall of the calling thread's network namespace. The table stays when this value is dropped.
@@ -105,7 +115,26 @@ impl Firewall {
 
     /// Whether firewalld filters on this host. It has a table of its own, in which our accept rules have no effect.
     pub(crate) fn has_firewalld(&self) -> bool {
-        self.socket.call(&[message(libc::NFT_MSG_GETTABLE, 0, vec![text(encode::TABLE_NAME, "firewalld")])]).is_ok()
+        self.has_table("firewalld")
+    }
+
+    /// Whether no daemon has written our table since the boot.
+    pub(crate) fn is_after_boot(&self) -> bool {
+        !self.has_table(TABLE)
+    }
+
+    fn has_table(&self, name: &str) -> bool {
+        self.socket.call(&[message(libc::NFT_MSG_GETTABLE, 0, vec![text(encode::TABLE_NAME, name)])]).is_ok()
+    }
+
+    /// The attempts from the mesh, and those into it. Reads the earlier chain first, so that a packet on its way does not count as dropped.
+    pub(crate) fn attempts(&self) -> io::Result<Vec<Attempts>> {
+        let [allowed, forwarded] = COUNTING_CHAINS.map(|(chain, _)| {
+            let filter = vec![text(encode::TABLE_NAME, TABLE), text(encode::RULE_CHAIN, chain)];
+            let rules = self.socket.call(&[message(libc::NFT_MSG_GETRULE, DUMP, filter)])?;
+            io::Result::Ok(Vec::from_iter(rules.iter().map(|rule| encode::read_packets(Received(rule)))))
+        });
+        Ok(allowed?.into_iter().zip(forwarded?).map(|(allowed, forwarded)| Attempts { allowed, forwarded }).collect())
     }
 
     fn change_elements(&self, changes: &ElementChanges) -> io::Result<()> {

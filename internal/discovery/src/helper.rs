@@ -43,7 +43,13 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 pub(crate) enum Request {
     EnsureAcceptRules,
     RemoveAcceptRules,
-    InContainer { cluster_id: String, container: String, task: Task },
+    /// `Refused` if the chain is missing.
+    FindEngineChain,
+    InContainer {
+        cluster_id: String,
+        container: String,
+        task: Task,
+    },
 }
 
 /// Work in the network namespace of a container.
@@ -129,6 +135,9 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
     let (namespace, task) = match request {
         Request::EnsureAcceptRules => return accept_rules::ensure().await.map(|()| Outcome::Done),
         Request::RemoveAcceptRules => return accept_rules::remove().await.map(|()| Outcome::Done),
+        Request::FindEngineChain => {
+            return Ok(if accept_rules::has_engine_chain().await? { Outcome::Done } else { Outcome::Refused });
+        }
         Request::InContainer { cluster_id, container, task } => {
             (namespace_of(engine, &cluster_id, &container).await?, task)
         }

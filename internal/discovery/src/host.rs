@@ -8,6 +8,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
 use jaco_runtime::{Engine, NetworkProblem};
@@ -19,7 +20,7 @@ use crate::dns::forward::Forwarder;
 use crate::dns::server::Resolver;
 use crate::dns::table::NameTable;
 use crate::error::IsolationError;
-use crate::firewall::{Firewall, FirewallError, Policy};
+use crate::firewall::{Attempts, Firewall, FirewallError, Policy};
 use crate::helper::{ContainerRoutes, Helper, Request};
 use crate::interfaces::{MESH, host_routes};
 use crate::local::Run;
@@ -28,6 +29,9 @@ use crate::mesh::{DeviceKind, Mesh};
 use crate::netlink::Socket;
 use crate::render::{Zones, render};
 use crate::shared::{Shared, replace};
+
+/// How long after a boot [`Policy::resets_unknown`] holds. No usual setting of conntrack forgets a connection sooner.
+const AFTER_BOOT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Host {
     shared: Arc<Shared>,
@@ -47,6 +51,8 @@ pub(crate) struct Host {
 
 struct Drivers {
     firewall: Option<Firewall>,
+    /// When this daemon found that the host had just booted.
+    booted_at: Option<Instant>,
     mesh: Mesh,
     /// The mesh in force; `None` when the next pass must compare it with the kernel.
     applied: Option<WantedMesh>,
@@ -69,6 +75,7 @@ impl Host {
             shared,
             drivers: Mutex::new(Drivers {
                 firewall: None,
+                booted_at: None,
                 mesh,
                 applied: None,
                 resolver: None,
@@ -145,11 +152,19 @@ impl Host {
     }
 
     fn apply_firewall(&self, drivers: &mut Drivers, policy: Policy) -> Result<(), FirewallError> {
+        let is_first = drivers.firewall.is_none();
         let firewall = drivers.firewall.take().map_or_else(Firewall::open, Ok)?;
         let firewall = drivers.firewall.insert(firewall);
+        if is_first && firewall.is_after_boot() {
+            drivers.booted_at = Some(Instant::now());
+        }
+        let resets_unknown = drivers.booted_at.is_some_and(|at| at.elapsed() < AFTER_BOOT);
         let has_drifted = self.check_table.swap(false, Ordering::Relaxed) && firewall.has_drifted();
-        // The second attempt covers a program that reloads all rules at this very moment.
-        firewall.apply(policy.clone()).or_else(|_| firewall.apply(policy))?;
+        // The second attempt covers a program that reloads all rules at this very moment, and a kernel without `nft_reject_inet`.
+        if firewall.apply(Policy { resets_unknown, ..policy.clone() }).is_err() {
+            drivers.booted_at = None;
+            firewall.apply(policy)?;
+        }
         if has_drifted {
             tracing::warn!("another program has changed the table `inet jaco`; it was written again");
             self.repairs.send_modify(|repairs| *repairs += 1);
@@ -183,6 +198,10 @@ impl Host {
 
     pub(crate) fn has_firewalld(&self) -> bool {
         self.drivers().firewall.as_ref().is_some_and(Firewall::has_firewalld)
+    }
+
+    pub(crate) fn attempts(&self) -> Option<Vec<Attempts>> {
+        self.drivers().firewall.as_ref()?.attempts().ok()
     }
 
     /// Ends the resolver and a userspace device. Everything in the kernel stays.

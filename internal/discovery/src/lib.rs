@@ -34,6 +34,7 @@ mod redirects;
 mod render;
 mod sandboxes;
 mod shared;
+mod tcp_sockets;
 #[cfg(test)]
 mod testing;
 

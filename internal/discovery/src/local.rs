@@ -6,7 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::Ipv4Net;
 use jaco_runtime::engine::Container;
 use jaco_state::View;
-use jaco_types::{DeploymentRevision, DeploymentSpec, NodeId, ReplicaDesired, ServiceSpec, UnavailablePorts, label};
+use jaco_types::{
+    DeploymentRevision, DeploymentSpec, Echoes, NodeId, ReplicaDesired, ServiceSpec, UnavailablePorts, label,
+};
 
 /// The facts about this node that are not in the store.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +21,8 @@ pub(crate) struct Local {
     pub(crate) host_routes: Vec<Ipv4Net>,
     /// The measured MTU of the way to each node.
     pub(crate) mtus: BTreeMap<NodeId, u16>,
+    /// Which nodes answer through the mesh.
+    pub(crate) echoes: Echoes,
     /// Published ports that another program has.
     pub(crate) unavailable_ports: UnavailablePorts,
     /// The subnets of the bridges of sandboxes.

@@ -6,6 +6,8 @@
 mod accept_rules;
 mod bridges;
 mod container_routes;
+mod echoes;
+mod forwarding;
 mod in_containers;
 mod paths;
 mod records;
@@ -105,7 +107,7 @@ pub(crate) fn spawn(
         let reconnections = on_change(parts.shared.status.subscribe(), &wake);
         tokio::join!(on_change(parts.host.names.subscribe(), &wake), answers, reconnections);
     });
-    let body = accept_rules::Pass { shared: Arc::clone(shared), host: Arc::clone(host) };
+    let body = accept_rules::Pass::new(Arc::clone(shared), Arc::clone(host));
     let spec = slow("network-iptables").debounce(Duration::from_millis(100), Duration::from_millis(500));
     parts.spawn(supervisor, spec, body, async |parts, wake| {
         let deletions = on_events(Events::nftables, firewall::may_remove_accept_rule, || wake.notify());
@@ -113,8 +115,21 @@ pub(crate) fn spawn(
     });
     let body = paths::Pass::new(Arc::clone(shared), Arc::clone(host));
     parts.spawn(supervisor, slow("network-paths"), body, async |parts, wake| {
-        on_change(parts.host.peers.subscribe(), &wake).await
+        let echoes = on_change(parts.shared.options.echoes.subscribe(), &wake);
+        tokio::join!(on_change(parts.host.peers.subscribe(), &wake), echoes);
     });
+    let body = echoes::Pass::new(Arc::clone(shared), Arc::clone(host));
+    let spec = LoopSpec::new("network-echoes", echoes::INTERVAL).backoff(SLOW);
+    parts.spawn(supervisor, spec, body, async |parts, wake| on_change(parts.host.peers.subscribe(), &wake).await);
+    parts.spawn(
+        supervisor,
+        LoopSpec::new("network-forwarding", forwarding::INTERVAL).backoff(SLOW),
+        forwarding::Pass::new(Arc::clone(shared), Arc::clone(host)),
+        async |parts, wake| {
+            let changes = on_events(Events::ipv4_settings, |_, _| true, || wake.notify());
+            tokio::join!(changes, on_change(parts.shared.status.subscribe(), &wake));
+        },
+    );
 }
 
 impl Parts {

@@ -83,6 +83,11 @@ pub(crate) fn measure(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, Path>> {
     find_paths(peers.iter().map(|peer| (peer.address, known_mtu(peer.endpoint))).collect())
 }
 
+/// Those of these peers that answer a small echo.
+pub(crate) fn answering(peers: &[Peer]) -> io::Result<BTreeSet<Ipv4Addr>> {
+    Ok(find_paths(peers.iter().map(|peer| (peer.address, SMALLEST_MTU)).collect())?.into_keys().collect())
+}
+
 /// The time that an echo takes; `None` without an answer.
 pub(crate) fn ping(address: Ipv4Addr) -> io::Result<Option<Duration>> {
     Ok(find_paths([(address, SMALLEST_MTU)].into())?.get(&address).map(|path| path.round_trip))

@@ -1,10 +1,11 @@
 //! Puts the redirects of this node's containers in force, each in the network namespace of its container.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
+use ipnet::Ipv4Net;
 use tokio::sync::{Mutex, watch};
 
 use crate::dns::table::NameTable;
@@ -12,7 +13,7 @@ use crate::error::HelperError;
 use crate::firewall::container::ContainerRules;
 use crate::helper::{Request, Task};
 use crate::local::Run;
-use crate::redirects::{HeldAddresses, file};
+use crate::redirects::{HeldAddresses, file, lost_addresses};
 use crate::shared::Shared;
 
 /// Containers whose rules are set at a time.
@@ -24,11 +25,46 @@ pub(crate) struct Redirector {
     state: Mutex<State>,
 }
 
+#[derive(Default)]
 struct State {
+    /// [`NameTable::troubled`] at the last pass.
+    troubled: BTreeSet<Ipv4Net>,
+    /// For each container, the addresses to which its idle connections have yet to send a packet.
+    in_doubt: BTreeMap<Run, BTreeSet<Ipv4Net>>,
     /// The content of the file; `None` when it had none at the start.
     saved: Option<HeldAddresses>,
     in_force: BTreeMap<Run, ContainerRules>,
     reconnections: u64,
+}
+
+impl State {
+    /// Those of the wanted rules that must be set now. A node that is no longer `troubled` may have rebooted too fast to count as lost.
+    fn pending(
+        &mut self,
+        mut wanted: BTreeMap<Run, ContainerRules>,
+        troubled: &BTreeSet<Ipv4Net>,
+    ) -> BTreeMap<Run, ContainerRules> {
+        let returned = &std::mem::replace(&mut self.troubled, troubled.clone()) - troubled;
+        self.in_doubt.retain(|run, _| wanted.contains_key(run));
+        self.in_force.retain(|run, _| wanted.contains_key(run));
+        wanted.retain(|run, rules| {
+            let before = self.in_force.get(run);
+            // Each loss is acted on once, as that takes half a second.
+            let newly_lost = rules.lost.iter().filter(|range| before.is_none_or(|before| !before.lost.contains(range)));
+            let in_doubt = self.in_doubt.entry(run.clone()).or_default();
+            in_doubt.extend(newly_lost.chain(&returned));
+            rules.in_doubt.clone_from(in_doubt);
+            before != Some(rules)
+        });
+        // Until the helper confirms them, neither the old nor the new rules are known to be in force.
+        self.in_force.retain(|run, _| !wanted.contains_key(run));
+        wanted
+    }
+
+    fn note_set(&mut self, run: Run, rules: ContainerRules) {
+        self.in_doubt.remove(&run);
+        self.in_force.insert(run, ContainerRules { in_doubt: BTreeSet::new(), ..rules });
+    }
 }
 
 fn held_file(shared: &Shared) -> PathBuf {
@@ -39,7 +75,7 @@ impl Redirector {
     pub(crate) fn new(shared: Arc<Shared>, names: watch::Receiver<Arc<NameTable>>) -> Self {
         let saved: Option<HeldAddresses> = file::read(&held_file(&shared));
         shared.answers.held.send_replace(saved.clone().unwrap_or_default());
-        Redirector { shared, names, state: Mutex::new(State { saved, in_force: BTreeMap::new(), reconnections: 0 }) }
+        Redirector { shared, names, state: Mutex::new(State { saved, ..State::default() }) }
     }
 
     /// Returns when the rules of all containers agree with the names as they are now, or with the first failure.
@@ -61,13 +97,18 @@ impl Redirector {
         let rules = names.running.iter().filter_map(|(run, client)| {
             let (own, gateway) = client.way_to_resolver?;
             let redirects = held.redirects(client);
+            let earlier = state.in_force.get(run).into_iter().flat_map(ContainerRules::targets);
+            let lost = lost_addresses(&names, client, redirects.keys().copied().chain(earlier));
             let inside = names.inside.clone();
             let has_one_address = client.addresses == [own];
-            Some((run.clone(), ContainerRules { own, gateway, has_one_address, redirects, inside }))
+            Some((
+                run.clone(),
+                ContainerRules { own, gateway, has_one_address, redirects, lost, in_doubt: BTreeSet::new(), inside },
+            ))
         });
         let wanted = rules.collect();
         self.save(&mut state, held);
-        self.set_all(&mut state, wanted).await
+        self.set_all(&mut state, wanted, &names.troubled).await
     }
 
     /// A file that cannot be written must not hold up the redirects. It is tried again with the next change.
@@ -81,34 +122,79 @@ impl Redirector {
         state.saved = Some(held);
     }
 
-    async fn set_all(&self, state: &mut State, mut wanted: BTreeMap<Run, ContainerRules>) -> Result<(), HelperError> {
+    async fn set_all(
+        &self,
+        state: &mut State,
+        wanted: BTreeMap<Run, ContainerRules>,
+        troubled: &BTreeSet<Ipv4Net>,
+    ) -> Result<(), HelperError> {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
         let published = &self.shared.answers.redirects;
         published.send_modify(|all| all.retain(|id, _| wanted.keys().any(|run| run.container == *id)));
         // A container loses its routes with an interface.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
-        let is_connected_anew = std::mem::replace(&mut state.reconnections, reconnections) != reconnections;
-        state.in_force.retain(|run, rules| !is_connected_anew && wanted.get(run) == Some(rules));
-        wanted.retain(|run, _| !state.in_force.contains_key(run));
+        if std::mem::replace(&mut state.reconnections, reconnections) != reconnections {
+            state.in_force.clear();
+        }
+        let pending = state.pending(wanted, troubled);
         let helper = &self.shared.helper;
         let cluster_id = &cluster.cluster_id;
         let set = |(run, rules): (Run, ContainerRules)| async move {
             let cluster_id = cluster_id.clone();
             let container = run.container.clone();
-            let request = Request::InContainer { cluster_id, container, task: Task::SetRules(rules.clone()) };
+            let task = Task::SetRules(rules.clone());
+            let request = Request::InContainer { cluster_id, container, task };
             helper.call(request).await.map(|_| (run, rules))
         };
-        let mut answers = stream::iter(wanted).map(set).buffer_unordered(AT_ONCE);
+        let mut answers = stream::iter(pending).map(set).buffer_unordered(AT_ONCE);
         let mut result = Ok(());
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok((run, rules)) => {
                     published.send_modify(|all| all.extend([(run.container.clone(), rules.redirects.clone())]));
-                    state.in_force.insert(run, rules);
+                    state.note_set(run, rules);
                 }
                 Err(reason) => result = result.and(Err(reason)),
             }
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    #[test]
+    fn each_container_checks_its_connections_once_when_a_node_is_lost_and_once_when_it_returns() {
+        let block: BTreeSet<Ipv4Net> = ["10.244.1.0/24".parse().unwrap()].into();
+        let none = BTreeSet::new();
+        let mut state = State::default();
+        let mut pass = |lost: &BTreeSet<Ipv4Net>, troubled, failing: &str| {
+            let (own, (redirects, in_doubt, inside)) = (Ipv4Addr::LOCALHOST, Default::default());
+            let rules = ContainerRules {
+                own,
+                gateway: own,
+                has_one_address: true,
+                redirects,
+                lost: lost.clone(),
+                in_doubt,
+                inside,
+            };
+            let wanted = ["a", "b"].map(|id| (Run { container: id.to_owned(), started_at_ms: 0 }, rules.clone()));
+            let mut checking = String::new();
+            for (run, rules) in state.pending(wanted.into(), troubled) {
+                checking += if rules.in_doubt.is_empty() { "" } else { &run.container };
+                if run.container != failing {
+                    state.note_set(run, rules);
+                }
+            }
+            checking
+        };
+        assert_eq!([pass(&none, &none, ""), pass(&none, &block, "")], ["", ""]);
+        assert_eq!([pass(&block, &block, ""), pass(&block, &block, "")], ["ab", ""]);
+        assert_eq!([pass(&none, &none, "b"), pass(&none, &none, ""), pass(&none, &none, "")], ["ab", "b", ""]);
     }
 }

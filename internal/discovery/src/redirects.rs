@@ -6,12 +6,13 @@ pub(crate) mod file;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::dns::table::{Client, Target};
+use crate::dns::table::{Client, NameTable, Target};
 
 /// Maximum number of addresses of one container. One that has got more asks anew often, and does not depend on the further ones.
 const MAX_HELD: usize = 2048;
@@ -109,6 +110,23 @@ impl HeldAddresses {
         let held = self.0.get(&client.container).into_iter().flatten();
         held.filter_map(|(address, held)| Some((*address, held.redirect(client, *address)?))).collect()
     }
+}
+
+/// The addresses to which a container's connections must end: those of lost nodes, and those of containers that have been replaced while
+/// their node could not stop them. Otherwise the old and the new container of a cache would each keep some of its clients.
+///
+/// `used` are the addresses that the container has held, or that redirects have led it to.
+pub(crate) fn lost_addresses(
+    names: &NameTable,
+    client: &Client,
+    used: impl Iterator<Item = Ipv4Addr>,
+) -> BTreeSet<Ipv4Net> {
+    let is_in = |blocks: &[Ipv4Net], address: &Ipv4Addr| blocks.iter().any(|block| block.contains(address));
+    let is_replaced = |address: &Ipv4Addr| {
+        is_in(&names.abandoned, address) && !is_in(&names.lost, address) && client.reverse(*address).is_none()
+    };
+    let replaced = used.filter(is_replaced).map(Ipv4Net::from);
+    names.lost.iter().copied().chain(replaced).collect()
 }
 
 /// Whether these redirects would lead an address of an answer to something that is not in the answer.

@@ -55,6 +55,7 @@ pub(crate) fn render(
         (scope.bridge_name(), Bridge { comment: scope.to_string(), internal: subnets.own.internal, remote_subnets })
     });
     let policy = Policy {
+        resets_unknown: false,
         inside: input.inside(),
         mesh: cluster.mesh_cidr,
         dns_port,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jaco_runtime::{Engine, NetworkProblem, NetworkStatus};
 use jaco_state::Store;
-use jaco_types::{NodeId, UnavailablePorts};
+use jaco_types::{Echoes, NodeId, UnavailablePorts};
 use tokio::sync::watch;
 
 use crate::dns::given::GivenAnswers;
@@ -42,6 +42,8 @@ pub struct Options {
     pub dns_forwarder_timeout: Duration,
     /// Published ports that another program has.
     pub unavailable_ports: watch::Receiver<UnavailablePorts>,
+    /// Gets the results of the probes of the mesh.
+    pub echoes: watch::Sender<Echoes>,
 }
 
 pub(crate) struct Shared {

@@ -160,6 +160,7 @@ impl TestCluster {
             dns_forwarders: Vec::new(),
             dns_forwarder_timeout: Duration::from_secs(1),
             unavailable_ports: tokio::sync::watch::Sender::default().subscribe(),
+            echoes: Default::default(),
         }
     }
 }

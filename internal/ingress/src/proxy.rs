@@ -47,6 +47,9 @@ mod tally;
 mod to_dashboard;
 mod tunnel;
 
+/// The health check of load balancers, for any host.
+const HEALTH_PATH: &str = "/.well-known/jaco/health";
+
 type Outcome = Result<Response<ResponseBody>, Refusal>;
 
 /// Answers one request. Never fails: a request that cannot be forwarded gets an answer from the ingress itself.
@@ -84,6 +87,11 @@ async fn route(
     // From here on, a body that is dropped before its end is noticed.
     let (body, upload) = stream_body(body, &exchange);
     let request = Request::from_parts(parts, body);
+    // HAProxy's check sends no Host.
+    if request.uri().path() == HEALTH_PATH {
+        let can_serve = client.worker.shared.table.load().can_serve && !client.worker.is_draining();
+        return if can_serve { Ok(reply::text(StatusCode::OK, "ok\n".into())) } else { Err(Refusal::Unhealthy) };
+    }
     let destination = Destination {
         scheme: client.remote.scheme,
         host: headers::host_of(&request).ok_or(Refusal::BadHost)?,

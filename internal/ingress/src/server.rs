@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use jaco_identity::SealSecretKey;
-use jaco_types::UnavailablePorts;
+use jaco_types::{Echoes, UnavailablePorts};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -261,6 +261,11 @@ impl Ingress {
     pub async fn until_applied(&self, index: u64) {
         // The sender lives as long as `self`, so this cannot fail.
         drop(self.applied_index.subscribe().wait_for(|applied| *applied >= index).await);
+    }
+
+    /// Takes the results of the probes of the mesh, by which the route loop avoids the nodes that do not answer.
+    pub fn echoes(&self) -> watch::Sender<Echoes> {
+        self.shared.echoes.clone()
     }
 
     /// Published ports that cannot be opened on this node, with the reason. The ingress tries them again every second.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
 use jaco_identity::{SessionTickets, SystemWallClock, WallClock, WebAcceptor, WebCertificate, WebConnector, WebError};
-use jaco_types::{HTTPS_PORT, UnavailablePorts};
+use jaco_types::{Echoes, HTTPS_PORT, UnavailablePorts};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -58,6 +58,7 @@ pub(crate) struct Shared {
     pub(crate) stats: Box<[WorkerStats]>,
     /// Published ports that cannot be opened, with the reason.
     pub(crate) unavailable_ports: watch::Sender<UnavailablePorts>,
+    pub(crate) echoes: watch::Sender<Echoes>,
     pub(crate) stop: Stop,
     /// Set when the store has given a table; until then at most the cached one is in force.
     confirmed: AtomicBool,
@@ -117,6 +118,7 @@ impl Shared {
             container_tls: OnceLock::new(),
             stats: (0..workers).map(|_| WorkerStats::default()).collect(),
             unavailable_ports: watch::Sender::default(),
+            echoes: watch::Sender::default(),
             stop: Stop::default(),
             confirmed: AtomicBool::new(false),
             limits: Arc::new(limits),

@@ -112,6 +112,7 @@ fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, ingress: &Ingr
         dns_forwarders: Vec::new(),
         dns_forwarder_timeout: Duration::ZERO,
         unavailable_ports: ingress.unavailable_ports(),
+        echoes: ingress.echoes(),
     });
     Runtime::new(jaco_runtime::Options::new(engine, Arc::new(store.clone()), Arc::new(discovery), NODE))
 }

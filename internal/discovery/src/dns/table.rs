@@ -22,6 +22,11 @@ pub(crate) struct NameTable {
     pub(crate) all_services: HashSet<String>,
     /// All addresses of the cluster. Their reverse names are never forwarded.
     pub(crate) inside: Vec<Ipv4Net>,
+    /// The address blocks of the other nodes whose replicas the leader has given up, and of those among them that are lost.
+    pub(crate) abandoned: Vec<Ipv4Net>,
+    pub(crate) lost: Vec<Ipv4Net>,
+    /// The blocks of the other nodes that are suspect or lost.
+    pub(crate) troubled: BTreeSet<Ipv4Net>,
     /// The engine's ids of all containers of this node; `None` until the engine has listed them.
     pub(crate) containers: Option<HashSet<String>>,
     /// Those of them that run.
@@ -91,7 +96,7 @@ pub(crate) enum Distance {
     Own,
     Local,
     Remote,
-    /// The leader does not hear the node. Its containers may still answer, so they are named when no others are left.
+    /// Its node is [`jaco_types::Reachability::Suspect`]. Its containers may still answer, so they are named when no others are left.
     Unreachable,
 }
 

@@ -51,6 +51,16 @@ pub(crate) async fn ensure() -> io::Result<()> {
     Ok(())
 }
 
+/// Whether the chain exists into which the engine writes the rules of each new network. It makes that only when it starts.
+pub(crate) async fn has_engine_chain() -> io::Result<bool> {
+    let listed = iptables("-t nat -S DOCKER").await?;
+    match listed.status.code() {
+        Some(0) => Ok(true),
+        Some(1) => Ok(false),
+        _ => Err(io::Error::other(String::from_utf8_lossy(&listed.stderr).trim().to_owned())),
+    }
+}
+
 /// Deletes the rules that exist.
 pub(crate) async fn remove() -> io::Result<()> {
     for rule in &RULES {

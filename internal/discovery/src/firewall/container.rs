@@ -1,5 +1,7 @@
-//! Sets the rules inside the network namespace of a container: its redirects, and the way from 127.0.0.11 to the cluster's resolver.
+//! Sets the rules inside the network namespace of a container: its redirects, the resets of connections to lost replicas, and the way from
+//! 127.0.0.11 to the cluster's resolver.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 
@@ -9,10 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::Firewall;
 use super::conntrack::{self, Flow};
-use super::expressions::Action::{DnatToAddress, Drop, Masquerade};
+use super::expressions::Action::{DnatToAddress, Drop, Masquerade, ResetTcp};
 use super::expressions::Address::{Destination, Source};
-use super::expressions::Match::{InRange, ToPort, Translated};
+use super::expressions::Match::{InRange, Tcp, ToPort, Translated};
 use super::expressions::rule;
+use super::reset;
 use super::table::{Chain, Table};
 use crate::dns::resolv_conf::OF_ENGINE;
 use crate::netlink::Socket;
@@ -27,6 +30,13 @@ pub(crate) struct ContainerRules {
     /// Whether `own` is its only address, and so the right source for any target.
     pub(crate) has_one_address: bool,
     pub(crate) redirects: Redirects,
+    /// TCP packets to these addresses get a reset, unless they are redirected. That includes a SYN: a pending `connect` would otherwise
+    /// back off for minutes, and miss the return of its peer.
+    #[serde(default)]
+    pub(crate) lost: BTreeSet<Ipv4Net>,
+    /// Idle connections to these addresses are made to send a packet now, which gets a reset if their peer is gone.
+    #[serde(default)]
+    pub(crate) in_doubt: BTreeSet<Ipv4Net>,
     /// All addresses of the cluster.
     pub(crate) inside: Vec<Ipv4Net>,
 }
@@ -35,7 +45,12 @@ impl ContainerRules {
     /// Puts the rules in force in the namespace of the calling thread.
     pub(crate) fn apply(&self) -> io::Result<()> {
         let firewall = Firewall::open()?;
-        firewall.replace(&self.table()).map_err(io::Error::other)?;
+        if let Err(error) = firewall.replace(&self.table()) {
+            // A kernel without that module must still get the redirects and the way to the resolver.
+            let without_resets = ContainerRules { lost: BTreeSet::new(), ..self.clone() };
+            firewall.replace(&without_resets.table()).map_err(io::Error::other)?;
+            tracing::warn!(%error, "cannot reset the connections to lost replicas; that needs the module nft_reject_inet");
+        }
         // A query from 127.0.0.1 could not leave the container.
         match Socket::routing()?.set_source_towards(OF_ENGINE, self.own) {
             // A sandbox such as gVisor has taken the address out of the namespace, and none of these rules concerns it.
@@ -45,7 +60,23 @@ impl ContainerRules {
         if let Err(error) = conntrack::expire_unanswered_syns() {
             tracing::warn!(%error, "cannot set the conntrack timeout: a pending connection will not follow a redirect");
         }
-        conntrack::forget(&firewall.socket, |flow| self.is_stale(flow))
+        conntrack::forget(&firewall.socket, |flow| self.is_stale(flow))?;
+        if self.in_doubt.is_empty() {
+            return Ok(());
+        }
+        // A connection to a redirected address may have been led to a lost one.
+        reset::provoke(|remote| {
+            self.in_doubt.iter().any(|range| range.contains(remote)) || self.redirects.contains_key(remote)
+        })
+    }
+
+    /// The single addresses that its redirects lead to, or that it resets.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = Ipv4Addr> {
+        let led_to = self.redirects.values().filter_map(|redirect| match redirect {
+            Redirect::To(target) => Some(*target),
+            Redirect::Nowhere => None,
+        });
+        led_to.chain(self.lost.iter().filter(|range| range.prefix_len() == 32).map(Ipv4Net::addr))
     }
 
     fn table(&self) -> Table {
@@ -77,6 +108,11 @@ impl ContainerRules {
             let priority = libc::NF_IP_PRI_NAT_SRC;
             chains.push(Chain::before_engine("srcnat", "nat", hook, priority, postrouting));
         }
+        if !self.lost.is_empty() {
+            let reject = |range: &Ipv4Net| rule(&[InRange(Destination, *range), Tcp], ResetTcp, "its peer is lost");
+            let (hook, priority) = (libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_FILTER);
+            chains.push(Chain::before_engine("lost", "filter", hook, priority, self.lost.iter().map(reject).collect()));
+        }
         Table { sets: Vec::new(), chains }
     }
 
@@ -98,9 +134,65 @@ impl ContainerRules {
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddrV4;
+    use std::io::{ErrorKind, Read, Write};
+    use std::net::{SocketAddrV4, TcpListener, TcpStream};
+    use std::time::Duration;
+
+    use socket2::{Domain, Socket, Type};
 
     use super::*;
+    use crate::testing::Namespace;
+
+    #[test]
+    fn idle_connections_to_lost_addresses_are_reset_and_no_others() {
+        let name = "idle_connections_to_lost_addresses_are_reset_and_no_others";
+        let (Some(caller), Some(servers)) = (Namespace::new(name), Namespace::new(name)) else { return };
+        caller.shell(&format!(
+            "ip link add eth0 type veth peer eth0 netns {}; ip address add 10.244.0.2/26 dev eth0; ip link set eth0 up
+             ip route add default via 10.244.0.1",
+            servers.path()
+        ));
+        servers.shell("ip link set eth0 up; for own in 0.1/26 1.2 2.2; do ip address add 10.244.$own dev eth0; done");
+        let listener = servers.inside(|| TcpListener::bind("0.0.0.0:80")).unwrap();
+        let [dead, alive, led_to_dead, led_to_alive] =
+            [(1, 2), (2, 2), (3, 2), (1, 3)].map(|(block, host)| Ipv4Addr::new(10, 244, block, host));
+        let mut rules = ContainerRules {
+            own: Ipv4Addr::new(10, 244, 0, 2),
+            gateway: Ipv4Addr::new(10, 244, 0, 1),
+            has_one_address: true,
+            redirects: [(led_to_dead, Redirect::To(dead)), (led_to_alive, Redirect::To(alive))].into(),
+            lost: BTreeSet::new(),
+            in_doubt: BTreeSet::new(),
+            inside: vec!["10.244.0.0/16".parse().unwrap()],
+        };
+        caller.inside(|| rules.apply()).unwrap();
+        // Programs such as the JVM use sockets of IPv6 for IPv4 too.
+        let targets =
+            [dead.into(), alive.into(), led_to_dead.into(), led_to_alive.into(), dead.to_ipv6_mapped().into()];
+        let connect = |target: std::net::IpAddr| {
+            let target = std::net::SocketAddr::from((target, 80));
+            let socket = caller.inside(|| Socket::new(Domain::for_address(target), Type::STREAM, None)).unwrap();
+            socket.connect(&target.into()).unwrap();
+            (TcpStream::from(socket), listener.accept().unwrap().0)
+        };
+        let connections = targets.map(connect);
+
+        rules.lost.insert("10.244.1.0/24".parse().unwrap());
+        rules.in_doubt = rules.lost.clone();
+        caller.inside(|| rules.apply()).unwrap();
+        let reads = connections.map(|(mut client, mut server)| {
+            client.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+            let is_reset = client.take_error().unwrap().is_some_and(|error| error.kind() == ErrorKind::ConnectionReset);
+            server.write_all(b"x").unwrap();
+            (is_reset, client.read(&mut [0]).unwrap())
+        });
+        assert_eq!(reads, [(true, 0), (false, 1), (true, 0), (false, 1), (true, 0)]);
+        let attempt = |target| caller.inside(|| TcpStream::connect((target, 80))).err().map(|error| error.kind());
+        assert_eq!([dead, led_to_alive].map(attempt), [Some(ErrorKind::ConnectionRefused), None]);
+        rules.lost.clear();
+        caller.inside(|| rules.apply()).unwrap();
+        assert_eq!(attempt(dead), None, "its node is back");
+    }
 
     #[test]
     fn a_flow_is_stale_when_a_new_one_would_go_elsewhere() {
@@ -110,6 +202,8 @@ mod tests {
             gateway: inside(1),
             has_one_address: true,
             redirects: [(inside(3), Redirect::To(inside(4))), (inside(5), Redirect::Nowhere)].into(),
+            lost: BTreeSet::new(),
+            in_doubt: BTreeSet::new(),
             inside: vec!["10.244.0.0/16".parse().unwrap()],
         };
         for (asked, reached, is_stale) in [

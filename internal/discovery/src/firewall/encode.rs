@@ -130,6 +130,14 @@ pub(super) fn read_elements(body: Received<'_>) -> impl Iterator<Item = Element>
     })
 }
 
+/// The packets that the counters of a listed rule have counted.
+pub(super) fn read_packets(rule: Received<'_>) -> u64 {
+    let (name, data, packets) = (1, 2, 2);
+    let expressions = rule.after(HEADER).get(RULE_EXPRESSIONS).attributes().map(|(_, expression)| expression);
+    let counters = expressions.filter(|expression| expression.get(name).text() == "counter");
+    counters.filter_map(|counter| counter.get(data).get(packets).array()).map(u64::from_be_bytes).sum()
+}
+
 fn comment(kind: u16, comment: &str) -> Attribute {
     userdata(kind, &comment.bytes().take(COMMENT_BYTES).chain([0]).collect::<Vec<u8>>())
 }

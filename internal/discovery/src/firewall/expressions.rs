@@ -77,6 +77,10 @@ pub(super) enum Match {
     Ipv6,
     /// `meta nfproto ipv4 tcp dport 53`
     ToPort(Protocol, u16),
+    /// `meta l4proto tcp`
+    Tcp,
+    /// `tcp flags & syn == 0`, after [`Match::Tcp`]
+    WithoutSyn,
     /// `fib daddr type local`
     ToThisHost,
     /// `fib saddr . iif oif missing`
@@ -98,6 +102,8 @@ pub(super) enum Match {
 #[derive(Clone, Copy)]
 pub(super) enum Action {
     Accept,
+    /// `counter`
+    Count,
     /// `counter drop`
     Drop,
     Jump(&'static str),
@@ -109,6 +115,8 @@ pub(super) enum Action {
     /// `snat to ip saddr`. The first translation of a connection wins, even if it changes nothing.
     KeepSource,
     Masquerade,
+    /// `reject with tcp reset`
+    ResetTcp,
 }
 
 impl Rule {
@@ -141,6 +149,15 @@ impl Match {
                 payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
                 equals(port.to_be_bytes()),
             ]),
+            Match::Tcp => vec![meta(libc::NFT_META_L4PROTO, FIRST), equals([protocol_number(Protocol::Tcp)])],
+            // Four bytes, as a mask has: the header's length, the flags and the window.
+            Match::WithoutSyn => {
+                vec![
+                    payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 12, 4),
+                    mask(FIRST, [0, 2, 0, 0]),
+                    equals([0; 4]),
+                ]
+            }
             Match::ToThisHost => {
                 let address_type = 3;
                 let of_destination = 2;
@@ -185,6 +202,7 @@ impl Action {
         };
         match self {
             Action::Accept => vec![verdict(libc::NF_ACCEPT, None)],
+            Action::Count => vec![expression("counter", [])],
             Action::Drop => vec![expression("counter", []), verdict(libc::NF_DROP, None)],
             Action::Jump(chain) => vec![verdict(libc::NFT_JUMP, Some(chain))],
             Action::Dnat(target) => vec![
@@ -200,6 +218,7 @@ impl Action {
             }
             Action::KeepSource => vec![Address::Source.load(FIRST), nat(libc::NFT_NAT_SNAT, &[address_register])],
             Action::Masquerade => vec![expression("masq", [])],
+            Action::ResetTcp => vec![numbers("reject", [libc::NFT_REJECT_TCP_RST])],
         }
     }
 }

@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use jaco_types::{Protocol, rule};
 
-use super::expressions::Action::{Accept, Dnat, DnatToPort, Drop, Jump, KeepSource, Masquerade};
+use super::expressions::Action::{Accept, Count, Dnat, DnatToPort, Drop, Jump, KeepSource, Masquerade, ResetTcp};
 use super::expressions::Address::{Destination, Source};
 use super::expressions::Interface::{AnyBridge, AnyOfOurs, Loopback, Mesh, Sandboxes};
 use super::expressions::Match::*;
@@ -24,6 +24,9 @@ const SCOPE: &str = "scope";
 const SAME_BRIDGE: &str = "same_bridge";
 /// The bridges of internal networks.
 const INTERNAL: &str = "internal";
+
+/// The chains that count new connections through the mesh, before and behind the host's other firewalls, with their priorities.
+pub(super) const COUNTING_CHAINS: [(&str, i32); 2] = [("before_others", -9), ("behind_others", 10_000)];
 
 /// Tailscale offers the addresses of all interfaces as endpoints. If the mesh runs over it, each tunnel would carry the other.
 const TAILSCALE_PORT: u16 = 41641;
@@ -43,6 +46,9 @@ pub struct Policy {
     pub ports: Vec<KernelPort>,
     /// What sandboxes may reach.
     pub sandboxes: SandboxPolicy,
+    /// Whether a connection from the mesh that the kernel does not know is reset. Shortly after a boot its container is gone, and nothing
+    /// else would tell the caller. Later it may only have been idle for longer than conntrack remembers.
+    pub resets_unknown: bool,
 }
 
 /// A bridge of this node.
@@ -141,6 +147,10 @@ impl Policy {
             Chain { name: "ports", hook: None, rules: self.ports.iter().flat_map(port_rules).collect() },
             base("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, source_nat()),
         ];
+        chains.extend(COUNTING_CHAINS.map(|(name, priority)| {
+            let count = |side| rule(&[FirstPacket, Is(side, Mesh)], Count, "shows whether another firewall drops it");
+            Chain { name, hook: Some(("filter", libc::NF_INET_FORWARD, priority)), rules: [In, Out].map(count).into() }
+        }));
         let mut sets = bridge_sets(&self.bridges);
         sets.push(ranges(INSIDE, &self.inside));
         sets.push(ranges(sandboxes::CLOSED, &self.sandboxes.closed(&self.inside)));
@@ -161,9 +171,9 @@ impl Policy {
 
     /// The elements to remove and to add, if the tables of the two policies differ in nothing else.
     pub(super) fn changed_elements(&self, before: &Policy) -> Option<ElementChanges> {
-        let Policy { inside, mesh, dns_port, ports, sandboxes, bridges: _ } = before;
-        let own = (&self.inside, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes);
-        if (inside, mesh, dns_port, ports, sandboxes) != own {
+        let Policy { inside, mesh, dns_port, ports, sandboxes, resets_unknown, bridges: _ } = before;
+        let own = (&self.inside, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes, &self.resets_unknown);
+        if (inside, mesh, dns_port, ports, sandboxes, resets_unknown) != own {
             return None;
         }
         let only_in = |a: &Policy, b: &Policy| {
@@ -201,7 +211,10 @@ impl Policy {
     /// Traffic between containers is looked up packet by packet. Otherwise an old connection would stay open when its subnet has gone to
     /// another scope.
     fn to_inside(&self) -> Vec<Rule> {
-        vec![
+        let unknown =
+            rule(&[FirstPacket, Is(In, Mesh), Tcp, WithoutSyn], ResetTcp, "a connection from before the boot");
+        let mut rules = Vec::from_iter(self.resets_unknown.then_some(unknown));
+        rules.extend([
             rule(&[IsNot(Out, AnyOfOurs)], Drop, "no tunnel: never in clear"),
             rule(&[Is(Out, Mesh), SubnetIn(In, Destination, SCOPE)], Accept, rule::OTHER_NODE),
             rule(&[Is(In, Mesh), SubnetIn(Out, Source, SCOPE)], Accept, "from the same scope on another node"),
@@ -214,7 +227,8 @@ impl Policy {
             rule(&[IsNot(In, AnyOfOurs), Established], Accept, "answers from outside"),
             rule(&[IsNot(In, AnyOfOurs), Is(Out, AnyBridge), Translated], Accept, "published ports"),
             rule(&[], Drop, rule::OTHER_SCOPE),
-        ]
+        ]);
+        rules
     }
 
     fn destination_nat(&self) -> Vec<Rule> {

@@ -18,6 +18,7 @@ fn policy(scopes: u32) -> Policy {
     };
     let targets = ["10.0.0.2:80", "10.0.0.3:80"].map(|target| target.parse().unwrap()).into();
     Policy {
+        resets_unknown: false,
         sandboxes: Default::default(),
         inside: ["10.0.0.0/12", "10.16.0.0/16", "172.28.0.0/24"].map(|range| range.parse().unwrap()).into(),
         mesh: "10.16.0.0/16".parse().unwrap(),
@@ -71,6 +72,59 @@ fn every_change_by_another_program_is_found_and_repaired() {
     }
 }
 
+/// A node with a bridge, and a peer at the other end of its mesh.
+fn node_and_peer(test: &str) -> Option<(Namespace, Namespace)> {
+    let (node, peer) = (Namespace::new(test)?, Namespace::new(test)?);
+    node.shell(&format!(
+        "ip link add jaco0 type veth peer eth0 netns {}; ip link add jaco-0000000001 type veth peer container
+         for link in jaco0 jaco-0000000001 container; do ip link set $link up; done
+         ip address add 10.16.0.1/16 dev jaco0; ip address add 10.9.0.1/26 dev jaco-0000000001
+         echo 1 >/proc/sys/net/ipv4/ip_forward",
+        peer.path()
+    ));
+    peer.shell("ip link set eth0 up; ip address add 10.16.0.2/16 dev eth0; ip route add default via 10.16.0.1");
+    Some((node, peer))
+}
+
+#[test]
+fn after_a_boot_a_connection_to_a_container_that_is_gone_is_reset_when_it_is_in_doubt() {
+    const TEST: &str = "after_a_boot_a_connection_to_a_container_that_is_gone_is_reset_when_it_is_in_doubt";
+    let Some((node, peer)) = node_and_peer(TEST) else { return };
+    node.shell("ip address add 10.9.0.2/32 dev lo");
+    let listener = node.inside(|| TcpListener::bind("10.9.0.2:80")).unwrap();
+    let idle = peer.inside(|| TcpStream::connect("10.9.0.2:80")).unwrap();
+    let _accepted = listener.accept().unwrap();
+    // The kernel forwards no packet for which it has found a socket of its own.
+    node.shell("ip address delete 10.9.0.2/32 dev lo; echo 0 >/proc/sys/net/ipv4/tcp_early_demux");
+    let mut firewall = node.inside(Firewall::open).unwrap();
+    assert!(firewall.is_after_boot());
+    firewall.apply(Policy { resets_unknown: true, ..policy(2) }).unwrap();
+    assert!(!firewall.is_after_boot());
+    peer.inside(|| reset::provoke(|_| true)).unwrap();
+    assert_eq!(idle.take_error().unwrap().map(|error| error.kind()), Some(io::ErrorKind::ConnectionReset));
+}
+
+#[test]
+fn attempts_that_another_firewall_drops_are_told_from_those_that_ours_drops() {
+    const TEST: &str = "attempts_that_another_firewall_drops_are_told_from_those_that_ours_drops";
+    let Some((node, peer)) = node_and_peer(TEST) else { return };
+    let mut firewall = node.inside(Firewall::open).unwrap();
+    firewall.apply(policy(2)).unwrap();
+    let after_attempt = |target: &str| {
+        let attempt = || TcpStream::connect_timeout(&target.parse().unwrap(), Duration::from_millis(500));
+        peer.inside(attempt).unwrap_err();
+        let Attempts { allowed, forwarded } = firewall.attempts().unwrap()[0];
+        (allowed, forwarded)
+    };
+    assert_eq!(after_attempt("10.16.0.1:1").0, 0, "it is not forwarded");
+    node.shell("ip route add 192.0.2.0/24 dev container");
+    assert_eq!(after_attempt("192.0.2.1:80"), (0, 0), "the mesh is no way out");
+    assert_eq!(after_attempt("10.9.0.2:80"), (1, 1));
+    node.shell("nft 'table inet other { chain forward { type filter hook forward priority 0; policy drop; }; }'");
+    assert_eq!(after_attempt("10.9.0.2:80"), (2, 1));
+    assert!(!firewall.has_drifted());
+}
+
 /// The container has two networks, and the subnet of its held address has left the second.
 #[test]
 fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
@@ -94,6 +148,8 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
             gateway: address("10.0.0.1"),
             has_one_address: has_one_address.get(),
             redirects: redirects.iter().map(|(held, to)| (address(held), Redirect::To(address(to)))).collect(),
+            lost: BTreeSet::new(),
+            in_doubt: BTreeSet::new(),
             inside: vec!["10.0.0.0/16".parse().unwrap()],
         };
         client.inside(|| rules.apply()).unwrap();
@@ -169,7 +225,9 @@ fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
 
     let retire = |addresses: &[Ipv4Addr]| {
         let redirects = addresses.iter().map(|address| (*address, Redirect::To(successor))).collect();
-        let rules = container::ContainerRules { own, gateway, has_one_address: true, redirects, inside: Vec::new() };
+        let (lost, in_doubt, inside) = Default::default();
+        let rules =
+            container::ContainerRules { own, gateway, has_one_address: true, redirects, lost, in_doubt, inside };
         client.inside(|| rules.apply()).unwrap();
     };
     let send_syn = |to| {

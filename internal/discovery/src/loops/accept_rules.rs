@@ -1,24 +1,51 @@
-//! Keeps the accept rules in the chains of the engine and of ufw, and reports a firewall that they cannot open.
+//! Keeps the accept rules in the chains of the engine and of ufw, and reports a firewall that they cannot open or that has
+//! deleted the engine's chains.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use jaco_runtime::{NetworkProblem, NetworkStatus};
 use jaco_task::{LoopBody, TaskContext};
+use jaco_types::{ENGINE_FIREWALL_DETAIL, NodeStatus};
+use tokio::time::Instant;
 
 use crate::error::{HelperError, LoopError};
-use crate::helper::Request;
+use crate::helper::{Outcome, Request};
 use crate::host::Host;
 use crate::shared::Shared;
 
 const FIREWALLD: &str = "firewalld may drop the traffic between nodes, unless you have run: firewall-cmd --permanent --zone=trusted \
                          --add-interface=jaco0 && firewall-cmd --reload";
 
+const CHAINS_LOST: &str = "a reload of the firewall has deleted the engine's chains, so no network can be created; \
+                           run `systemctl restart docker`";
+/// Nothing announces that the engine has made its chains again.
+const CHAINS_INTERVAL: Duration = Duration::from_secs(3);
+
 pub(super) struct Pass {
-    pub(super) shared: Arc<Shared>,
-    pub(super) host: Arc<Host>,
+    shared: Arc<Shared>,
+    host: Arc<Host>,
+    /// An engine that uses nftables, or no firewall at all, never has the chain.
+    had_engine_chain: bool,
 }
 
 impl Pass {
+    pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
+        // A restart of the daemon does not bring the chain back.
+        let view = shared.options.store.view();
+        let status = view.get::<NodeStatus>(&shared.options.node.to_string());
+        let had_engine_chain = status.is_some_and(|status| status.details.contains_key(ENGINE_FIREWALL_DETAIL));
+        Pass { shared, host, had_engine_chain }
+    }
+
+    /// Returns whether the chain has gone missing.
+    fn note_engine_chain(&mut self, exists: bool) -> bool {
+        self.had_engine_chain |= exists;
+        let is_lost = self.had_engine_chain && !exists;
+        self.shared.report(NetworkProblem::EngineFirewall, is_lost.then_some(CHAINS_LOST));
+        is_lost
+    }
+
     /// Reports how the attempt to write the rules has ended.
     async fn conclude(&self, mut failure: Option<HelperError>) -> Result<(), LoopError> {
         // An engine that uses nftables has no chains in iptables that would need the rules.
@@ -36,10 +63,19 @@ impl Pass {
 impl LoopBody for Pass {
     type Error = LoopError;
 
-    async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
+    async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
         // The rules rely on our table.
         if !is_isolated(self.shared.status.borrow().as_ref()) {
             return Ok(());
+        }
+        if let Ok(found) = self.shared.helper.call(Request::FindEngineChain).await {
+            let exists = found == Outcome::Done;
+            if !exists && self.had_engine_chain && self.shared.options.engine.uses_nftables().await == Ok(true) {
+                self.had_engine_chain = false;
+            }
+            if self.note_engine_chain(exists) {
+                context.run_again_at(Instant::now() + CHAINS_INTERVAL);
+            }
         }
         let failure = self.shared.helper.call(Request::EnsureAcceptRules).await.err();
         self.conclude(failure).await
@@ -67,7 +103,7 @@ mod tests {
     const REFUSED: &str = "the engine's rules may drop the traffic between nodes: no chain";
 
     fn pass(node: &TestNode) -> Pass {
-        Pass { shared: Arc::clone(&node.shared), host: Arc::clone(&node.host) }
+        Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))
     }
 
     fn refusal() -> HelperError {
@@ -104,6 +140,17 @@ mod tests {
         assert_eq!(node.reported(NetworkProblem::HostFirewall), None);
         node.engine.go_down(false);
         assert_eq!(failure(pass.conclude(Some(refusal())).await).as_deref(), Some(REFUSED));
+    }
+
+    #[test]
+    fn the_engines_chain_is_missed_only_after_it_has_existed() {
+        let node = TestNode::isolated();
+        let mut pass = pass(&node);
+        let reported = [false, true, false, true].map(|exists| {
+            pass.note_engine_chain(exists);
+            node.reported(NetworkProblem::EngineFirewall).is_some()
+        });
+        assert_eq!(reported, [false, false, true, false]);
     }
 
     #[test]

@@ -112,6 +112,10 @@ impl LoopBody for Pass {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
         let peers = self.host.peers.borrow().clone();
+        let echoes = self.shared.options.echoes.borrow().clone();
+        for peer in peers.iter().filter(|peer| echoes.get(&peer.node) == Some(&false)) {
+            self.measured.0.remove(&Way::to(peer));
+        }
         let due = self.measured.due(&peers);
         let measuring = tokio::task::spawn_blocking(move || probe::measure(&due));
         let Some(paths) = context.shutdown.run_until_cancelled(measuring).await else { return Ok(()) };

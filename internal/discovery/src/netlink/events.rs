@@ -20,6 +20,11 @@ impl Events {
         Events::subscribe(Socket::routing()?, libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV4_ROUTE)
     }
 
+    /// Changes of IPv4 settings such as `ip_forward`.
+    pub(crate) fn ipv4_settings() -> io::Result<Self> {
+        Events::subscribe(Socket::routing()?, 1 << (libc::RTNLGRP_IPV4_NETCONF - 1))
+    }
+
     /// Changes of any table of nftables.
     pub(crate) fn nftables() -> io::Result<Self> {
         Events::subscribe(Socket::netfilter()?, 1 << (libc::NFNLGRP_NFTABLES - 1))

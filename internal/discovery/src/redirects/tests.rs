@@ -2,6 +2,7 @@ use jaco_testkit::deployment_spec;
 use jaco_types::{NodeId, NodeState, NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState};
 
 use super::*;
+use crate::local::Local;
 use crate::testing::{TestCluster, service};
 
 /// The container of `shop-front-0`, beside three replicas of `app` on three nodes and one of `db`.
@@ -138,4 +139,30 @@ fn held_addresses_outlive_the_daemon_and_without_their_file_all_count_as_held() 
     let (before, after) = front.replace("shop-db-0");
     assert_eq!(front.redirects(), Redirects::from([(before, Redirect::To(after))]));
     assert!(front.held.retain(|_| false) && front.redirects().is_empty());
+}
+
+#[test]
+fn connections_end_when_their_node_is_lost_or_their_replica_has_been_replaced() {
+    let mut front = Front::new();
+    front.ask("app");
+    let node = front.observed("shop-app-1").node;
+    let old = front.cluster.address("shop-app-1");
+    let is_lost = |front: &Front, has_answered| {
+        let names = front.cluster.world(&Local { echoes: [(node, has_answered)].into(), ..Local::default() }).names;
+        let client = names.client(front.cluster.address("shop-front-0")).unwrap().0;
+        let is_named = client.resolve("shop-app-1").unwrap().iter().any(|target| target.address == old);
+        let lost = lost_addresses(&names, client, front.held.redirects(client).into_keys());
+        let is_lost = lost.iter().any(|range| range.contains(&old));
+        assert_ne!(is_lost, is_named, "name and connections go together");
+        is_lost
+    };
+    front.cluster.set_state(node.0, NodeState::Unreachable);
+    assert!(!is_lost(&front, false), "a short interruption");
+    front.cluster.set_state(node.0, NodeState::Down);
+    assert!(is_lost(&front, false));
+    let names = front.cluster.world(&Local::default()).names;
+    assert!(names.lost.is_empty() && names.abandoned.is_empty(), "this daemon has just started");
+    assert!(!is_lost(&front, true), "only its daemon is silent");
+    front.fail("shop-app-1");
+    assert!(is_lost(&front, true), "the store no longer has that container");
 }

@@ -4,7 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use jaco_types::{Deployment, DeploymentSpec, ReplicaDesired, ReplicaObserved, ServiceSpec};
+use jaco_types::{
+    AddressBlock, Deployment, DeploymentSpec, NodeStatus, Reachability, ReplicaDesired, ReplicaObserved, ServiceSpec,
+};
 
 use super::{Input, Zones};
 use crate::dns::table::{Client, NameTable};
@@ -17,6 +19,20 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
     zones.update(input, &specs);
     let containers = input.local.containers.as_ref().map(|all| all.iter().map(|found| found.id.clone()).collect());
     let mut table = NameTable { inside: inside.to_vec(), containers, ..NameTable::default() };
+    // A node that is not probed yet may well answer.
+    for status in view.list::<NodeStatus>().filter(|status| input.local.echoes.contains_key(&status.id)) {
+        let blocks = || view.on_node::<AddressBlock>(status.id).map(|block| block.cidr);
+        let reachability = status.reachability(&input.local.echoes);
+        if reachability != Reachability::Reachable {
+            table.troubled.extend(blocks());
+        }
+        if status.is_given_up() {
+            table.abandoned.extend(blocks());
+        }
+        if reachability == Reachability::Lost {
+            table.lost.extend(blocks());
+        }
+    }
     for spec in &specs {
         table
             .all_services

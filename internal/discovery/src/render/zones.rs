@@ -1,7 +1,7 @@
 //! Derives the zone of each scope that has a bridge on this node. Pure.
 //!
 //! A zone has the replicas of all nodes, and every change in the cluster leads to a pass. So a pass keeps each zone of the one before
-//! whose inputs are the same: the subnets of its scope, the deployments that may join it, and the silent nodes.
+//! whose inputs are the same: the subnets of its scope, the deployments that may join it, and the troubled nodes.
 
 #[cfg(test)]
 mod tests;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ipnet::Ipv4Net;
 use jaco_state::View;
 use jaco_types::{
-    DeploymentName, DeploymentRevision, DeploymentSpec, JoinedNetwork, NodeId, NodeState, NodeStatus, Protocol,
+    DeploymentName, DeploymentRevision, DeploymentSpec, JoinedNetwork, NodeId, NodeStatus, Protocol, Reachability,
     ReplicaDesired, ReplicaObserved, Scope, ServiceName, ServiceSpec, Subnet,
 };
 
@@ -23,13 +23,14 @@ use crate::local::{ipv4, spec_of};
 /// Maximum number of ports of a service in its SRV records.
 const MAX_PORTS: usize = 16;
 
-type SilentNodes = BTreeMap<NodeId, NodeState>;
+/// The nodes that are not simply reachable.
+type TroubledNodes = BTreeMap<NodeId, Reachability>;
 
 /// The zones of one node, with the inputs from which they were made.
 #[derive(Default)]
 pub(crate) struct Zones {
     view: View,
-    silent: SilentNodes,
+    troubled: TroubledNodes,
     by_scope: BTreeMap<Scope, Rendered>,
 }
 
@@ -57,7 +58,7 @@ impl Zones {
             .collect();
         for spec in specs {
             if fresh.keys().any(|scope| may_join(input.view, &spec.name, scope)) {
-                add_services(input, &self.silent, spec, &mut fresh);
+                add_services(input, &self.troubled, spec, &mut fresh);
             }
         }
         for (scope, (subnets, zone)) in fresh {
@@ -67,9 +68,10 @@ impl Zones {
     }
 
     fn drop_outdated(&mut self, input: &Input<'_>) {
-        let silent = input.view.list::<NodeStatus>().filter(|status| status.is_silent());
-        let silent: SilentNodes = silent.map(|status| (status.id, status.state)).collect();
-        if silent != self.silent {
+        let all = input.view.list::<NodeStatus>().map(|status| (status.id, status.reachability(&input.local.echoes)));
+        let troubled: TroubledNodes =
+            all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect();
+        if troubled != self.troubled {
             self.by_scope.clear();
         }
         let changed = input.view.deployments_changed_since(&self.view);
@@ -81,7 +83,7 @@ impl Zones {
             has_same_subnets && !changed.iter().any(matters)
         });
         self.view = input.view.clone();
-        self.silent = silent;
+        self.troubled = troubled;
     }
 }
 
@@ -99,7 +101,7 @@ fn may_join(view: &View, deployment: &DeploymentName, scope: &Scope) -> bool {
 /// Adds the services of a deployment to those of these zones whose networks they use.
 fn add_services(
     input: &Input<'_>,
-    silent: &SilentNodes,
+    troubled: &TroubledNodes,
     spec: &DeploymentSpec,
     zones: &mut BTreeMap<&Scope, (&ScopeSubnets<'_>, Zone)>,
 ) {
@@ -115,7 +117,7 @@ fn add_services(
                 name: name.as_str().to_ascii_lowercase(),
                 deployment: spec.name.as_str().to_ascii_lowercase(),
                 ports: ports(spec, name, service),
-                replicas: replicas.iter().map(|desired| replica(input, silent, subnets, desired)).collect(),
+                replicas: replicas.iter().map(|desired| replica(input, troubled, subnets, desired)).collect(),
             };
             let container = &service.container;
             zone.add(
@@ -140,18 +142,23 @@ fn networks_in_use(
     networks.map(|network| (network.scope.clone(), network)).collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
-fn replica(input: &Input<'_>, silent: &SilentNodes, subnets: &ScopeSubnets<'_>, desired: &ReplicaDesired) -> Replica {
+fn replica(
+    input: &Input<'_>,
+    troubled: &TroubledNodes,
+    subnets: &ScopeSubnets<'_>,
+    desired: &ReplicaDesired,
+) -> Replica {
     let observed = input.view.get::<ReplicaObserved>(desired.id.as_str());
     let locate = |observed: &ReplicaObserved, endpoints: &[jaco_types::Endpoint]| {
         let address = endpoints
             .iter()
             .filter_map(|endpoint| ipv4(endpoint.address))
             .find(|address| subnets.contains(*address))?;
-        let distance = match silent.get(&observed.node) {
+        let distance = match troubled.get(&observed.node) {
             _ if observed.node == input.node => Distance::Local,
-            Some(NodeState::Down) => return None,
-            Some(_) => Distance::Unreachable,
-            None => Distance::Remote,
+            Some(Reachability::Lost) => return None,
+            Some(Reachability::Suspect) => Distance::Unreachable,
+            Some(Reachability::Reachable) | None => Distance::Remote,
         };
         Some((distance, address))
     };

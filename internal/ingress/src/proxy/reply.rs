@@ -41,6 +41,8 @@ pub(crate) enum Refusal {
     NoReplica,
     /// The daemon takes no request for the dashboard now.
     DashboardBusy,
+    /// The result of a health check: other nodes should get the requests.
+    Unhealthy,
     /// No replica could be reached, or its answer broke off.
     Upstream,
     /// No answer in time.
@@ -61,7 +63,7 @@ impl Refusal {
             Refusal::AuthUnavailable => StatusCode::SERVICE_UNAVAILABLE,
             Refusal::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Refusal::NoRoute => StatusCode::NOT_FOUND,
-            Refusal::NoReplica | Refusal::DashboardBusy => StatusCode::SERVICE_UNAVAILABLE,
+            Refusal::NoReplica | Refusal::DashboardBusy | Refusal::Unhealthy => StatusCode::SERVICE_UNAVAILABLE,
             Refusal::Upstream => StatusCode::BAD_GATEWAY,
             Refusal::UpstreamTimeout => StatusCode::GATEWAY_TIMEOUT,
         }
@@ -86,6 +88,7 @@ impl Refusal {
                 "no_replica: no replica of the service behind this route is ready; `jaco status` says why\n"
             }
             Refusal::DashboardBusy => "dashboard_busy: this node is starting or stopping, or has too many open pages\n",
+            Refusal::Unhealthy => "unhealthy: this node is starting or stopping, or does not reach the replicas\n",
             Refusal::Upstream => {
                 "upstream_failed: nothing answered on the port that this route names, or the answer broke off\n"
             }

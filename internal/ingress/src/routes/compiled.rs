@@ -23,6 +23,8 @@ pub(crate) struct Setup<'a> {
 /// The compiled table, which every request and connection looks up.
 #[derive(Default)]
 pub(crate) struct LiveTable {
+    /// False before the first table, and while [`Table::is_cut_off`].
+    pub(crate) can_serve: bool,
     pub(crate) router: Router<Arc<LiveRoute>>,
     /// How a TLS connection is served, for every domain with a route.
     pub(crate) server_names: Router<TlsTarget>,
@@ -93,7 +95,8 @@ impl Registry {
             .key_authorizations
             .iter()
             .filter_map(|answer| Some((answer.split_once('.')?.0.to_owned(), answer.clone().into())));
-        let mut live = LiveTable { challenges: challenges.collect(), ..LiveTable::default() };
+        let mut live =
+            LiveTable { can_serve: !table.is_cut_off, challenges: challenges.collect(), ..LiveTable::default() };
         let own_certificate = |domain: &str| {
             let acceptor = table.secrets.certificates.get(domain).and_then(|found| self.acceptors.get(&found.chain));
             acceptor.cloned().map_or(TlsTarget::NoCertificate, TlsTarget::Certificate)
@@ -134,7 +137,13 @@ impl Registry {
         let endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints);
         self.named = endpoints.map(|endpoint| endpoint.container.clone()).collect();
         self.withdrawn.retain(|container| self.named.contains(container));
-        let is_lost = |key: &UpstreamKey| key.remote.is_some_and(|node| table.down_nodes.contains(&node));
+        let is_replaced = |node, container: &String| {
+            table.abandoned.get(&node).is_some_and(|remaining| !remaining.contains(container))
+                && !self.named.contains(container)
+        };
+        let is_lost = |key: &UpstreamKey| {
+            key.remote.is_some_and(|node| table.down_nodes.contains(&node) || is_replaced(node, &key.container))
+        };
         self.all().iter().filter(|upstream| is_lost(&upstream.key)).for_each(|upstream| upstream.mark_lost());
         self.upstreams.retain(|key, upstream| upstream.strong_count() > 0 && !is_lost(key));
         let was_starting = std::mem::take(&mut self.starting);

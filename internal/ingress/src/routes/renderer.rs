@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CustomCertificate, DeploymentName, ManagedCertificate, NodeId, NodeState, NodeStatus, PortRoute,
-    Route,
+    AcmeSettings, CustomCertificate, DeploymentName, Echoes, MESH_DETAIL, ManagedCertificate, NodeId, NodeStatus,
+    PortRoute, ReplicaDesired, ReplicaObserved, Route,
 };
 
 use super::section::{Entrances, Nodes, Section, section};
@@ -24,23 +24,25 @@ pub fn render(view: &View, own: NodeId) -> Table {
 /// The sections of the last table, with the inputs from which they were made.
 #[derive(Default)]
 pub(crate) struct Renderer {
+    pub(crate) echoes: Echoes,
     view: View,
     nodes: Option<Nodes>,
     sections: BTreeMap<DeploymentName, Section>,
 }
 
 impl Renderer {
-    /// Gives the same table as [`render`].
+    /// Without echoes it gives the same table as [`render`].
     pub(crate) fn render(&mut self, view: &View, own: NodeId) -> Table {
-        let nodes = Nodes::read(view, own);
+        let nodes = Nodes::read(view, own, &self.echoes);
         self.drop_outdated(view, &nodes);
-        let mut table = without_rules(view);
+        let mut table = without_rules(view, &nodes);
         for (deployment, entrances) in entrances(view) {
             let fresh = || section(view, &nodes, deployment, &entrances);
             append(&mut table, self.sections.entry(deployment.clone()).or_insert_with(fresh));
         }
         // Deployments may share a domain, and its last rule decides how its TLS ends.
         table.routes.sort_by(|one, other| (&one.domain, &one.path).cmp(&(&other.domain, &other.path)));
+        table.is_cut_off = is_cut_off(view, own, &table, &self.echoes);
         self.view = view.clone();
         self.nodes = Some(nodes);
         table
@@ -60,11 +62,29 @@ impl Renderer {
     }
 }
 
-fn without_rules(view: &View) -> Table {
-    let down = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Down);
+/// A node is cut off if no other answers it and it has none of the replicas, or if the leader has found that most nodes do better. So
+/// neither a lost quorum, nor a fault of the whole mesh, nor a broken service takes all nodes out of service.
+fn is_cut_off(view: &View, own: NodeId, table: &Table, echoes: &Echoes) -> bool {
+    let status = view.get::<NodeStatus>(&own.to_string());
+    let is_evicted = status.is_some_and(|status| status.is_evicted() && !status.conditions().is_reachable);
+    let misses = echoes.values().filter(|has_answered| !**has_answered).count();
+    let mut endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints).peekable();
+    let has_only_remote = endpoints.peek().is_some() && endpoints.all(|endpoint| endpoint.remote.is_some());
+    // A node whose mesh device fails probes nobody.
+    let lacks_mesh = status.is_some_and(|status| status.details.contains_key(MESH_DETAIL));
+    (lacks_mesh || misses > 0) && (is_evicted || (misses == echoes.len() && has_only_remote))
+}
+
+fn without_rules(view: &View, nodes: &Nodes) -> Table {
     let orders = view.list::<ManagedCertificate>().filter_map(|managed| managed.order.as_ref());
+    let remaining = |node: NodeId| {
+        let observed = |desired: &ReplicaDesired| view.get::<ReplicaObserved>(desired.id.as_str());
+        view.on_node::<ReplicaDesired>(node).filter_map(|desired| observed(desired)?.container_id.clone()).collect()
+    };
+    let abandoned = view.list::<NodeStatus>().filter(|status| status.is_given_up());
     Table {
-        down_nodes: down.map(|status| status.id).collect(),
+        down_nodes: nodes.lost().collect(),
+        abandoned: abandoned.map(|status| (status.id, remaining(status.id))).collect(),
         key_authorizations: orders.filter_map(|order| order.key_authorization.clone()).collect(),
         dashboard: view.dashboard_domain().map(ToString::to_string),
         ..Table::default()

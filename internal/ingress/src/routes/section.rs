@@ -5,8 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CLUSTER_KEY, Deployment, DeploymentName, DeploymentSpec, ManagedCertificate, MeshPeer, NodeId,
-    NodeState, NodeStatus, PortRoute, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName, TrialState,
+    AcmeSettings, CLUSTER_KEY, Deployment, DeploymentName, DeploymentSpec, Echoes, ManagedCertificate, MeshPeer,
+    NodeId, NodeStatus, PortRoute, Reachability, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName,
+    TrialState,
 };
 
 use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, UpstreamProtocol};
@@ -34,8 +35,8 @@ struct Candidate {
     address: IpAddr,
     /// Its node, if that is not this one.
     remote: Option<NodeId>,
-    /// Whether the leader does not hear its node.
-    is_doubtful: bool,
+    /// Whether its node is [`Reachability::Suspect`].
+    is_suspect: bool,
     /// Whether it is a new container that has not passed its trial.
     is_on_trial: bool,
     /// The revision that it runs.
@@ -70,17 +71,28 @@ impl<'a> From<Destination<'a>> for Recipients<'a> {
 pub(super) struct Nodes {
     own: NodeId,
     in_mesh: BTreeSet<NodeId>,
-    silent: BTreeMap<NodeId, NodeState>,
+    /// Those that are not simply reachable.
+    troubled: BTreeMap<NodeId, Reachability>,
 }
 
 impl Nodes {
-    pub(super) fn read(view: &View, own: NodeId) -> Self {
-        let silent = view.list::<NodeStatus>().filter(|status| status.is_silent());
+    pub(super) fn read(view: &View, own: NodeId, echoes: &Echoes) -> Self {
+        // A node needs neither the leader nor the mesh to reach its own containers.
+        let reachability = |status: &NodeStatus| match status.id == own {
+            true if status.conditions().can_run => Reachability::Reachable,
+            true => Reachability::Suspect,
+            false => status.reachability(echoes),
+        };
+        let all = view.list::<NodeStatus>().map(|status| (status.id, reachability(status)));
         Nodes {
             own,
             in_mesh: view.list::<MeshPeer>().map(|peer| peer.node).collect(),
-            silent: silent.map(|status| (status.id, status.state)).collect(),
+            troubled: all.filter(|(_, reachability)| *reachability != Reachability::Reachable).collect(),
         }
+    }
+
+    pub(super) fn lost(&self) -> impl Iterator<Item = NodeId> {
+        self.troubled.iter().filter(|(_, reachability)| **reachability == Reachability::Lost).map(|(node, _)| *node)
     }
 }
 
@@ -170,15 +182,15 @@ fn candidates<'a>(
     nodes: &Nodes,
     deployment: &'a DeploymentName,
 ) -> BTreeMap<ServiceKey<'a>, Vec<Candidate>> {
-    let &Nodes { own, ref in_mesh, ref silent } = nodes;
+    let &Nodes { own, ref in_mesh, ref troubled } = nodes;
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for desired in view.replicas_of(deployment).filter(|desired| !desired.is_run()) {
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
 
         let remote = (observed.node != own).then_some(observed.node);
-        let state = remote.and_then(|node| silent.get(&node).copied());
+        let trouble = troubled.get(&observed.node).copied();
         let is_beyond_mesh = remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own));
-        if state == Some(NodeState::Down) || is_beyond_mesh {
+        if trouble == Some(Reachability::Lost) || is_beyond_mesh {
             continue;
         }
         // A container on trial shares the requests with its predecessor, which takes over those that it refuses.
@@ -193,7 +205,7 @@ fn candidates<'a>(
                 container: container.map_or_else(|| format!("{}@{}", observed.id, observed.generation), str::to_owned),
                 address: first.address,
                 remote,
-                is_doubtful: state == Some(NodeState::Unreachable),
+                is_suspect: trouble.is_some(),
                 is_on_trial: is_current && observed.trial.is_some(),
                 revision: if is_current {
                     desired.revision
@@ -262,8 +274,8 @@ fn endpoints<'a>(
     for destination in [&recipients.destination].into_iter().chain(&recipients.predecessor) {
         found.extend(candidates.get(&destination.key).into_iter().flatten().map(|candidate| (destination, candidate)));
     }
-    if found.iter().any(|(_, candidate)| !candidate.is_doubtful) {
-        found.retain(|(_, candidate)| !candidate.is_doubtful);
+    if found.iter().any(|(_, candidate)| !candidate.is_suspect) {
+        found.retain(|(_, candidate)| !candidate.is_suspect);
     }
     let endpoint = |(destination, candidate): (&Destination<'_>, &Candidate)| {
         let (deployment, service) = destination.key;
@@ -284,7 +296,7 @@ fn starting_services<'a>(view: &'a View, nodes: &Nodes, deployment: &'a Deployme
         matches!(replica.state, ReplicaState::Pending | ReplicaState::Updating)
             && (replica.message.is_none() || replica.awaits_health())
             && replica.failures == 0
-            && nodes.silent.get(&replica.node) != Some(&NodeState::Down)
+            && nodes.troubled.get(&replica.node) != Some(&Reachability::Lost)
     };
     let replicas =
         view.list_prefix::<ReplicaObserved>(deployment.as_str()).filter(|replica| replica.deployment == *deployment);

@@ -3,6 +3,7 @@
 //! The cache file holds the table in this form.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use jaco_types::{DeploymentName, NodeId, Protocol, RouteOptions, RouteTls, ServiceName};
@@ -22,6 +23,13 @@ pub struct Table {
     /// Nodes that are down. Connections to their containers are ended, because a dead machine closes none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down_nodes: Vec<NodeId>,
+    /// The nodes that the leader has given up, each with its containers that have no successor. Connections to their other containers are
+    /// ended, as such a node may never stop them. The cache lacks it.
+    #[serde(skip)]
+    pub abandoned: BTreeMap<NodeId, BTreeSet<String>>,
+    /// Whether a load balancer should prefer other nodes, because this one does not reach the replicas. The cache lacks it.
+    #[serde(skip)]
+    pub is_cut_off: bool,
     /// The answers to open HTTP-01 challenges.
     #[serde(default)]
     pub key_authorizations: Vec<String>,

@@ -35,10 +35,17 @@ impl Ingress {
         let mut watcher = store.watch(WatchFrom::Now);
         let mut pace = Pace::new(Pace::OF_TRAFFIC);
         let mut renderer = Renderer::default();
+        let mut echoes = self.shared.echoes.subscribe();
+        renderer.echoes.clone_from(&echoes.borrow());
         // The first event is a snapshot.
-        while let Some(event) = watcher.next().await {
-            if !event.wakes(Part::Ingress) {
-                continue;
+        loop {
+            tokio::select! {
+                event = watcher.next() => match event {
+                    Some(event) if event.wakes(Part::Ingress) => {}
+                    Some(_) => continue,
+                    None => return,
+                },
+                Ok(()) = echoes.changed() => renderer.echoes.clone_from(&echoes.borrow_and_update()),
             }
             pace.turn(store.view().count::<ReplicaDesired>()).await;
             while watcher.try_next().is_some() {}

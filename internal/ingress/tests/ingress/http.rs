@@ -36,6 +36,16 @@ async fn unknown_hosts_and_paths_are_404_and_routes_without_replica_503_by_jaco(
 }
 
 #[tokio::test]
+async fn a_load_balancer_learns_without_a_host_whether_the_node_can_serve() {
+    let (ingress, address) = start(&table(&[]));
+    for (is_cut_off, status) in [(false, " 200 "), (true, " 503 "), (false, " 200 ")] {
+        ingress.apply(&Table { is_cut_off, ..table(&[]) });
+        let response = raw(address, b"GET /.well-known/jaco/health HTTP/1.0\r\n\r\n").await;
+        assert!(response.contains(status), "{response}");
+    }
+}
+
+#[tokio::test]
 async fn paths_are_stripped_where_asked() {
     let replica = Replica::describing().await;
     let routes = vec![route("", false, 0), route("/api", true, 0), route("/keep", false, 0)];

@@ -105,6 +105,26 @@ async fn the_nearer_replica_wins_a_tie_and_connections_to_a_dead_node_end() {
 }
 
 #[tokio::test]
+async fn a_connection_to_an_abandoned_node_that_still_answers_ends_when_its_replica_is_replaced() {
+    let mut tasks = JoinSet::new();
+    let (far, node) = (counting(&mut tasks).await, jaco_types::NodeId(2));
+    let (ingress, port) = (ingress(Limits::default()), free_port().await);
+    let mut table = port_table(Protocol::Tcp, port, &[far]);
+    table.backends[0].endpoints[0].remote = Some(node);
+    ingress.apply(&table);
+    let (mut kept, mut ended) = (connect(port).await, connect(port).await);
+    assert_eq!([greeting(&mut kept).await, greeting(&mut ended).await], [far.port(); 2]);
+    table.backends[0].endpoints.clear();
+    table.abandoned.insert(node, [container(far)].into());
+    ingress.apply(&table);
+    kept.shutdown().await.unwrap();
+    assert_eq!(kept.read_u8().await.unwrap(), b'0');
+    table.abandoned.insert(node, Default::default());
+    ingress.apply(&table);
+    let _end = tokio::time::timeout(PATIENCE, ended.read_u8()).await.expect("left open");
+}
+
+#[tokio::test]
 async fn an_unreachable_replica_is_passed_over() {
     let mut tasks = JoinSet::new();
     let good = counting(&mut tasks).await;

@@ -62,6 +62,7 @@ fn policy(scopes: u32) -> anyhow::Result<Policy> {
     };
     let bridges = (0..scopes).map(bridge).collect();
     Ok(Policy {
+        resets_unknown: false,
         sandboxes: Default::default(),
         inside: vec!["10.244.0.0/16".parse()?],
         mesh: "10.99.0.0/24".parse()?,

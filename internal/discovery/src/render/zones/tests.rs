@@ -1,4 +1,5 @@
 use jaco_testkit::{deployment_spec, each_record_gone_and_back};
+use jaco_types::NodeState;
 
 use super::*;
 use crate::local::Local;

@@ -3,9 +3,7 @@ use jaco_testkit::{
     TestStore, cluster_store, deployed, deployment_name, deployment_spec, each_record_gone_and_back, ready_node,
     replica_desired, replica_observed, route, service, service_name,
 };
-use jaco_types::{
-    Domain, Endpoint, ForwardAuth, MeshPeer, NetworkName, Protocol, ReplicaObserved, ReplicaState, RouteTls,
-};
+use jaco_types::{Domain, Endpoint, ForwardAuth, MeshPeer, NetworkName, NodeState, Protocol, ReplicaState, RouteTls};
 
 use super::*;
 use crate::H2C_LABEL;
@@ -77,7 +75,7 @@ fn a_change_keeps_the_sections_of_other_deployments() {
     });
     written.unwrap();
     let view = cluster.store.view();
-    renderer.drop_outdated(&view, &Nodes::read(&view, NodeId(1)));
+    renderer.drop_outdated(&view, &Nodes::read(&view, NodeId(1), &Default::default()));
     assert_eq!(Vec::from_iter(renderer.sections.into_keys()), [deployment_name("shop-two")]);
 }
 

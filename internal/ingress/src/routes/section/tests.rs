@@ -6,12 +6,12 @@ use jaco_testkit::{
     service_name,
 };
 use jaco_types::{
-    Endpoint, NetworkName, NodeId, Outgoing, PortRoute, Protocol, ReplicaDesired, ReplicaObserved, ReplicaState, Route,
-    RouteSpec, TrialState,
+    Endpoint, NetworkName, NodeId, NodeState, Outgoing, PortRoute, Protocol, ReplicaDesired, ReplicaObserved,
+    ReplicaState, Route, RouteSpec, TrialState,
 };
 
-use super::{MeshPeer, NodeState, NodeStatus};
-use crate::routes::renderer::render;
+use super::{MeshPeer, NodeStatus};
+use crate::routes::renderer::{Renderer, render};
 use crate::routes::table::{Table, UpstreamProtocol};
 
 fn endpoint(network: &str, address: &str) -> Endpoint {
@@ -259,4 +259,59 @@ fn containers_of_other_nodes_are_upstreams_while_the_mesh_reaches_them() {
     assert_eq!(with_states([NodeState::Ready, NodeState::Unreachable]), [1, 1]);
     assert_eq!(with_states([NodeState::Down, NodeState::Unreachable]), [1, 1]);
     assert_eq!(with_states([NodeState::Down, NodeState::Down]), [1, 0]);
+}
+
+/// The table of node 1, with one replica on node 2 and perhaps one of its own.
+fn table_with_echo(status: NodeStatus, has_answered: bool, with_near_replica: bool) -> Table {
+    let far = NodeId(2);
+    let mut transaction = Transaction::new("test");
+    transaction.put(route("")).put(status);
+    transaction.put(ReplicaDesired { node: far, ..desired(1, 1) });
+    transaction.put(ReplicaObserved { node: far, ..observed(1, 1, ReplicaState::Running) });
+    if with_near_replica {
+        transaction.put(desired(0, 1)).put(observed(0, 1, ReplicaState::Running));
+    }
+    for number in [1, 2] {
+        let (node, address) = (NodeId(number.into()), [10, 243, 0, number].into());
+        transaction.put(MeshPeer { address, node, public_key: String::new(), port: 1, host_routes: Vec::new() });
+    }
+    let store = MemoryStore::new(Arc::new(SystemClock::new()));
+    store.commit(transaction).unwrap();
+    let mut renderer = Renderer::default();
+    renderer.echoes.insert(far, has_answered);
+    renderer.render(&store.view(), NodeId(1))
+}
+
+fn status_of(node: u64, state: NodeState, details: &[&str]) -> NodeStatus {
+    let details = details.iter().map(|key| ((*key).to_owned(), String::new())).collect();
+    NodeStatus { id: NodeId(node), state, details, short_silences: Default::default() }
+}
+
+#[test]
+fn a_node_is_cut_off_if_it_reaches_no_replica_or_is_evicted_for_its_mesh() {
+    use jaco_types::{ENGINE_DETAIL, EVICTED_DETAIL, MESH_ISOLATED_DETAIL};
+    let is_cut_off = |details: &[&str], has_answered, with_near_replica| {
+        table_with_echo(status_of(1, NodeState::Ready, details), has_answered, with_near_replica).is_cut_off
+    };
+    assert!(is_cut_off(&[], false, false));
+    assert!(is_cut_off(&[jaco_types::MESH_DETAIL, EVICTED_DETAIL], true, false));
+    assert!(is_cut_off(&[MESH_ISOLATED_DETAIL, EVICTED_DETAIL], false, true));
+    let without_replicas = table_with_echo(status_of(2, NodeState::Down, &[]), false, false);
+    assert!(!without_replicas.is_cut_off, "the only replica has died with its node");
+    assert!(!is_cut_off(&[], false, true), "the others are dead, and the quorum is lost");
+    assert!(!is_cut_off(&[MESH_ISOLATED_DETAIL], false, true), "all nodes may share the fault");
+    assert!(!is_cut_off(&[MESH_ISOLATED_DETAIL, EVICTED_DETAIL], true, true), "without a quorum its status is stale");
+    assert!(!is_cut_off(&[ENGINE_DETAIL, EVICTED_DETAIL], true, false), "the ingress needs no engine");
+}
+
+#[test]
+fn the_echo_of_a_node_decides_with_its_state_whether_it_gets_requests_and_keeps_its_connections() {
+    let table = |state, has_answered, with_near_replica| {
+        let table = table_with_echo(status_of(2, state, &[]), has_answered, with_near_replica);
+        (containers(&table).join(" "), table.down_nodes.contains(&NodeId(2)))
+    };
+    assert_eq!(table(NodeState::Ready, false, true), ("c0g1".to_owned(), false), "its mesh is blocked");
+    assert_eq!(table(NodeState::Ready, false, false), ("c1g1".to_owned(), false), "it may only ignore echoes");
+    assert_eq!(table(NodeState::Down, true, false), ("c1g1".to_owned(), false), "only its daemon is silent");
+    assert_eq!(table(NodeState::Down, false, false), (String::new(), true));
 }

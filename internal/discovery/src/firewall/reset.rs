@@ -1,0 +1,66 @@
+//! Makes idle TCP connections send a packet, so that a rule can answer it with a reset.
+//!
+//! A socket takes a reset only with the exact sequence number, which no interface of the kernel tells. But it answers a stray SYN with a
+//! *challenge ACK* (RFC 5961, section 4) that has the number, and `reject with tcp reset` copies it. A connection that no rule rejects
+//! only sends that duplicate ACK. This works without `CONFIG_INET_DIAG_DESTROY`, which many kernels lack.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::tcp_sockets::{self, State};
+
+/// A socket sends one challenge ACK in half a second (`net.ipv4.tcp_invalid_ratelimit`), and one that is busy sends it late. So there is
+/// a second round.
+const PAUSES: [Duration; 2] = [Duration::from_millis(550), Duration::from_millis(50)];
+/// Connection tracking takes these flags together for invalid, and so neither translates the packet nor changes an entry for it.
+const SYN_AND_FIN: u8 = 2 | 1;
+
+/// The two ends of a connection.
+struct Connection {
+    local: SocketAddrV4,
+    remote: SocketAddrV4,
+}
+
+/// The open connections to the chosen addresses, in the network namespace of the calling thread.
+fn connections(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connection>> {
+    let sockets = tcp_sockets::list()?.into_iter();
+    let open = sockets.filter(|socket| [State::Established, State::HalfClosed].contains(&socket.state));
+    let ends = open.filter_map(|socket| {
+        Some(Connection { local: SocketAddrV4::new(socket.address?, socket.port), remote: socket.remote? })
+    });
+    Ok(ends.filter(|connection| is_chosen(connection.remote.ip())).collect())
+}
+
+/// Sends each socket that is connected to a chosen address a SYN in the name of its peer. Blocks for less than a second.
+pub(super) fn provoke(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
+    let connections = connections(is_chosen)?;
+    if connections.is_empty() {
+        return Ok(());
+    }
+    let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
+    for pause in PAUSES {
+        for connection in &connections {
+            // The container's own firewall may refuse one, which must not spare the others.
+            let _refused = socket.send_to(&stray_syn(connection), &SocketAddrV4::new(*connection.local.ip(), 0).into());
+        }
+        #[allow(clippy::disallowed_methods)] // The thread is its own.
+        std::thread::sleep(pause);
+    }
+    Ok(())
+}
+
+/// The kernel fills in the length and the checksum of the IP header.
+fn stray_syn(Connection { local, remote }: &Connection) -> Vec<u8> {
+    const TCP: u8 = libc::IPPROTO_TCP as u8;
+    let addresses = [remote.ip().octets(), local.ip().octets()].concat();
+    let ports = [remote.port().to_be_bytes(), local.port().to_be_bytes()].concat();
+    let (sequence_numbers, five_words, window) = ([0; 8], 5 << 4, [0; 2]);
+    let head = [&ports[..], &sequence_numbers, &[five_words, SYN_AND_FIN], &window].concat();
+    let summed = [&addresses[..], &[0, TCP, 0, 20], &head].concat();
+    let sum: u32 = summed.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
+    let checksum = !((sum % 0xffff) as u16);
+    [&[0x45, 0, 0, 0, 0, 0, 0, 0, 64, TCP, 0, 0], &addresses[..], &head, &checksum.to_be_bytes(), &[0; 2]].concat()
+}

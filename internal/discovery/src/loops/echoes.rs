@@ -1,0 +1,278 @@
+//! Finds within seconds the nodes that do not answer through the mesh, while the cluster has replicas.
+//!
+//! A node probes one peer a second, so the cost does not grow with the cluster. After a miss it probes all. A node that is cut off thus
+//! notices that at once and reports it, and the others avoid it before its turn has come.
+//!
+//! Hardened hosts ignore ICMP echoes, so a peer has missed a probe only if it also ignores an attempt to connect.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jaco_runtime::NetworkProblem;
+use jaco_state::View;
+use jaco_task::{LoopBody, TaskContext};
+use jaco_types::{Echoes, NodeId, NodeState, NodeStatus, ReplicaDesired, SANDBOX_RELAY_PORT};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use crate::error::LoopError;
+use crate::host::Host;
+use crate::probe;
+use crate::shared::{Shared, replace};
+
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while there is nothing to probe.
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+/// A node that is down and has not answered for this long is probed this rarely, as each miss delays the other probes by a second.
+const DOWN_INTERVAL: Duration = Duration::from_secs(25);
+/// The time that a new peer has for its first answer. It must learn this node's key first.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a node that is suspect anyway. Its miss resets connections, which one lost packet must not do.
+const SUSPECT_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Silence after which a node counts for the report. By then the leader has noticed a node that is away altogether.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+const ISOLATED: &str = "most nodes do not answer through the mesh; open its UDP port in both directions";
+
+struct Probed {
+    at: Instant,
+    has_ever_answered: bool,
+    /// The first of the misses since its last answer.
+    missed_since: Option<Instant>,
+}
+
+/// The last probe of each peer. Pure except for the clock.
+#[derive(Default)]
+struct Probes {
+    peers: BTreeMap<NodeId, Probed>,
+    has_new_miss: bool,
+}
+
+fn status(view: &View, node: NodeId) -> Option<&NodeStatus> {
+    view.get(&node.to_string())
+}
+
+impl Probes {
+    /// Forgets all nodes but these, and returns those whose turn it is.
+    fn due(&mut self, view: &View, peers: &[NodeId]) -> Vec<NodeId> {
+        self.peers.retain(|node, _| peers.contains(node));
+        let at = Instant::now();
+        for node in peers {
+            self.peers.entry(*node).or_insert(Probed { at, has_ever_answered: false, missed_since: Some(at) });
+        }
+        let answering = self.peers.iter().filter(|(_, probed)| probed.missed_since.is_none());
+        let next = answering.min_by_key(|(_, probed)| probed.at).map(|(node, _)| *node);
+        let is_due = |node: &NodeId| {
+            let (Some(probed), Some(status)) = (self.peers.get(node), status(view, *node)) else { return true };
+            match probed.missed_since {
+                Some(since) if status.state == NodeState::Down && since.elapsed() >= DOWN_INTERVAL => {
+                    probed.at.elapsed() >= DOWN_INTERVAL
+                }
+                Some(_) => true,
+                None => self.has_new_miss || status.is_silent() || next == Some(*node),
+            }
+        };
+        peers.iter().copied().filter(is_due).collect()
+    }
+
+    fn note(&mut self, results: impl IntoIterator<Item = (NodeId, bool)>) {
+        let at = Instant::now();
+        self.has_new_miss = false;
+        for (node, has_answered) in results {
+            let Some(probed) = self.peers.get_mut(&node) else { continue };
+            self.has_new_miss |= !has_answered && probed.missed_since.is_none();
+            probed.at = at;
+            probed.has_ever_answered |= has_answered;
+            probed.missed_since = if has_answered { None } else { probed.missed_since.or(Some(at)) };
+        }
+    }
+
+    fn echoes(&self, view: &View) -> Echoes {
+        let answers = |node: NodeId, probed: &Probed| {
+            let is_suspect =
+                status(view, node).is_some_and(|status| status.is_silent() || !status.conditions().can_serve());
+            let patience = match (probed.has_ever_answered, is_suspect) {
+                (false, _) => FIRST_ANSWER_TIMEOUT,
+                (true, true) => SUSPECT_TIMEOUT,
+                (true, false) => Duration::ZERO,
+            };
+            probed.missed_since.is_none_or(|since| since.elapsed() < patience)
+        };
+        self.peers.iter().map(|(node, probed)| (*node, answers(*node, probed))).collect()
+    }
+
+    /// Whether most of the nodes that the leader hears do not answer.
+    fn is_isolated(&self, view: &View) -> bool {
+        let echoes = self.echoes(view);
+        let heard =
+            self.peers.iter().filter(|(node, _)| status(view, **node).is_some_and(|status| !status.is_silent()));
+        let is_overdue = |(node, probed): &(&NodeId, &Probed)| {
+            echoes.get(node) == Some(&false) && probed.missed_since.is_some_and(|since| since.elapsed() >= REPORT_AFTER)
+        };
+        2 * heard.clone().filter(is_overdue).count() > heard.count()
+    }
+}
+
+/// Tries the one port of a mesh address that the accept rules open. Its kernel answers also while nothing listens there.
+async fn answers_connect(address: Ipv4Addr) -> bool {
+    let attempt = timeout(CONNECT_TIMEOUT, TcpStream::connect((address, SANDBOX_RELAY_PORT))).await;
+    attempt.is_ok_and(|result| result.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused))
+}
+
+pub(super) struct Pass {
+    shared: Arc<Shared>,
+    host: Arc<Host>,
+    probes: Probes,
+}
+
+impl Pass {
+    pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
+        Pass { shared, host, probes: Probes::default() }
+    }
+
+    fn publish(&self) {
+        let echoes = self.probes.echoes(&self.shared.options.store.view());
+        self.shared.options.echoes.send_if_modified(|known| replace(known, echoes.clone()));
+        self.shared.set_local(|local| &mut local.echoes, echoes);
+    }
+}
+
+impl LoopBody for Pass {
+    type Error = LoopError;
+
+    fn period(&self) -> Option<Duration> {
+        self.probes.peers.is_empty().then_some(IDLE_INTERVAL)
+    }
+
+    async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
+        let store = &self.shared.options.store;
+        let mut peers = self.host.peers.borrow().clone();
+        if store.view().count::<ReplicaDesired>() == 0 {
+            peers.clear();
+        }
+        let due = self.probes.due(&store.view(), &Vec::from_iter(peers.iter().map(|peer| peer.node)));
+        peers.retain(|peer| due.contains(&peer.node));
+        // Without an entry, a node that is down counts as lost.
+        self.publish();
+        if !peers.is_empty() {
+            let probing = async {
+                let all = peers.clone();
+                let answering = tokio::task::spawn_blocking(move || probe::answering(&all)).await??;
+                let answering = &answering;
+                let results = peers.iter().map(|peer| async move {
+                    (peer.node, answering.contains(&peer.address) || answers_connect(peer.address).await)
+                });
+                std::io::Result::Ok(join_all(results).await)
+            };
+            let Some(results) = context.shutdown.run_until_cancelled(probing).await else { return Ok(()) };
+            self.probes.note(results.map_err(LoopError::Probe)?);
+            self.publish();
+        }
+        self.shared.report(NetworkProblem::MeshIsolated, self.probes.is_isolated(&store.view()).then_some(ISOLATED));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{Namespace, TestCluster};
+
+    /// Node 1 of four.
+    struct Prober {
+        cluster: TestCluster,
+        probes: Probes,
+    }
+
+    impl Prober {
+        fn new() -> Prober {
+            let cluster = TestCluster::new(4, "10.244.0.0/16");
+            (2..=4).for_each(|node| cluster.set_state(node, NodeState::Ready));
+            Prober { cluster, probes: Probes::default() }
+        }
+
+        /// Makes a pass for each of these seconds, and returns the nodes that the last one has probed.
+        async fn passes(&mut self, seconds: u64, silent: &[u64]) -> Vec<u64> {
+            let mut due = Vec::new();
+            for _ in 0..seconds {
+                tokio::time::advance(INTERVAL).await;
+                due = self.probes.due(&self.cluster.view(), &[2, 3, 4].map(NodeId));
+                self.probes.note(due.iter().map(|node| (*node, !silent.contains(&node.0))));
+            }
+            due.iter().map(|node| node.0).collect()
+        }
+
+        fn echoes(&self) -> Echoes {
+            self.probes.echoes(&self.cluster.view())
+        }
+
+        fn is_isolated(&self) -> bool {
+            self.probes.is_isolated(&self.cluster.view())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peers_take_turns_until_one_misses_an_echo() {
+        let mut prober = Prober::new();
+        for (silent, probed) in
+            [(&[][..], &[2, 3, 4][..]), (&[], &[2]), (&[3], &[3]), (&[3], &[2, 3, 4]), (&[3], &[2, 3])]
+        {
+            assert_eq!(prober.passes(1, silent).await, probed);
+        }
+        assert_eq!(prober.echoes(), Echoes::from([(NodeId(2), true), (NodeId(3), false), (NodeId(4), true)]));
+        prober.cluster.set_state(3, NodeState::Down);
+        prober.cluster.set_state(2, NodeState::Unreachable);
+        assert_eq!(prober.passes(1, &[3]).await, [2, 3, 4]);
+        assert!(!prober.passes(30, &[3]).await.contains(&3), "a node that stays down is probed rarely");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_lost_probe_does_not_end_the_connections_to_a_node_whose_daemon_is_silent() {
+        let mut prober = Prober::new();
+        prober.cluster.set_state(2, NodeState::Down);
+        for (seconds, silent, answers) in [(1, &[][..], true), (3, &[2], true), (1, &[2], false), (1, &[], true)] {
+            prober.passes(seconds, silent).await;
+            assert_eq!(prober.echoes()[&NodeId(2)], answers);
+        }
+    }
+
+    #[test]
+    fn a_host_that_ignores_icmp_answers_an_attempt_to_connect() {
+        let Some(namespace) = Namespace::new("a_host_that_ignores_icmp_answers_an_attempt_to_connect") else { return };
+        let answers = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(answers_connect(Ipv4Addr::LOCALHOST))
+        };
+        namespace.shell("ip link set lo up; echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all");
+        assert!(namespace.inside(answers));
+        namespace.shell("nft 'table inet other { chain input { type filter hook input priority 0; policy drop; }; }'");
+        assert!(!namespace.inside(answers));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_is_isolated_when_most_nodes_that_the_leader_hears_have_missed_echoes_for_a_while() {
+        let mut prober = Prober::new();
+        prober.passes(1, &[]).await;
+        prober.passes(60, &[2]).await;
+        assert!(!prober.is_isolated(), "one of three");
+        prober.passes(3, &[2, 3]).await;
+        assert!(!prober.is_isolated());
+        prober.passes(5, &[2, 3]).await;
+        assert!(prober.is_isolated());
+        prober.cluster.set_state(2, NodeState::Down);
+        assert!(!prober.is_isolated(), "one of two");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_peer_has_some_time_for_its_first_answer() {
+        let mut prober = Prober::new();
+        prober.passes(9, &[2, 3, 4]).await;
+        assert!(prober.echoes().values().all(|answers| *answers) && !prober.is_isolated());
+        prober.passes(2, &[2, 3, 4]).await;
+        assert!(prober.is_isolated());
+    }
+}

@@ -1,0 +1,136 @@
+//! Keeps IP forwarding on, and reports another firewall that drops the packets of containers.
+//!
+//! A reload of hardening settings turns forwarding off. The engine turns it on once, at its start. If it was never on, that is the
+//! operator's choice, and is only reported: the host's firewall may not be made for a router.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_runtime::NetworkProblem;
+use jaco_task::{LoopBody, TaskContext};
+use jaco_types::Node;
+use tokio::time::Instant;
+
+use crate::error::LoopError;
+use crate::firewall::Attempts;
+use crate::host::Host;
+use crate::shared::Shared;
+
+const SETTING: &str = "/proc/sys/net/ipv4/ip_forward";
+const OFF: &str = "the kernel forwards no packets of containers; set net.ipv4.ip_forward=1, also in /etc/sysctl.d";
+
+const DROPPED: &str = "another firewall drops the packets of containers; accept the interfaces `jaco*` in its forward \
+                       chain, see `nft list chains`; this report ends with the next connection";
+pub(super) const INTERVAL: Duration = Duration::from_secs(5);
+/// One connection makes this many attempts within 3 s.
+const MIN_DROPPED: u64 = 3;
+/// Without traffic nothing shows whether the firewall has been repaired.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
+
+/// The attempts to connect that other firewalls have dropped, since the last one that has passed.
+#[derive(Default)]
+struct Drops {
+    seen: Attempts,
+    count: u64,
+    last_at: Option<Instant>,
+}
+
+impl Drops {
+    fn note(&mut self, now: Attempts) {
+        let before = std::mem::replace(&mut self.seen, now);
+        // A new table counts from 0.
+        let is_new = now.allowed < before.allowed || now.forwarded < before.forwarded;
+        let before = if is_new { Attempts::default() } else { before };
+        if now.forwarded > before.forwarded || self.last_at.is_some_and(|at| at.elapsed() >= FORGET_AFTER) {
+            (self.count, self.last_at) = (0, None);
+        } else if now.allowed > before.allowed {
+            (self.count, self.last_at) = (self.count + now.allowed - before.allowed, Some(Instant::now()));
+        }
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.count >= MIN_DROPPED
+    }
+}
+
+pub(super) struct Pass {
+    shared: Arc<Shared>,
+    host: Arc<Host>,
+    was_on: bool,
+    /// For each direction, as a firewall may block only one.
+    drops: [Drops; 2],
+}
+
+impl Pass {
+    pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
+        Pass { shared, host, was_on: false, drops: Default::default() }
+    }
+
+    /// Works in the network namespace of the calling thread.
+    fn repair(&mut self) -> io::Result<()> {
+        let mut is_on = std::fs::read_to_string(SETTING)?.trim() != "0";
+        if !is_on && self.was_on {
+            is_on = std::fs::write(SETTING, "1").is_ok();
+            tracing::warn!(
+                is_repaired = is_on,
+                "another program has set net.ipv4.ip_forward=0; remove that from /etc/sysctl.d"
+            );
+        }
+        self.was_on = is_on;
+        // It is off until the engine has started, and a single node reaches its containers without it.
+        let has_engine = self.shared.local.borrow().containers.is_some();
+        let is_needed = has_engine && self.shared.options.store.view().count::<Node>() > 1;
+        self.shared.report(NetworkProblem::Forwarding, (is_needed && !is_on).then_some(OFF));
+        Ok(())
+    }
+}
+
+impl LoopBody for Pass {
+    type Error = LoopError;
+
+    async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
+        if let Some(attempts) = self.host.attempts() {
+            self.drops.iter_mut().zip(attempts).for_each(|(drops, attempts)| drops.note(attempts));
+            let is_blocked = self.drops.iter().any(Drops::is_blocked);
+            self.shared.report(NetworkProblem::ForwardDrops, is_blocked.then_some(DROPPED));
+        }
+        self.repair().map_err(LoopError::Forwarding)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::loops::testing::TestNode;
+    use crate::testing::Namespace;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_firewall_blocks_from_a_few_dropped_attempts_until_one_passes_or_none_is_made_for_long() {
+        let mut drops = Drops::default();
+        let mut note = |(allowed, forwarded)| {
+            drops.note(Attempts { allowed, forwarded });
+            drops.is_blocked()
+        };
+        let blocked = [(90, 50), (92, 50), (93, 50), (93, 50), (99, 51), (4, 0)].map(&mut note);
+        assert_eq!(blocked, [false, false, true, true, false, true]);
+        tokio::time::advance(FORGET_AFTER).await;
+        assert!(!note((4, 0)));
+    }
+
+    #[test]
+    fn forwarding_is_restored_if_it_was_on_and_reported_otherwise() {
+        let Some(namespace) = Namespace::new("forwarding_is_restored_if_it_was_on_and_reported_otherwise") else {
+            return;
+        };
+        let node = TestNode::isolated();
+        node.shared.set_local(|local| &mut local.containers, Some(Vec::new()));
+        let mut pass = Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host));
+        let after = ["0", "1", "0"].map(|value| {
+            namespace.shell(&format!("echo {value} >{SETTING}"));
+            namespace.inside(|| pass.repair()).unwrap();
+            (namespace.shell(&format!("cat {SETTING}")) == "1\n", node.reported(NetworkProblem::Forwarding).is_some())
+        });
+        assert_eq!(after, [(false, true), (true, false), (true, false)]);
+    }
+}
