@@ -107,7 +107,8 @@ impl Victim<'_> {
         self.repair(fault).with_context(|| format!("repairing {fault:?}"))
     }
 
-    fn inject(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
+    /// Injects a fault without its repair. One with several steps, such as a flapping link, returns at `end` at the latest.
+    pub fn inject(&self, fault: Fault, end: Instant) -> anyhow::Result<()> {
         let Victim { lab, host, .. } = *self;
         match fault {
             Fault::PowerCut => host.kill(),

@@ -47,13 +47,13 @@ pub struct Request {
     pub failure: Option<String>,
 }
 
-/// Runs the application under JACO: the database on one host, Redis and the worker on `single`, and the rest on all.
+/// Runs the application under JACO: the database and the worker on one host, Redis on `single`, and the rest on all.
 pub fn deploy(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<()> {
     let jaco = |arguments: &[&str]| lab.host(1).jaco_within(START_TIMEOUT, arguments)?.ok().map(drop);
     let others = || lab.hosts().iter().filter(|host| host.name() != single.name());
     jaco(&["apply", PROJECT, "-e", &format!("DATABASE_HOST={}", database.name()), "--wait"])?;
     others().try_for_each(|host| jaco(&["node", "cordon", host.name()]))?;
-    jaco(&["scale", "pooled/cache=1", "pooled/worker=1", "--wait"])?;
+    jaco(&["scale", "pooled/cache=1", "--wait"])?;
     others().try_for_each(|host| jaco(&["node", "uncordon", host.name()]))?;
     stored_orders(database)?;
     let replicas = lab.hosts().len();

@@ -4,6 +4,7 @@ mod application;
 mod backups;
 mod cluster;
 mod commands;
+mod failures;
 mod guides;
 mod harness;
 mod https;
@@ -43,6 +44,7 @@ fn main() -> ExitCode {
         run.suite("harness", harness::CASES);
         run.suite("limits", limits::CASES);
         run.suite("soak", soak::CASES);
+        run.suite("failures", failures::CASES);
         run.suite("application", application::CASES);
     })
 }

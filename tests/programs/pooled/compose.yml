@@ -1,4 +1,4 @@
-# The services are scaled up one after the other, so that a test chooses their nodes without a constraint.
+# Services with 0 replicas are scaled up one after the other, so that a test chooses their nodes without a constraint.
 services:
   proxy:
     image: nginx:1.22
@@ -16,7 +16,8 @@ services:
     command: [python, /worker.py]
     init: true
     volumes: ["./worker.py:/worker.py:ro"]
-    deploy: {replicas: 0}
+    deploy: &with-database
+      placement: {constraints: ["node.hostname == ${DATABASE_HOST}"]}
   cache:
     image: redis:7
     command: [--save, ""]
@@ -25,7 +26,6 @@ services:
     image: postgres:15
     environment: {POSTGRES_USER: pooled, POSTGRES_PASSWORD: sesame}
     volumes: ["data:/var/lib/postgresql/data", "./schema.sql:/docker-entrypoint-initdb.d/schema.sql:ro"]
-    deploy:
-      placement: {constraints: ["node.hostname == ${DATABASE_HOST}"]}
+    deploy: *with-database
 volumes:
   data:

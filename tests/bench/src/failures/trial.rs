@@ -27,7 +27,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_INTERVAL: Duration = Duration::from_secs(2);
 const WEBHOOK_PORT: u16 = 9999;
 
-/// The host that gets the fault. It always has Redis, the worker, and one replica each of nginx and the application.
+/// The host that gets the fault. It always has Redis, and one replica each of nginx and the application. The worker is with the database.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(super) struct Target {
     is_leader: bool,
@@ -225,7 +225,7 @@ fn deploy_on_swarm(lab: &Lab, database: &Host, single: &Host) -> anyhow::Result<
         })
     };
     set_others("pause")?;
-    ["cache", "worker"].iter().try_for_each(|service| scale(service, 1))?;
+    scale("cache", 1)?;
     set_others("active")?;
     ["app", "proxy"].iter().try_for_each(|service| scale(service, lab.hosts().len()))
 }

@@ -1,0 +1,120 @@
+//! Tests that an application with connection pools and no timeouts recovers from a node that is half alive.
+//!
+//! `tests/bench/run k` measures the same for every fault.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use jaco_e2e::{Case, Shared, announce, cases, eventually, seed, setting};
+use jaco_lab::pooled::{self, Client};
+use jaco_lab::{Capability, DataDisk, Fault, Host, Lab, LabOptions, Victim, need};
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+use crate::support::cluster::{Cluster, condition_becomes, options};
+
+pub(crate) const CASES: &[Case<Fixture>] = cases![
+    self::pooled_and_idle_connections_leave_a_node_whose_mesh_is_blocked,
+    self::random_faults_lose_no_row_and_need_no_operator,
+    self::more_random_faults_lose_no_row_and_need_no_operator,
+];
+
+const STEADY: Duration = Duration::from_secs(3);
+/// Far below the 15 minutes after which Linux gives up a connection.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const MESH_PORT: u16 = 51820;
+
+/// The lab of the present case.
+pub(crate) struct Fixture(Option<Lab>);
+
+impl Fixture {
+    fn start_lab(&mut self, options: LabOptions) -> anyhow::Result<&Lab> {
+        let lab = self.0.insert(Lab::start(options)?);
+        lab.load_real_images()?;
+        Ok(lab)
+    }
+}
+
+impl Shared for Fixture {
+    fn start() -> anyhow::Result<Self> {
+        need(&[Capability::Docker]).map(|()| Fixture(None))
+    }
+
+    fn evidence(&self) -> String {
+        self.0.as_ref().map(Lab::evidence).unwrap_or_default()
+    }
+
+    fn clear(&mut self) -> anyhow::Result<()> {
+        self.0 = None;
+        Ok(())
+    }
+}
+
+/// The node keeps sending heartbeats. It has Redis, on which a worker of another node blocks without sending anything.
+fn pooled_and_idle_connections_leave_a_node_whose_mesh_is_blocked(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let lab = fixture.start_lab(LabOptions::default())?;
+    Cluster::form(lab, 3)?;
+    let [database, other, host] = [1, 2, 3].map(|number| lab.host(number));
+    pooled::deploy(lab, database, host)?;
+    let client = Client::default();
+    client.use_hosts([database, other]);
+    client.during(lab, || {
+        client.wait_until_served(STEADY, TIMEOUT).context("before the fault")?;
+        let began = Instant::now();
+        Victim { lab, host, daemon: Some(&options()), mesh_port: MESH_PORT }.inject(Fault::MeshOneWay, began)?;
+        condition_becomes(database, 3, "mesh_isolated", true)?;
+        client.wait_until_served(STEADY, TIMEOUT)?;
+        announce(&format!("the client is served again after {:.0?}", began.elapsed() - STEADY));
+        Ok(())
+    })?;
+    has_every_order(database, &client)
+}
+
+fn random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture) -> anyhow::Result<()> {
+    suffer_random_faults(fixture, seed())
+}
+
+/// The second half of the hour, which would not fit into one shard.
+fn more_random_faults_lose_no_row_and_need_no_operator(fixture: &mut Fixture) -> anyhow::Result<()> {
+    suffer_random_faults(fixture, !seed())
+}
+
+/// Injects one fault after the other for half of `JACO_SOAK_MINUTES`, each into a random host and for a random time. The host is
+/// repaired, and the cluster gets no command.
+fn suffer_random_faults(fixture: &mut Fixture, seed: u64) -> anyhow::Result<()> {
+    need(&[Capability::Ext4])?;
+    let lab =
+        fixture.start_lab(LabOptions { data_disk: DataDisk::WithEngine { mib: 2048 }, ..LabOptions::default() })?;
+    Cluster::form(lab, 3)?;
+    let database = lab.host(1);
+    pooled::deploy(lab, database, lab.host(3))?;
+    let end = Instant::now() + Duration::from_secs(30 * setting("JACO_SOAK_MINUTES", 60)?);
+    let (client, mut random, mut faults) = (Client::default(), StdRng::seed_from_u64(seed), Fault::ALL);
+    faults.shuffle(&mut random);
+    client.use_hosts(lab.hosts());
+    client.during(lab, || {
+        for (fault, name) in faults.into_iter().cycle().take_while(|_| Instant::now() < end) {
+            let (host, seconds) = (lab.host(random.random_range(1..=3)), random.random_range(5..=60));
+            let repair = Instant::now() + Duration::from_secs(seconds);
+            let what = format!("{name} on {} for {seconds} s", host.name());
+            Victim { lab, host, daemon: Some(&options()), mesh_port: MESH_PORT }.suffer(fault, repair)?;
+            client.wait_until_served(STEADY, TIMEOUT).with_context(|| format!("after {what}"))?;
+            announce(&format!("{what}: served {:.0?} after the repair", repair.elapsed().saturating_sub(STEADY)));
+        }
+        Ok(())
+    })?;
+    eventually(TIMEOUT, "the status has no problem", || {
+        let status = database.jaco_json(&["status"]).map_err(|error| format!("{error:#}"))?;
+        // That problem describes the last ten minutes.
+        let mut problems = status["problems"].as_array().into_iter().flatten();
+        problems.find(|problem| problem["kind"] != "node_flapping").map_or(Ok(()), |problem| Err(problem.to_string()))
+    })?;
+    has_every_order(database, &client)
+}
+
+fn has_every_order(database: &Host, client: &Client) -> anyhow::Result<()> {
+    let lost = pooled::lost_orders(&client.requests(), &pooled::stored_orders(database)?);
+    ensure!(lost.is_empty(), "these confirmed orders are not stored: {lost:?}");
+    Ok(())
+}
