@@ -58,7 +58,7 @@ pub(crate) struct ClusterNode<'a> {
     pub(crate) unsteady_until_ms: Option<u64>,
     /// See [`jaco_types::NodeConditions::is_healthy`]. Another node gets only replicas that can go nowhere else.
     pub(crate) is_healthy: bool,
-    /// See [`NodeStatus::is_evicted`].
+    /// See [`NodeStatus::is_evicted`]. False as soon as it serves again, although it is not healthy yet.
     pub(crate) is_evicted: bool,
     /// See [`jaco_types::NodeConditions::can_run`].
     pub(crate) can_run: bool,
@@ -260,7 +260,7 @@ fn read_node<'a>(view: &'a View, node: &'a Node, facts: &Facts) -> ClusterNode<'
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
         unsteady_until_ms: status.and_then(|status| status.short_silences.unsteady_until_ms(facts.wall_ms)),
         is_healthy: status.is_none_or(|status| status.conditions().is_healthy() && !status.is_evicted()),
-        is_evicted: status.is_some_and(NodeStatus::is_evicted),
+        is_evicted: status.is_some_and(|status| status.is_evicted() && !status.conditions().can_serve()),
         can_run: status.is_none_or(|status| status.conditions().can_run),
         capacity: match facts.capacity.get(&node.id) {
             Some(reported) if node.resources.is_empty() => {

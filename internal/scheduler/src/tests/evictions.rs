@@ -131,6 +131,19 @@ fn a_replica_with_disposable_data_leaves_for_good_unless_it_may_still_write() {
 }
 
 #[test]
+fn nothing_more_leaves_an_evicted_node_that_serves_again() {
+    let mut led = Led::running(&THREE, service(1));
+    let set_others = |led: &Led, is_full| ["b", "c"].map(|node| led.report(node, DISK_PRESSURE_DETAIL, is_full));
+    set_others(&led, true);
+    led.report("a", ENGINE_DETAIL, true);
+    led.pass(21);
+    led.report("a", ENGINE_DETAIL, false);
+    set_others(&led, false);
+    led.pass(1);
+    assert_eq!((led.evicted(), led.host().as_str()), (1, "a"));
+}
+
+#[test]
 fn a_deployment_is_pending_while_nobody_can_observe_its_replica() {
     let mut led = Led::running(&THREE, with_volume(service(1)));
     let statuses = [true, false].map(|is_failing| {
