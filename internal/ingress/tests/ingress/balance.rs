@@ -121,6 +121,23 @@ async fn a_connection_lost_before_the_answer_is_retried_only_for_what_may_be_rep
 }
 
 #[tokio::test]
+async fn a_request_at_a_replica_without_power_is_repeated_when_its_node_is_lost() {
+    let (dead, good) = (Replica::start(|_| std::future::pending()).await, Replica::named().await);
+    let node = jaco_types::NodeId(2);
+    let mut before = table(&[dead.address]);
+    before.backends[0].endpoints[0].remote = Some(node);
+    let (ingress, address) = start(&before);
+    let lose_node = async {
+        until(|| dead.count() == 1).await;
+        ingress.apply(&table(&[good.address]));
+        assert_eq!((fetch(address, get("/")).await.status, good.count()), (200, 1), "only new requests avoid it");
+        ingress.apply(&jaco_ingress::Table { down_nodes: vec![node], ..table(&[good.address]) });
+    };
+    let (reply, ()) = tokio::join!(fetch(address, get("/")), lose_node);
+    assert_eq!((reply.status, good.count()), (200, 2));
+}
+
+#[tokio::test]
 async fn at_most_two_retries() {
     let mut tasks = JoinSet::new();
     let mut seen = Vec::new();
