@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, ErrorCode, LastEnding, Node, NodeId, Protocol, PublishedPort, ReplicaDesired,
-    ReplicaId, ReplicaObserved, ReplicaRole, ReplicaState, ServiceName, ServiceSpec, SpecHash, StateChange,
+    Deployment, DeploymentName, ErrorCode, LastEnding, Node, NodeId, NodeStatus, Protocol, PublishedPort,
+    ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaRole, ReplicaState, ServiceName, ServiceSpec, SpecHash,
+    StateChange,
 };
 
 use crate::replica_reports::{Reports, is_lost, is_unobserved};
@@ -125,9 +126,7 @@ fn desired_replica(
     if is_lost(view, desired.node) {
         fill_lost(&mut replica, view, desired);
     } else if is_unobserved(view, desired) {
-        replica.state = v1::ReplicaState::Pending.into();
-        replica.code = Some(ErrorCode::DockerError.as_str().to_owned());
-        replica.message = Some(format!("its state is unknown: the engine of {} does not respond", desired.hostname));
+        fill_unobserved(&mut replica, view, desired);
     }
     fill_report(&mut replica, report);
     replica
@@ -182,6 +181,14 @@ fn fill_waiting(replica: &mut v1::Replica, waiting_on: &[ServiceName]) {
     replica.code = Some(ErrorCode::DependsOnUnmet.as_str().to_owned());
     replica.message = Some(format!("waits for {}", names.join(", ")));
     replica.details = BTreeMap::from([("waiting_on".to_owned(), names.join(","))]);
+}
+
+fn fill_unobserved(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
+    let is_silent = view.get::<NodeStatus>(&desired.node.to_string()).is_some_and(NodeStatus::is_silent);
+    let (code, part) = if is_silent { (ErrorCode::Unreachable, "daemon") } else { (ErrorCode::DockerError, "engine") };
+    replica.state = v1::ReplicaState::Pending.into();
+    replica.code = Some(code.as_str().to_owned());
+    replica.message = Some(format!("its state is unknown: the {part} of {} does not respond", desired.hostname));
 }
 
 fn fill_lost(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {

@@ -95,18 +95,22 @@ async fn a_replica_of_a_node_that_is_down_waits_for_it_and_serves_no_route() {
 }
 
 #[tokio::test]
-async fn a_replica_of_a_node_without_its_engine_is_not_shown_as_running() {
+async fn a_replica_that_nobody_can_observe_is_not_shown_as_running() {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
     let id = replica(&server, 0, Some(ReplicaState::Running)).node;
-    let details = [(jaco_types::ENGINE_DETAIL.to_owned(), "it is away".to_owned())].into();
-    let status = jaco_types::NodeStatus { id, state: NodeState::Joining, details, short_silences: Default::default() };
-    server.write(|transaction| {
-        transaction.put(status);
-    });
-    let status = server.deploy().status(v1::StatusRequest::default()).await.unwrap().into_inner();
-    let shown = &status.replicas[0];
-    assert_eq!((shown.state(), shown.code.as_deref()), (v1::ReplicaState::Pending, Some("docker_error")));
+    for (state, detail, code) in [
+        (NodeState::Joining, Some(jaco_types::ENGINE_DETAIL), "docker_error"),
+        (NodeState::Unreachable, None, "unreachable"),
+    ] {
+        let details = detail.map(|key| (key.to_owned(), "it is away".to_owned())).into_iter().collect();
+        server.write(|transaction| {
+            transaction.put(jaco_types::NodeStatus { id, state, details, short_silences: Default::default() });
+        });
+        let status = server.deploy().status(v1::StatusRequest::default()).await.unwrap().into_inner();
+        let shown = &status.replicas[0];
+        assert_eq!((shown.state(), shown.code.as_deref()), (v1::ReplicaState::Pending, Some(code)));
+    }
     server.end().await;
 }
 
