@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use jaco_alerts::Command;
+use jaco_proto::v1;
 use jaco_proto::v1::alerts_server::Alerts;
-use jaco_proto::{to_status, v1};
+use jaco_types::UserError;
 use jaco_types::{AlertSilence, Role};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
 use crate::Api;
 use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, operator};
-use crate::deploy::request_id;
+use crate::request_id::request_id;
 
 impl Api {
     /// Returns the list after the change.
@@ -20,10 +21,10 @@ impl Api {
         command: Command,
         caller: &Identity,
         id: Option<v1::RequestId>,
-    ) -> Result<v1::AlertList, Status> {
-        let alerts = self.parts().alerts().map_err(|error| to_status(&error))?;
+    ) -> Result<v1::AlertList, UserError> {
+        let alerts = self.parts().alerts()?;
         let id = request_id(id)?;
-        alerts.commit(&command, &caller.name, id).await.map_err(|error| to_status(&error))?;
+        alerts.commit(&command, &caller.name, id).await?;
         Ok(jaco_alerts::list(&self.view()?, true, self.now_ms()))
     }
 }
@@ -32,38 +33,55 @@ impl Api {
 impl Alerts for Api {
     async fn add(&self, request: Request<v1::AddAlertTargetRequest>) -> Answer<v1::AlertTarget> {
         let caller = operator(&request)?;
-        let mut request = request.into_inner();
-        let name = request.name.clone();
-        let id = request.request_id.take();
-        let targets = self.change_alerts(Command::Add(request), &caller, id).await?.targets;
-        Ok(Response::new(targets.into_iter().find(|target| target.name == name).unwrap_or_default()))
+        answer(async {
+            let mut request = request.into_inner();
+            let name = request.name.clone();
+            let id = request.request_id.take();
+            let targets = self.change_alerts(Command::Add(request), &caller, id).await?.targets;
+            Ok(targets.into_iter().find(|target| target.name == name).unwrap_or_default())
+        })
+        .await
     }
 
     async fn remove(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
         let caller = operator(&request)?;
-        let v1::RemoveRequest { name, request_id } = request.into_inner();
-        self.change_alerts(Command::Remove(name.clone()), &caller, request_id).await?;
-        Ok(Response::new(v1::RemoveResponse { name, removed: true }))
+        answer(async {
+            let v1::RemoveRequest { name, request_id } = request.into_inner();
+            self.change_alerts(Command::Remove(name.clone()), &caller, request_id).await?;
+            Ok(v1::RemoveResponse { name, removed: true })
+        })
+        .await
     }
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::AlertList> {
-        let is_admin = operator(&request)?.role.allows(Role::Admin);
-        Ok(Response::new(jaco_alerts::list(&self.view()?, is_admin, self.now_ms())))
+        let caller = operator(&request)?;
+        answer(async {
+            let is_admin = caller.role.allows(Role::Admin);
+            Ok(jaco_alerts::list(&self.view()?, is_admin, self.now_ms()))
+        })
+        .await
     }
 
     async fn test(&self, request: Request<v1::TestAlertsRequest>) -> Answer<v1::TestAlertsResponse> {
         let caller = operator(&request)?;
-        let view = self.current_view().await?;
-        answer(async { self.parts().alerts()?.test(&view, &request.get_ref().name, &caller.name).await }).await
+        answer(async {
+            let view = self.current_view().await?;
+            self.parts().alerts()?.test(&view, &request.get_ref().name, &caller.name).await
+        })
+        .await
     }
 
     async fn silence(&self, request: Request<v1::SilenceAlertsRequest>) -> Answer<v1::AlertSilence> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        let subject = if request.subject.is_empty() { AlertSilence::ALL.to_owned() } else { request.subject };
-        let command = Command::Silence { subject: subject.clone(), length: Duration::from_millis(request.length_ms) };
-        let silences = self.change_alerts(command, &caller, request.request_id).await?.silences;
-        let in_force = silences.into_iter().find(|silence| silence.subject == subject);
-        Ok(Response::new(in_force.unwrap_or(v1::AlertSilence { subject, ..Default::default() })))
+        answer(async {
+            let request = request.into_inner();
+            let subject = if request.subject.is_empty() { AlertSilence::ALL.to_owned() } else { request.subject };
+            let command =
+                Command::Silence { subject: subject.clone(), length: Duration::from_millis(request.length_ms) };
+            let silences = self.change_alerts(command, &caller, request.request_id).await?.silences;
+            let in_force = silences.into_iter().find(|silence| silence.subject == subject);
+            Ok(in_force.unwrap_or(v1::AlertSilence { subject, ..Default::default() }))
+        })
+        .await
     }
 }

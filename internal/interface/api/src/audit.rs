@@ -5,13 +5,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::Stream;
+use jaco_proto::v1;
 use jaco_proto::v1::audit_server::Audit;
-use jaco_proto::{to_status, v1};
 use jaco_state::{AuditRecord, Clock, Event, Store, SystemClock, View, WatchFrom, Watcher};
 use jaco_types::{DeploymentLimit, ErrorCode, UserError, audit_type};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use crate::Api;
+use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
 use crate::limits::shares::Share;
 
@@ -22,28 +23,30 @@ const CHUNK: usize = 64;
 impl Audit for Api {
     type QueryStream = Pin<Box<dyn Stream<Item = Result<v1::AuditQueryResponse, Status>> + Send>>;
 
-    async fn query(&self, request: Request<v1::AuditQueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
+    async fn query(&self, request: Request<v1::AuditQueryRequest>) -> Answer<Self::QueryStream> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        let view = self.view()?;
-        let mut selection = Selection::new(&request, &caller.deployments, SystemClock::default().now_ms())
-            .map_err(|error| to_status(&error))?;
-        if let Some(last) = request.last {
-            selection.skip_all_but(last as usize, &view);
-        }
-        // A watcher delivers a view first, so no other one is needed.
-        let (view, watcher) = if request.follow {
-            let share = self.call_limits().watches.take(&caller).map_err(|error| to_status(&error))?;
-            let watcher = self.parts().store.watch_client(WatchFrom::Now);
-            (None, Some((watcher.map_err(|error| to_status(&error.user_error()))?, share)))
-        } else {
-            (Some(view), None)
-        };
-        let reader = Reader { store: self.parts().store.clone(), selection, view, watcher };
-        let messages = futures_util::stream::unfold(reader, |mut reader| async move {
-            reader.next().await.map(|message| (Ok(message), reader))
-        });
-        Ok(Response::new(Box::pin(messages)))
+        answer(async {
+            let request = request.into_inner();
+            let view = self.view()?;
+            let mut selection = Selection::new(&request, &caller.deployments, SystemClock::default().now_ms())?;
+            if let Some(last) = request.last {
+                selection.skip_all_but(last as usize, &view);
+            }
+            // A watcher delivers a view first, so no other one is needed.
+            let (view, watcher) = if request.follow {
+                let share = self.call_limits().watches.take(&caller)?;
+                let watcher = self.parts().store.watch_client(WatchFrom::Now);
+                (None, Some((watcher.map_err(|error| error.user_error())?, share)))
+            } else {
+                (Some(view), None)
+            };
+            let reader = Reader { store: self.parts().store.clone(), selection, view, watcher };
+            let messages = futures_util::stream::unfold(reader, |mut reader| async move {
+                reader.next().await.map(|message| (Ok(message), reader))
+            });
+            Ok(futures_util::StreamExt::boxed(messages))
+        })
+        .await
     }
 }
 

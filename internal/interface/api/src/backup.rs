@@ -31,11 +31,11 @@ pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Answer> + Send>>;
 
 impl Api {
     /// Starts a backup for one client. It holds everything that was acknowledged before the call.
-    pub(crate) async fn open_backup(&self, actor: Arc<str>) -> Result<Pieces, Status> {
+    pub(crate) async fn open_backup(&self, actor: Arc<str>) -> Result<Pieces, UserError> {
         let permit = self.inner.backups.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.backups;
             let text = format!("this node already makes {limit} backups; wait until one is done, or ask another node");
-            to_status(&over_limit(text, limit, "backups"))
+            over_limit(text, limit, "backups")
         })?;
         let view = self.current_view().await?;
         let leader = self.parts().consensus.status().leader.and_then(|id| view.get::<Node>(&id.to_string()));
@@ -46,13 +46,8 @@ impl Api {
         };
         let (answers, receiver) = mpsc::channel(PIECES_IN_FLIGHT);
         let store = self.parts().store.clone();
-        let keyring = self
-            .parts()
-            .enrolment
-            .as_ref()
-            .map(|enrolment| enrolment.sealing().keyring(&view))
-            .transpose()
-            .map_err(|error| to_status(&error))?;
+        let keyring =
+            self.parts().enrolment.as_ref().map(|enrolment| enrolment.sealing().keyring(&view)).transpose()?;
         let backup = Backup {
             store,
             blobs: self.parts().blobs.clone().zip(keyring),

@@ -5,7 +5,7 @@ use jaco_proto::v1::backups_server;
 use jaco_proto::{to_status, v1};
 use jaco_state::View;
 use jaco_types::{ErrorCode, UserError};
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::Api;
 use crate::answer_stream::{Answer, AnswerStream, answer};
@@ -59,7 +59,7 @@ impl backups_server::Backups for Api {
 
     async fn status(&self, request: Request<v1::BackupStatusRequest>) -> Answer<v1::BackupStatus> {
         let caller = operator(&request)?;
-        Ok(Response::new(self.backup_status(&self.view_for(&caller)?, None, &caller).unwrap_or_default()))
+        answer(async { Ok(self.backup_status(&self.view_for(&caller)?, None, &caller).unwrap_or_default()) }).await
     }
 
     async fn list(&self, request: Request<v1::ListBackupsRequest>) -> Answer<Events> {
@@ -73,8 +73,8 @@ impl backups_server::Backups for Api {
 
     async fn run(&self, request: Request<v1::BackupTaskRequest>) -> Answer<Events> {
         let caller = operator(&request)?;
-        let request = v1::BackupTaskRequest { identity: caller.name.to_string(), ..request.into_inner() };
         answer(async {
+            let request = v1::BackupTaskRequest { identity: caller.name.to_string(), ..request.into_inner() };
             let permits = self.take_permits(&caller)?;
             Ok(counted(self.parts().backups()?.run(request).await?, permits))
         })
@@ -83,8 +83,8 @@ impl backups_server::Backups for Api {
 
     async fn restore(&self, request: Request<v1::RestoreBackupRequest>) -> Answer<Events> {
         let caller = operator(&request)?;
-        let view = self.current_view().await?;
         answer(async {
+            let view = self.current_view().await?;
             let backups = self.parts().backups()?;
             let permits = self.take_permits(&caller)?;
             let listed = self.list_copies(&view).await;

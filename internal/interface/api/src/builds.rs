@@ -2,8 +2,6 @@
 //!
 //! The node that builds checks the rights again, as the first node's copy of the store may be old.
 
-pub(crate) mod images;
-mod order;
 mod output;
 
 use std::collections::BTreeMap;
@@ -11,25 +9,25 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use jaco_admission::{architecture, check_level, check_names, find_image, resolve};
 use jaco_builds::{Candidate, Job, Login, Needs, choose, may_build};
 use jaco_image_store::{Form, Image, Registry};
+use jaco_proto::to_status;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{self, builds_server};
-use jaco_proto::{from_status, to_status};
 use jaco_state::{Transaction, View};
-use jaco_types::{BuildNetwork, DeploymentName, ErrorCode, Node, RegistryCredential, ServiceName, UserError};
+use jaco_types::{BuildNetwork, DeploymentName, ErrorCode, Node, NodeId, RegistryCredential, ServiceName, UserError};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
 
-use self::images::{architecture, check_level};
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Identity, operator};
 use crate::daemon::Answers;
 use crate::long_calls::requester;
 use crate::questions::Answerable;
 use crate::replica_reports::is_lost;
-use crate::{Api, manifest, open};
+use crate::{Api, open};
 
 /// Lines of output that wait for the client.
 const QUEUED_EVENTS: usize = 64;
@@ -91,13 +89,13 @@ impl Api {
 
     /// Returns the job without logins and references, and the view by which the operator may have it built.
     async fn permit_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
-        let view = self.current_view().await.map_err(|status| from_status(&status))?;
+        let view = self.current_view().await?;
         let by = requester(&view, identity)?;
         by.deployments.check(identity, &start.deployment)?;
         check_level(&view)?;
         let (jaco_yaml, compose_yaml) = (start.jaco_yaml.clone(), start.compose_yaml.clone());
-        let spec =
-            manifest::resolve(self, v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() }).await?.spec;
+        let request = v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() };
+        let spec = self.offload(move |api| resolve(&request, &api.manifest_limits())).await?.spec;
         let unknown = || {
             let text = "the texts have no such deployment, or no such service with `build`";
             UserError::new(ErrorCode::UnknownService, text)
@@ -127,6 +125,37 @@ impl Api {
             pull: start.pull,
         };
         Ok((view, job))
+    }
+
+    /// Returns the base images that the start of a build names.
+    async fn base_images(
+        &self,
+        view: &View,
+        deployment: &DeploymentName,
+        bases: &BTreeMap<String, v1::BuildBase>,
+    ) -> Result<BTreeMap<String, v1::BuiltImageResponse>, UserError> {
+        check_names(bases.keys())?;
+        let mut images = BTreeMap::new();
+        for (name, base) in bases {
+            let result = match &base.ticket {
+                Some(ticket) => Some(self.build_result(deployment, ticket).await?),
+                None => None,
+            };
+            let image = find_image(view, deployment, &base.fingerprint, result.as_ref());
+            let gone = || UserError::new(ErrorCode::Conflict, format!("the cluster no longer has {name}; apply again"));
+            images.insert(name.clone(), image.ok_or_else(gone)?);
+        }
+        Ok(images)
+    }
+
+    /// Fetches the result of a build from the node that ran it.
+    pub(crate) async fn build_result(
+        &self,
+        deployment: &DeploymentName,
+        ticket: &v1::BuildTicket,
+    ) -> Result<v1::BuiltImageResponse, UserError> {
+        let request = v1::BuiltImageRequest { deployment: deployment.to_string(), ticket: ticket.id.clone() };
+        self.ask(NodeId(ticket.node_id), request).await
     }
 
     async fn choose_builder<'v>(&self, view: &'v View, job: &Job) -> Result<&'v Node, UserError> {
@@ -223,5 +252,11 @@ impl Answerable for v1::BuilderStatusRequest {
     async fn answer(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
         let needs = Needs { source_policy: self.has_closed_images, named_contexts: self.has_named_contexts };
         Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, needs).await)
+    }
+}
+
+impl Answerable for v1::BuiltImageRequest {
+    async fn answer(self, api: &Api) -> Result<v1::BuiltImageResponse, UserError> {
+        Ok(api.parts().builder.result(&DeploymentName::new(self.deployment)?, &self.ticket))
     }
 }

@@ -2,27 +2,26 @@
 
 use jaco_certificates::{Change, dashboard_settings, settings_of};
 use jaco_identity::{WebCertificate, WebFacts};
+use jaco_proto::v1;
 use jaco_proto::v1::certificates_server::Certificates;
 use jaco_proto::v1::settings_server::Settings;
-use jaco_proto::{to_status, v1};
 use jaco_types::{CLUSTER_KEY, Domain, ErrorCode, InternalAuthority, UserError};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
-use crate::answer_stream::Answer;
+use crate::answer_stream::{Answer, answer};
 use crate::caller::{identity, operator};
-use crate::deploy::request_id;
+use crate::request_id::request_id;
 use crate::{Api, render};
 
-fn domain(text: &str) -> Result<Domain, Status> {
-    Domain::new(text).map_err(|error| to_status(&UserError::new(ErrorCode::ValidationFailed, error.to_string())))
+fn domain(text: &str) -> Result<Domain, UserError> {
+    Domain::new(text).map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))
 }
 
 impl Api {
-    async fn commit_change(&self, change: Change, actor: &str, id: Option<v1::RequestId>) -> Result<(), Status> {
+    async fn commit_change(&self, change: Change, actor: &str, id: Option<v1::RequestId>) -> Result<(), UserError> {
         let parts = self.parts();
-        let sealing = parts.enrolment().map_err(|error| to_status(&error))?.sealing();
-        let committed = change.commit(&*parts.store, sealing, actor, request_id(id)?, parts.deployments.now_ms()).await;
-        committed.map_err(|error| to_status(&error))
+        let sealing = parts.enrolment()?.sealing();
+        change.commit(&*parts.store, sealing, actor, request_id(id)?, parts.deployments.now_ms()).await
     }
 
     async fn change_certificate(
@@ -32,22 +31,25 @@ impl Api {
     ) -> Answer<v1::ChangeCertificateResponse> {
         let actor = identity(&request)?;
         let request = request.into_inner();
-        self.commit_change(change(domain(&request.domain)?), &actor, request.request_id).await?;
-        Ok(Response::new(v1::ChangeCertificateResponse {}))
+        answer(async {
+            self.commit_change(change(domain(&request.domain)?), &actor, request.request_id).await?;
+            Ok(v1::ChangeCertificateResponse {})
+        })
+        .await
     }
 
-    fn read_authority(&self) -> Answer<v1::InternalAuthority> {
+    fn read_authority(&self) -> Result<v1::InternalAuthority, UserError> {
         let view = self.view()?;
         let text =
             "there is no internal authority yet; make one with `jaco certificate authority --domains lan,home.arpa`";
         let authority = view
             .get::<InternalAuthority>(CLUSTER_KEY)
-            .ok_or_else(|| to_status(&UserError::new(ErrorCode::CertificateNotFound, text)))?;
+            .ok_or_else(|| UserError::new(ErrorCode::CertificateNotFound, text))?;
         let domains = authority.domains.iter().map(Domain::to_string).collect();
-        Ok(Response::new(v1::InternalAuthority { domains, root: authority.root.chain.clone() }))
+        Ok(v1::InternalAuthority { domains, root: authority.root.chain.clone() })
     }
 
-    fn read_settings(&self) -> Answer<v1::SettingsResponse> {
+    fn read_settings(&self) -> Result<v1::SettingsResponse, UserError> {
         let view = self.view()?;
         let values = view
             .cluster()
@@ -55,7 +57,7 @@ impl Api {
             .into_iter()
             .flat_map(|(cluster, acme)| settings_of(cluster, acme))
             .chain(dashboard_settings(&view));
-        Ok(Response::new(v1::SettingsResponse { values: values.map(|(key, value)| (key.to_owned(), value)).collect() }))
+        Ok(v1::SettingsResponse { values: values.map(|(key, value)| (key.to_owned(), value)).collect() })
     }
 }
 
@@ -63,24 +65,30 @@ impl Api {
 impl Certificates for Api {
     async fn list(&self, request: Request<v1::ListCertificatesRequest>) -> Answer<v1::ListCertificatesResponse> {
         let caller = operator(&request)?;
-        let view = self.view_for(&caller)?;
-        let mut certificates = render::certificates(&view, self.parts().deployments.now_ms());
-        if caller.deployments.is_limited() {
-            let is_routed =
-                |domain: &str| view.list::<jaco_types::Route>().any(|route| route.domain.as_str() == domain);
-            certificates.retain(|certificate| is_routed(&certificate.domain));
-        }
-        Ok(Response::new(v1::ListCertificatesResponse { certificates }))
+        answer(async {
+            let view = self.view_for(&caller)?;
+            let mut certificates = render::certificates(&view, self.parts().deployments.now_ms());
+            if caller.deployments.is_limited() {
+                let is_routed =
+                    |domain: &str| view.list::<jaco_types::Route>().any(|route| route.domain.as_str() == domain);
+                certificates.retain(|certificate| is_routed(&certificate.domain));
+            }
+            Ok(v1::ListCertificatesResponse { certificates })
+        })
+        .await
     }
 
     async fn add(&self, request: Request<v1::AddCertificateRequest>) -> Answer<v1::AddCertificateResponse> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let domains =
-            WebFacts::read(&request.chain).into_iter().flat_map(|facts| facts.domains).map(String::from).collect();
-        let certificate = WebCertificate { chain: request.chain, key: request.key.into() };
-        self.commit_change(Change::Add(certificate), &actor, request.request_id).await?;
-        Ok(Response::new(v1::AddCertificateResponse { domains }))
+        answer(async {
+            let request = request.into_inner();
+            let domains =
+                WebFacts::read(&request.chain).into_iter().flat_map(|facts| facts.domains).map(String::from).collect();
+            let certificate = WebCertificate { chain: request.chain, key: request.key.into() };
+            self.commit_change(Change::Add(certificate), &actor, request.request_id).await?;
+            Ok(v1::AddCertificateResponse { domains })
+        })
+        .await
     }
 
     async fn remove(&self, request: Request<v1::ChangeCertificateRequest>) -> Answer<v1::ChangeCertificateResponse> {
@@ -93,16 +101,20 @@ impl Certificates for Api {
 
     async fn create_authority(&self, request: Request<v1::CreateAuthorityRequest>) -> Answer<v1::InternalAuthority> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let domains =
-            request.domains.iter().map(|text| domain(text.trim_start_matches('.'))).collect::<Result<_, _>>()?;
-        self.commit_change(Change::Authority { domains, replace: request.replace }, &actor, request.request_id).await?;
-        self.read_authority()
+        answer(async {
+            let request = request.into_inner();
+            let domains =
+                request.domains.iter().map(|text| domain(text.trim_start_matches('.'))).collect::<Result<_, _>>()?;
+            self.commit_change(Change::Authority { domains, replace: request.replace }, &actor, request.request_id)
+                .await?;
+            self.read_authority()
+        })
+        .await
     }
 
     async fn get_authority(&self, request: Request<v1::GetAuthorityRequest>) -> Answer<v1::InternalAuthority> {
         identity(&request)?;
-        self.read_authority()
+        answer(async { self.read_authority() }).await
     }
 }
 
@@ -110,14 +122,17 @@ impl Certificates for Api {
 impl Settings for Api {
     async fn get(&self, request: Request<v1::GetSettingsRequest>) -> Answer<v1::SettingsResponse> {
         identity(&request)?;
-        self.read_settings()
+        answer(async { self.read_settings() }).await
     }
 
     async fn set(&self, request: Request<v1::SetSettingsRequest>) -> Answer<v1::SettingsResponse> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let values = request.values.into_iter().map(|(key, value)| (key, value.into())).collect();
-        self.commit_change(Change::Set(values), &actor, request.request_id).await?;
-        self.read_settings()
+        answer(async {
+            let request = request.into_inner();
+            let values = request.values.into_iter().map(|(key, value)| (key, value.into())).collect();
+            self.commit_change(Change::Set(values), &actor, request.request_id).await?;
+            self.read_settings()
+        })
+        .await
     }
 }

@@ -1,132 +1,134 @@
 //! Serves `Cluster`: init and join, status, nodes, usage, backups and the rotation of keys.
 
+use jaco_proto::v1;
 use jaco_proto::v1::cluster_server::Cluster;
-use jaco_proto::{to_status, v1};
 use jaco_state::View;
 use jaco_types::{Authority, ErrorCode, Node, NodeId, NodeOperationKind, NodeState, NodeStatus, UserError};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{identity, operator};
 use crate::daemon::ConsensusStatus;
-use crate::deploy::request_id;
 use crate::node_progress::progress;
 use crate::read::{check_service, find_deployment};
+use crate::request_id::request_id;
 use crate::{Api, marks, membership, uninitialized};
 
 #[tonic::async_trait]
 impl Cluster for Api {
     type BackupStream = crate::backup::Pieces;
 
-    async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {
-        self.open_backup(identity(&request)?).await.map(Response::new)
-    }
-
-    async fn rotate_key(
-        &self,
-        request: Request<v1::RotateKeyRequest>,
-    ) -> Result<Response<v1::RotateKeyResponse>, Status> {
+    async fn backup(&self, request: Request<v1::BackupRequest>) -> Answer<Self::BackupStream> {
         let actor = identity(&request)?;
-        self.change_key(request.into_inner(), &actor).await.map(Response::new)
+        answer(self.open_backup(actor)).await
     }
 
-    async fn rotate_ca(&self, request: Request<v1::RotateCaRequest>) -> Result<Response<v1::RotateCaResponse>, Status> {
+    async fn rotate_key(&self, request: Request<v1::RotateKeyRequest>) -> Answer<v1::RotateKeyResponse> {
         let actor = identity(&request)?;
-        self.change_authority(request.into_inner(), &actor).await.map(Response::new)
+        answer(self.change_key(request.into_inner(), &actor)).await
     }
 
-    async fn init(&self, request: Request<v1::InitRequest>) -> Result<Response<v1::InitResponse>, Status> {
+    async fn rotate_ca(&self, request: Request<v1::RotateCaRequest>) -> Answer<v1::RotateCaResponse> {
         let actor = identity(&request)?;
-        let answer = self.parts().consensus.initialise(request.into_inner(), &actor).await;
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(self.change_authority(request.into_inner(), &actor)).await
     }
 
-    async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-        self.join_node(request.into_inner()).await.map(Response::new).map_err(|error| to_status(&error))
+    async fn init(&self, request: Request<v1::InitRequest>) -> Answer<v1::InitResponse> {
+        let actor = identity(&request)?;
+        answer(self.parts().consensus.initialise(request.into_inner(), &actor)).await
     }
 
-    async fn node_join(&self, request: Request<v1::NodeJoinRequest>) -> Result<Response<v1::NodeJoinResponse>, Status> {
+    async fn join(&self, request: Request<v1::JoinRequest>) -> Answer<v1::JoinResponse> {
+        answer(self.join_node(request.into_inner())).await
+    }
+
+    async fn node_join(&self, request: Request<v1::NodeJoinRequest>) -> Answer<v1::NodeJoinResponse> {
         identity(&request)?;
-        let answer = self.parts().consensus.join(request.into_inner()).await;
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(self.parts().consensus.join(request.into_inner())).await
     }
 
     async fn issue_join_token(
         &self,
         request: Request<v1::IssueJoinTokenRequest>,
-    ) -> Result<Response<v1::IssueJoinTokenResponse>, Status> {
+    ) -> Answer<v1::IssueJoinTokenResponse> {
         let actor = identity(&request)?;
-        let mut request = request.into_inner();
-        let id = request_id(request.request_id.take())?;
-        let answer = Api::issue_join_token(self, request, &actor, id).await;
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            let mut request = request.into_inner();
+            let id = request_id(request.request_id.take())?;
+            Api::issue_join_token(self, request, &actor, id).await
+        })
+        .await
     }
 
-    async fn get_usage(&self, request: Request<v1::UsageRequest>) -> Result<Response<v1::UsageResponse>, Status> {
+    async fn get_usage(&self, request: Request<v1::UsageRequest>) -> Answer<v1::UsageResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        caller.check_filter(&request.deployment)?;
-        let view = self.view_for(&caller)?;
-        if !request.deployment.is_empty() {
-            let deployment = find_deployment(&view, &request.deployment)?;
-            if !request.service.is_empty() {
-                check_service(&view, deployment, &request.service)?;
+        answer(async {
+            let request = request.into_inner();
+            caller.check_filter(&request.deployment)?;
+            let view = self.view_for(&caller)?;
+            if !request.deployment.is_empty() {
+                let deployment = find_deployment(&view, &request.deployment)?;
+                if !request.service.is_empty() {
+                    check_service(&view, deployment, &request.service)?;
+                }
             }
-        }
-        Ok(Response::new(self.resource_usage(&view, &request).await))
+            Ok(self.resource_usage(&view, &request).await)
+        })
+        .await
     }
 
-    async fn node_list(&self, request: Request<v1::NodeListRequest>) -> Result<Response<v1::NodeListResponse>, Status> {
+    async fn node_list(&self, request: Request<v1::NodeListRequest>) -> Answer<v1::NodeListResponse> {
         let caller = operator(&request)?;
-        let view = self.view()?;
-        let consensus = self.parts().consensus.status();
-        let mut nodes: Vec<v1::NodeInfo> = view.list::<Node>().map(|node| node_info(&view, &consensus, node)).collect();
-        nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
-        caller.hide_details(&mut nodes);
-        Ok(Response::new(v1::NodeListResponse { nodes }))
+        answer(async {
+            let view = self.view()?;
+            let consensus = self.parts().consensus.status();
+            let mut nodes: Vec<v1::NodeInfo> =
+                view.list::<Node>().map(|node| node_info(&view, &consensus, node)).collect();
+            nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+            caller.hide_details(&mut nodes);
+            Ok(v1::NodeListResponse { nodes })
+        })
+        .await
     }
 
-    async fn node_drain(
-        &self,
-        request: Request<v1::NodeDrainRequest>,
-    ) -> Result<Response<v1::NodeOperationResponse>, Status> {
+    async fn node_drain(&self, request: Request<v1::NodeDrainRequest>) -> Answer<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let id = request_id(request.request_id)?;
-        let answer = self.operate_node(&request.hostname, NodeOperationKind::Drain, request.force, &actor, id).await;
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            let request = request.into_inner();
+            let id = request_id(request.request_id)?;
+            self.operate_node(&request.hostname, NodeOperationKind::Drain, request.force, &actor, id).await
+        })
+        .await
     }
 
-    async fn node_uncordon(
-        &self,
-        request: Request<v1::NodeUncordonRequest>,
-    ) -> Result<Response<v1::NodeOperationResponse>, Status> {
+    async fn node_uncordon(&self, request: Request<v1::NodeUncordonRequest>) -> Answer<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let id = request_id(request.request_id)?;
-        let answer = self.uncordon_node(&request.hostname, &actor, id).await;
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            let request = request.into_inner();
+            let id = request_id(request.request_id)?;
+            self.uncordon_node(&request.hostname, &actor, id).await
+        })
+        .await
     }
 
-    async fn node_remove(
-        &self,
-        request: Request<v1::NodeRemoveRequest>,
-    ) -> Result<Response<v1::NodeOperationResponse>, Status> {
+    async fn node_remove(&self, request: Request<v1::NodeRemoveRequest>) -> Answer<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let id = request_id(request.request_id)?;
-        if !request.force {
-            self.refuse_last_copies(&request.hostname).await.map_err(|error| to_status(&error))?;
-        }
-        let answer = self.operate_node(&request.hostname, NodeOperationKind::Remove, request.force, &actor, id).await;
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            let request = request.into_inner();
+            let id = request_id(request.request_id)?;
+            if !request.force {
+                self.refuse_last_copies(&request.hostname).await?;
+            }
+            self.operate_node(&request.hostname, NodeOperationKind::Remove, request.force, &actor, id).await
+        })
+        .await
     }
 
     async fn node_accept_data(&self, request: Request<v1::NodeAcceptDataRequest>) -> Answer<v1::NodeOperationResponse> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let id = request_id(request.request_id)?;
         answer(async {
+            let request = request.into_inner();
+            let id = request_id(request.request_id)?;
             let hostname = membership::hostname(&request.hostname)?;
             self.parts().enrolment()?.accept_data(&hostname, &actor, id).await?;
             Ok(v1::NodeOperationResponse { hostname: hostname.to_string() })
@@ -136,30 +138,35 @@ impl Cluster for Api {
 
     async fn readdress(&self, request: Request<v1::ReaddressRequest>) -> Answer<v1::ReaddressResponse> {
         identity(&request)?;
-        self.view()?;
-        self.find_moved_nodes(request.into_inner()).await.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            self.view()?;
+            self.find_moved_nodes(request.into_inner()).await
+        })
+        .await
     }
 
     async fn node_reset(&self, request: Request<v1::NodeResetRequest>) -> Answer<v1::NodeOperationResponse> {
         identity(&request)?;
-        self.view()?;
+        answer(async {
+self.view()?;
         let parts = self.parts();
         if parts.consensus.original().is_none() {
             let text = "this machine is no copy of another node, so nothing was changed; a node leaves its cluster with `jaco node remove`";
-            return Err(to_status(&UserError::new(ErrorCode::Conflict, text)));
+            return Err(UserError::new(ErrorCode::Conflict, text));
         }
         parts.consensus.reset();
-        Ok(Response::new(v1::NodeOperationResponse { hostname: parts.hostname.to_string() }))
+        Ok(v1::NodeOperationResponse { hostname: parts.hostname.to_string() })
+}).await
     }
 
-    async fn node_progress(
-        &self,
-        request: Request<v1::NodeProgressRequest>,
-    ) -> Result<Response<v1::NodeProgressResponse>, Status> {
+    async fn node_progress(&self, request: Request<v1::NodeProgressRequest>) -> Answer<v1::NodeProgressResponse> {
         identity(&request)?;
-        let view = self.view()?;
-        let host = membership::hostname(&request.into_inner().hostname).map_err(|error| to_status(&error))?;
-        Ok(Response::new(progress(&view, &host)))
+        answer(async {
+            let view = self.view()?;
+            let host = membership::hostname(&request.into_inner().hostname)?;
+            Ok(progress(&view, &host))
+        })
+        .await
     }
 
     type WatchNodeProgressStream = AnswerStream<v1::NodeProgressResponse>;
@@ -167,35 +174,34 @@ impl Cluster for Api {
     async fn watch_node_progress(
         &self,
         request: Request<v1::NodeProgressRequest>,
-    ) -> Result<Response<Self::WatchNodeProgressStream>, Status> {
+    ) -> Answer<Self::WatchNodeProgressStream> {
         let caller = operator(&request)?;
-        self.view()?;
-        let watch =
-            membership::hostname(&request.get_ref().hostname).and_then(|host| self.open_progress_watch(&caller, host));
-        watch.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            self.view()?;
+            membership::hostname(&request.get_ref().hostname).and_then(|host| self.open_progress_watch(&caller, host))
+        })
+        .await
     }
 
-    async fn status(
-        &self,
-        request: Request<v1::ClusterStatusRequest>,
-    ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
-        let view = self.parts().store.view();
-        let caller = match operator(&request) {
-            Ok(caller) if caller.role.allows(jaco_types::Role::Viewer) => caller,
-            // Anybody may ask, but only a viewer learns more than whether the node has a cluster.
-            Ok(_) | Err(_) => {
-                let initialized = view.cluster().is_some();
-                return Ok(Response::new(v1::ClusterStatusResponse { initialized, ..Default::default() }));
-            }
-        };
-        let mut answer = match view.cluster() {
-            Some(_) => {
-                cluster_status(&view, &self.parts().consensus.status()).ok_or_else(|| to_status(&uninitialized()))?
-            }
-            None => v1::ClusterStatusResponse::default(),
-        };
-        caller.hide_details(&mut answer.nodes);
-        Ok(Response::new(answer))
+    async fn status(&self, request: Request<v1::ClusterStatusRequest>) -> Answer<v1::ClusterStatusResponse> {
+        answer(async {
+            let view = self.parts().store.view();
+            let caller = match operator(&request) {
+                Ok(caller) if caller.role.allows(jaco_types::Role::Viewer) => caller,
+                // Anybody may ask, but only a viewer learns more than whether the node has a cluster.
+                Ok(_) | Err(_) => {
+                    let initialized = view.cluster().is_some();
+                    return Ok(v1::ClusterStatusResponse { initialized, ..Default::default() });
+                }
+            };
+            let mut answer = match view.cluster() {
+                Some(_) => cluster_status(&view, &self.parts().consensus.status()).ok_or_else(uninitialized)?,
+                None => v1::ClusterStatusResponse::default(),
+            };
+            caller.hide_details(&mut answer.nodes);
+            Ok(answer)
+        })
+        .await
     }
 }
 

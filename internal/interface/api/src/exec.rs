@@ -44,7 +44,7 @@ impl Api {
                 .await
                 .map_err(|error| to_status(&error));
         }
-        let view = self.current_view().await?;
+        let view = self.current_view().await.map_err(|error| to_status(&error))?;
         // The caller may have been revoked between the begin of the call and its first message.
         // Its name may even have been issued again, with another limit.
         let prepared = requester(&view, &caller.name)
@@ -79,7 +79,7 @@ impl Api {
                 .await
                 .map_err(|error| to_status(&error));
         }
-        let view = self.current_view().await?;
+        let view = self.current_view().await.map_err(|error| to_status(&error))?;
         let prepared = requester(&view, &start.identity)
             .and_then(|by| prepare(&view, &by, command))
             .map_err(|error| to_status(&error))?;

@@ -33,36 +33,44 @@ const FORGOTTEN_AT_ONCE: usize = 1000;
 #[tonic::async_trait]
 impl images_server::Images for Api {
     async fn list(&self, request: Request<v1::ListImagesRequest>) -> Answer<v1::ListImagesResponse> {
-        let view = self.view_for(&operator(&request)?)?;
-        let (nodes, lookups) = tokio::join!(
-            self.ask_all(&view, v1::NodeImagesRequest {}),
-            self.look_up_tags(list::active_tags(&view), LOOKUPS_LIMIT)
-        );
-        Ok(tonic::Response::new(list::render(&view, &nodes, &lookups)))
+        let caller = operator(&request)?;
+        answer(async {
+            let view = self.view_for(&caller)?;
+            let (nodes, lookups) = tokio::join!(
+                self.ask_all(&view, v1::NodeImagesRequest {}),
+                self.look_up_tags(list::active_tags(&view), LOOKUPS_LIMIT)
+            );
+            Ok(list::render(&view, &nodes, &lookups))
+        })
+        .await
     }
 
     async fn prune(&self, request: Request<v1::PruneImagesRequest>) -> Answer<v1::PruneImagesResponse> {
         let actor = identity(&request)?;
-        let request = request.into_inner();
-        let view = self.current_view().await?;
-        tracing::info!(%actor, dry_run = request.dry_run, "images are pruned");
-        let now_ms = self.parts().images().map_err(|error| to_status(&error))?.now_ms();
-        let is_unused = |push: &&PushedImage| {
-            let may_await_apply = now_ms.saturating_sub(push.pushed_at_ms) < AWAITS_APPLY_MS;
-            !may_await_apply && !view.uses_tag_of(push)
-        };
-        let unused = Vec::from_iter(view.list::<PushedImage>().filter(is_unused).take(FORGOTTEN_AT_ONCE));
-        if !request.dry_run && !unused.is_empty() {
-            let forgotten = self.parts().store.propose(jaco_controlplane::forget_pushes(&view, &unused, &actor)).await;
-            forgotten.map_err(|error| to_status(&error.user_error()))?;
-        }
-        let tags = unused.iter().map(|push| push.image.clone()).collect();
-        let of_node = |(node, answer): (&Node, Result<v1::PrunedImages, UserError>)| v1::PrunedImages {
-            hostname: node.hostname.to_string(),
-            ..answer.unwrap_or_else(|error| v1::PrunedImages { error: error.message, ..Default::default() })
-        };
-        let nodes = self.ask_all(&view, request).await.into_iter().map(of_node).collect();
-        Ok(tonic::Response::new(v1::PruneImagesResponse { nodes, tags }))
+        answer(async {
+            let request = request.into_inner();
+            let view = self.current_view().await?;
+            tracing::info!(%actor, dry_run = request.dry_run, "images are pruned");
+            let now_ms = self.parts().images()?.now_ms();
+            let is_unused = |push: &&PushedImage| {
+                let may_await_apply = now_ms.saturating_sub(push.pushed_at_ms) < AWAITS_APPLY_MS;
+                !may_await_apply && !view.uses_tag_of(push)
+            };
+            let unused = Vec::from_iter(view.list::<PushedImage>().filter(is_unused).take(FORGOTTEN_AT_ONCE));
+            if !request.dry_run && !unused.is_empty() {
+                let forgotten =
+                    self.parts().store.propose(jaco_controlplane::forget_pushes(&view, &unused, &actor)).await;
+                forgotten.map_err(|error| error.user_error())?;
+            }
+            let tags = unused.iter().map(|push| push.image.clone()).collect();
+            let of_node = |(node, answer): (&Node, Result<v1::PrunedImages, UserError>)| v1::PrunedImages {
+                hostname: node.hostname.to_string(),
+                ..answer.unwrap_or_else(|error| v1::PrunedImages { error: error.message, ..Default::default() })
+            };
+            let nodes = self.ask_all(&view, request).await.into_iter().map(of_node).collect();
+            Ok(v1::PruneImagesResponse { nodes, tags })
+        })
+        .await
     }
 
     type PushStream = AnswerStream<v1::PushEvent>;
@@ -75,9 +83,9 @@ impl images_server::Images for Api {
     type ExportStream = AnswerStream<v1::ExportedPiece>;
 
     async fn export(&self, request: Request<v1::ExportImageRequest>) -> Answer<Self::ExportStream> {
-        use v1::exported_piece::Piece;
-        let v1::ExportImageRequest { digest, known } = request.into_inner();
         answer(async {
+            use v1::exported_piece::Piece;
+            let v1::ExportImageRequest { digest, known } = request.into_inner();
             let known = known.iter().map(|digest| digest.parse()).collect::<Result<_, _>>()?;
             let pieces = self.parts().images()?.export(digest.parse()?, known).map(|exported| match exported {
                 Ok(Exported::Blob(digest)) => Ok(v1::ExportedPiece { piece: Some(Piece::Blob(digest.to_string())) }),
@@ -91,8 +99,8 @@ impl images_server::Images for Api {
 
     async fn remove(&self, request: Request<v1::RemoveImageRequest>) -> Answer<v1::RemoveImageResponse> {
         let actor = identity(&request)?;
-        let view = self.current_view().await?;
         answer(async {
+            let view = self.current_view().await?;
             let transaction =
                 jaco_controlplane::remove_image(&view, &request.get_ref().image, &requester(&view, &actor)?)?;
             self.parts().store.propose(transaction).await.map_err(|error| error.user_error())?;

@@ -2,11 +2,11 @@
 
 use jaco_controlplane::EndsWithAuthority;
 use jaco_identity::Certificate;
-use jaco_proto::{to_status, v1};
-use tonic::Status;
+use jaco_proto::v1;
+use jaco_types::UserError;
 
 use crate::Api;
-use crate::deploy::request_id;
+use crate::request_id::request_id;
 
 impl Api {
     /// Makes a new data key and seals all secrets with it. Returns once the old key is deleted.
@@ -14,10 +14,10 @@ impl Api {
         &self,
         request: v1::RotateKeyRequest,
         actor: &str,
-    ) -> Result<v1::RotateKeyResponse, Status> {
+    ) -> Result<v1::RotateKeyResponse, UserError> {
         let id = request_id(request.request_id)?;
-        let enrolment = self.parts().enrolment().map_err(|error| to_status(&error))?;
-        let epoch = enrolment.rotate_key(actor, id).await.map_err(|error| to_status(&error))?;
+        let enrolment = self.parts().enrolment()?;
+        let epoch = enrolment.rotate_key(actor, id).await?;
         Ok(v1::RotateKeyResponse { epoch })
     }
 
@@ -27,9 +27,9 @@ impl Api {
         &self,
         request: v1::RotateCaRequest,
         actor: &str,
-    ) -> Result<v1::RotateCaResponse, Status> {
+    ) -> Result<v1::RotateCaResponse, UserError> {
         let id = request_id(request.request_id)?;
-        let enrolment = self.parts().enrolment().map_err(|error| to_status(&error))?;
+        let enrolment = self.parts().enrolment()?;
         let ends = EndsWithAuthority::of(&self.parts().store.view());
         let mut answer = v1::RotateCaResponse {
             join_tokens: u32::try_from(ends.join_tokens).unwrap_or(u32::MAX),
@@ -38,7 +38,7 @@ impl Api {
         };
         if !request.preview {
             let changed = enrolment.change_authority(request.drop_old, actor, id).await;
-            answer.ca_certificate = changed.map_err(|error| to_status(&error))?;
+            answer.ca_certificate = changed?;
             let certificate = Certificate::from_pem(&answer.ca_certificate);
             answer.ca_fingerprint = certificate.map(|new| new.fingerprint().to_string()).unwrap_or_default();
         }

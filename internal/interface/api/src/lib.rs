@@ -8,6 +8,7 @@
 mod access;
 mod alerts;
 mod answer_stream;
+mod apply;
 mod audit;
 mod backup;
 mod backups;
@@ -16,11 +17,11 @@ mod builds;
 mod caller;
 mod certificates;
 mod cluster;
-mod compose_data;
 mod connections;
 mod daemon;
 mod dashboard;
 mod deploy;
+mod diff;
 mod exec;
 mod images;
 mod keys;
@@ -29,7 +30,6 @@ mod limits;
 mod logins;
 mod logs;
 mod long_calls;
-mod manifest;
 mod marks;
 mod membership;
 mod monitoring;
@@ -37,11 +37,9 @@ mod networks;
 mod node;
 mod node_progress;
 mod offload;
-mod other_deployments;
 mod peer_port;
 mod peer_service;
 mod pins;
-mod previews;
 mod questions;
 mod read;
 mod readdress;
@@ -49,12 +47,12 @@ mod redact;
 mod render;
 mod renewal;
 mod replica_reports;
+mod request_id;
 mod resource_usage;
 mod sandboxes;
 mod scheduler;
 mod scrape;
 mod secrets;
-mod seeds;
 mod serve;
 mod site;
 mod status_watch;
@@ -62,18 +60,15 @@ mod status_watch;
 mod tests;
 mod tokens;
 mod upgrades;
-mod volume_names;
 mod volumes;
 mod watch;
 
 use std::sync::Arc;
 
 use jaco_controlplane::{Deployments, Enrolment};
-use jaco_proto::to_status;
 use jaco_state::{Store, View};
 use jaco_types::{ErrorCode, Hostname, NodeId, UserError};
 use tokio_util::task::TaskTracker;
-use tonic::Status;
 
 use access::call_limits::CallLimits;
 use replica_reports::KeptReports;
@@ -227,15 +222,15 @@ impl Api {
     }
 
     /// The state that this node has applied, for reads. Refused until the node belongs to a cluster.
-    fn view(&self) -> Result<View, Status> {
+    fn view(&self) -> Result<View, UserError> {
         let view = self.parts().store.view();
-        if view.cluster().is_some() { Ok(view) } else { Err(to_status(&uninitialized())) }
+        if view.cluster().is_some() { Ok(view) } else { Err(uninitialized()) }
     }
 
     /// A view with every transaction acknowledged before the call. Needed wherever a call may be refused because of the state.
-    async fn current_view(&self) -> Result<View, Status> {
+    async fn current_view(&self) -> Result<View, UserError> {
         self.view()?;
-        self.parts().store.linearizable_view().await.map_err(|error| to_status(&error.user_error()))
+        self.parts().store.linearizable_view().await.map_err(|error| error.user_error())
     }
 }
 

@@ -3,22 +3,21 @@
 //! The table in [`crate::access::calls`] says for each call which of these its handler uses: [`Identity::check_deployment`] for a
 //! deployment that the request names, [`Api::view_for`] for a list or a search.
 
-use jaco_proto::{to_status, v1};
+use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{BlobId, DeploymentRevision, ErrorCode, Token, UserError};
-use tonic::Status;
 
 use crate::Api;
 use crate::caller::Identity;
 
 impl Identity {
     /// Errors: `permission_denied` for a deployment outside the caller's limit, whether it exists or not.
-    pub(crate) fn check_deployment(&self, name: &str) -> Result<(), Status> {
-        self.deployments.check(&self.name, name).map_err(|error| to_status(&error))
+    pub(crate) fn check_deployment(&self, name: &str) -> Result<(), UserError> {
+        self.deployments.check(&self.name, name)
     }
 
     /// The same for a filter, which is empty for all deployments.
-    pub(crate) fn check_filter(&self, name: &str) -> Result<(), Status> {
+    pub(crate) fn check_filter(&self, name: &str) -> Result<(), UserError> {
         if name.is_empty() { Ok(()) } else { self.check_deployment(name) }
     }
 
@@ -57,7 +56,7 @@ impl Identity {
 
 impl Api {
     /// [`Api::view`] without the deployments that are outside the caller's limit.
-    pub(crate) fn view_for(&self, caller: &Identity) -> Result<View, Status> {
+    pub(crate) fn view_for(&self, caller: &Identity) -> Result<View, UserError> {
         Ok(self.view()?.limited_to(&caller.deployments))
     }
 

@@ -7,7 +7,6 @@ use jaco_proto::v1::logs_response::Event;
 use jaco_proto::{to_status, v1};
 use jaco_state::{Transaction, View};
 use jaco_types::{DeploymentName, ErrorCode, Node, ServiceName, UserError};
-use tonic::Status;
 
 use crate::Api;
 use crate::answer_stream::AnswerStream;
@@ -16,7 +15,7 @@ use crate::limits::over_limit;
 use crate::questions::Answerable;
 use crate::read::{check_service, find_deployment};
 
-fn check_exists(view: &View, deployment: &str, service: &str) -> Result<(), Status> {
+fn check_exists(view: &View, deployment: &str, service: &str) -> Result<(), UserError> {
     let deployment = find_deployment(view, deployment)?;
     if service.is_empty() { Ok(()) } else { check_service(view, deployment, service) }
 }
@@ -27,7 +26,7 @@ impl Api {
         &self,
         mut request: v1::LogsRequest,
         caller: &Identity,
-    ) -> Result<AnswerStream<v1::LogsResponse>, Status> {
+    ) -> Result<AnswerStream<v1::LogsResponse>, UserError> {
         caller.check_deployment(&request.deployment)?;
         let view = self.view()?;
         let exists = check_exists(&view, &request.deployment, &request.service);
@@ -40,13 +39,13 @@ impl Api {
         if !may_be_deleted {
             exists.clone()?;
         }
-        let share = self.call_limits().log_streams.take(caller).map_err(|error| to_status(&error))?;
+        let share = self.call_limits().log_streams.take(caller)?;
         let permit = self.inner.log_streams.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.log_streams;
             let text = format!("this node already serves {limit} log streams; end some of them first");
-            to_status(&over_limit(text, limit, "log_streams"))
+            over_limit(text, limit, "log_streams")
         })?;
-        let search = self.parts().logs.search(request).await.map_err(|error| to_status(&error))?;
+        let search = self.parts().logs.search(request).await?;
         if !search.has_series() {
             exists?;
         }
@@ -61,10 +60,10 @@ impl Api {
         &self,
         request: v1::PurgeLogsRequest,
         caller: &Identity,
-    ) -> Result<v1::PurgeLogsResponse, Status> {
+    ) -> Result<v1::PurgeLogsResponse, UserError> {
         let view = self.current_view().await?;
-        let event = purge_event(&request, caller).map_err(|error| to_status(&error))?;
-        self.parts().store.propose(event).await.map_err(|error| to_status(&error.user_error()))?;
+        let event = purge_event(&request, caller)?;
+        self.parts().store.propose(event).await.map_err(|error| error.user_error())?;
         let mut nodes = Vec::from_iter(self.ask_all(&view, request.clone()).await.into_iter().map(purged));
         if nodes.iter().all(|node| !node.has_logs && node.error.is_empty()) {
             check_exists(&view, &request.deployment, &request.service)?;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use jaco_problems::Selection;
+use jaco_proto::v1;
 use jaco_proto::v1::monitoring_server::Monitoring;
-use jaco_proto::{to_status, v1};
 use jaco_state::{AuditRecord, View};
 use jaco_types::{Deployment, ErrorCode, Node, UserError};
 use tonic::Request;
@@ -22,25 +22,29 @@ const CHANGES: [&str; 6] = ["apply", "rollback", "restart", "scale", "stop", "st
 impl Monitoring for Api {
     async fn get_usage_history(&self, request: Request<v1::UsageHistoryRequest>) -> Answer<v1::UsageHistory> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        caller.check_filter(&request.deployment)?;
-        let view = self.view()?;
-        let history = answer(self.usage_history(&view, &request, &caller)).await?;
-        // A deleted deployment or service keeps its history, so only an empty answer can be a wrong name.
-        if history.get_ref().curves.is_empty() && !request.deployment.is_empty() {
-            let name = &request.deployment;
-            if view.get::<Deployment>(name).is_none() && view.list::<Node>().any(|node| node.hostname.as_str() == name)
-            {
-                let text =
-                    format!("{name} is a node, and no deployment; `jaco top --nodes --since 24h` draws the nodes");
-                return Err(to_status(&UserError::new(ErrorCode::DeploymentNotFound, text).with("deployment", name)));
+        answer(async {
+            let request = request.into_inner();
+            caller.check_filter(&request.deployment)?;
+            let view = self.view()?;
+            let history = self.usage_history(&view, &request, &caller).await?;
+            // A deleted deployment or service keeps its history, so only an empty answer can be a wrong name.
+            if history.curves.is_empty() && !request.deployment.is_empty() {
+                let name = &request.deployment;
+                if view.get::<Deployment>(name).is_none()
+                    && view.list::<Node>().any(|node| node.hostname.as_str() == name)
+                {
+                    let text =
+                        format!("{name} is a node, and no deployment; `jaco top --nodes --since 24h` draws the nodes");
+                    return Err(UserError::new(ErrorCode::DeploymentNotFound, text).with("deployment", name));
+                }
+                let deployment = find_deployment(&view, &request.deployment)?;
+                if !request.service.is_empty() {
+                    check_service(&view, deployment, &request.service)?;
+                }
             }
-            let deployment = find_deployment(&view, &request.deployment)?;
-            if !request.service.is_empty() {
-                check_service(&view, deployment, &request.service)?;
-            }
-        }
-        Ok(history)
+            Ok(history)
+        })
+        .await
     }
 }
 

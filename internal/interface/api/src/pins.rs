@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use jaco_admission::RunningImages;
 use jaco_controlplane::{Configs, Lookups, Pinning, ServiceChange, changed_images, image_changes};
 use jaco_image_store::{Image, Repository};
 use jaco_proto::v1::remark::Severity;
@@ -13,7 +14,6 @@ use jaco_types::{Deployment, DeploymentSpec, ErrorCode, ImageInfo, ServiceSpec, 
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Api;
-use crate::compose_data::RunningImages;
 
 /// The time for all lookups of one call. It lets a registry answer after a dead name server or two, and is within the client's 30 s.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use jaco_proto::{to_status, v1};
+use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentRevision, Domain, ErrorCode, UserError};
-use tonic::Status;
 
 use crate::Api;
 use crate::access::majority::stale_ms;
@@ -14,8 +13,8 @@ use crate::redact::{self, Reader};
 use crate::render::{self, ReplicaFilter};
 
 /// The deployment of that name, or `deployment_not_found`.
-pub(crate) fn find_deployment<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, Status> {
-    view.get::<Deployment>(name).ok_or_else(|| to_status(&deployment_not_found(name)))
+pub(crate) fn find_deployment<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, UserError> {
+    view.get::<Deployment>(name).ok_or_else(|| deployment_not_found(name))
 }
 
 fn deployment_not_found(name: &str) -> UserError {
@@ -27,29 +26,30 @@ fn deployment_not_found(name: &str) -> UserError {
 }
 
 /// The active revision of a deployment; missing only when the store was damaged.
-pub(crate) fn active_revision<'a>(view: &'a View, deployment: &Deployment) -> Result<&'a DeploymentRevision, Status> {
+pub(crate) fn active_revision<'a>(
+    view: &'a View,
+    deployment: &Deployment,
+) -> Result<&'a DeploymentRevision, UserError> {
     view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
         .ok_or_else(|| {
-            to_status(&UserError::internal(
+            UserError::internal(
                 format!(
                     "the active revision {} of {} is not in the store",
                     deployment.active_revision, deployment.name
                 ),
                 "missing revision record",
-            ))
+            )
         })
 }
 
 /// Refuses a service that the deployment's active revision does not have.
-pub(crate) fn check_service(view: &View, deployment: &Deployment, service: &str) -> Result<(), Status> {
+pub(crate) fn check_service(view: &View, deployment: &Deployment, service: &str) -> Result<(), UserError> {
     if active_revision(view, deployment)?.spec.services.contains_key(service) {
         return Ok(());
     }
-    Err(to_status(
-        &UserError::new(ErrorCode::UnknownService, format!("deployment {} has no service {service}", deployment.name))
-            .with("deployment", &deployment.name)
-            .with("service", service),
-    ))
+    Err(UserError::new(ErrorCode::UnknownService, format!("deployment {} has no service {service}", deployment.name))
+        .with("deployment", &deployment.name)
+        .with("service", service))
 }
 
 pub(crate) fn non_empty(text: &str) -> Option<&str> {
@@ -70,7 +70,7 @@ impl Api {
         &self,
         request: &v1::StatusRequest,
         caller: &Identity,
-    ) -> Result<v1::StatusResponse, Status> {
+    ) -> Result<v1::StatusResponse, UserError> {
         caller.check_filter(&request.deployment)?;
         let view = self.view_for(caller)?;
         let filter = ReplicaFilter {
@@ -88,7 +88,7 @@ impl Api {
                     }
                 }
                 // A deleted deployment is still shown while its containers stop.
-                None if replicas.is_empty() => return Err(to_status(&deployment_not_found(name))),
+                None if replicas.is_empty() => return Err(deployment_not_found(name)),
                 None => {}
             }
         }
@@ -129,7 +129,7 @@ impl Api {
         })
     }
 
-    pub(crate) fn read_deployments(&self, caller: &Identity) -> Result<v1::GetDeploymentsResponse, Status> {
+    pub(crate) fn read_deployments(&self, caller: &Identity) -> Result<v1::GetDeploymentsResponse, UserError> {
         let view = self.view_for(caller)?;
         let deployments =
             view.list::<Deployment>().map(|record| render::deployment(&view, record, self.now_ms())).collect();
@@ -140,23 +140,21 @@ impl Api {
         &self,
         request: &v1::GetDeploymentRequest,
         caller: &Identity,
-    ) -> Result<v1::GetDeploymentResponse, Status> {
+    ) -> Result<v1::GetDeploymentResponse, UserError> {
         caller.check_deployment(&request.name)?;
         let view = self.view()?;
         let deployment = find_deployment(&view, &request.name)?;
         let number = request.revision.unwrap_or(deployment.active_revision);
         let revision =
             view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, number)).ok_or_else(|| {
-                to_status(
-                    &UserError::new(
-                        ErrorCode::RevisionNotFound,
-                        format!("{} has no stored revision {number}; `jaco history {0}` lists them", deployment.name),
-                    )
-                    .with("deployment", &deployment.name)
-                    .with("revision", number),
+                UserError::new(
+                    ErrorCode::RevisionNotFound,
+                    format!("{} has no stored revision {number}; `jaco history {0}` lists them", deployment.name),
                 )
+                .with("deployment", &deployment.name)
+                .with("revision", number)
             })?;
-        let clear = self.parts().deployments.open(&view, revision).map_err(|error| to_status(&error))?;
+        let clear = self.parts().deployments.open(&view, revision)?;
         let reader = Reader::of(caller);
         let changes = if request.with_changes { self.changes_of(&view, &clear)? } else { None };
         Ok(v1::GetDeploymentResponse {
@@ -178,20 +176,20 @@ impl Api {
     }
 
     /// `None` for the oldest stored revision.
-    fn changes_of(&self, view: &View, clear: &DeploymentRevision) -> Result<Option<v1::Diff>, Status> {
+    fn changes_of(&self, view: &View, clear: &DeploymentRevision) -> Result<Option<v1::Diff>, UserError> {
         let earlier = view
             .list::<DeploymentRevision>()
             .filter(|other| other.deployment == clear.deployment && other.revision < clear.revision);
         let Some(before) = earlier.max_by_key(|other| other.revision) else { return Ok(None) };
-        let before = self.parts().deployments.open(view, before).map_err(|error| to_status(&error))?;
-        Ok(Some(crate::manifest::changes(&before, clear)))
+        let before = self.parts().deployments.open(view, before)?;
+        Ok(Some(crate::diff::changes(&before, clear)))
     }
 
     pub(crate) async fn read_replicas(
         &self,
         request: &v1::GetReplicasRequest,
         caller: &Identity,
-    ) -> Result<v1::GetReplicasResponse, Status> {
+    ) -> Result<v1::GetReplicasResponse, UserError> {
         caller.check_filter(&request.deployment)?;
         let view = self.view_for(caller)?;
         if let Some(name) = non_empty(&request.deployment) {
@@ -207,13 +205,11 @@ impl Api {
         };
         let replicas = self.render_replicas(&view, filter).await;
         match filter.id {
-            Some(id) if replicas.is_empty() => Err(to_status(
-                &UserError::new(
-                    ErrorCode::ReplicaNotFound,
-                    format!("no replica has the id {id}; `jaco get replicas` lists them"),
-                )
-                .with("replica_id", id),
-            )),
+            Some(id) if replicas.is_empty() => Err(UserError::new(
+                ErrorCode::ReplicaNotFound,
+                format!("no replica has the id {id}; `jaco get replicas` lists them"),
+            )
+            .with("replica_id", id)),
             Some(_) | None => Ok(v1::GetReplicasResponse { replicas }),
         }
     }
@@ -222,7 +218,7 @@ impl Api {
         &self,
         request: &v1::GetRoutesRequest,
         caller: &Identity,
-    ) -> Result<v1::GetRoutesResponse, Status> {
+    ) -> Result<v1::GetRoutesResponse, UserError> {
         let domain = request.domain.to_ascii_lowercase();
         Ok(v1::GetRoutesResponse { routes: render::routes(&self.view_for(caller)?, non_empty(&domain)) })
     }
@@ -231,20 +227,17 @@ impl Api {
         &self,
         request: &v1::GetRouteRequest,
         caller: &Identity,
-    ) -> Result<v1::GetRouteResponse, Status> {
+    ) -> Result<v1::GetRouteResponse, UserError> {
         let view = self.view_for(caller)?;
-        let domain = Domain::new(&request.domain).map_err(|error| {
-            to_status(&UserError::new(ErrorCode::ValidationFailed, error.to_string()).with("field", "domain"))
-        })?;
+        let domain = Domain::new(&request.domain)
+            .map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()).with("field", "domain"))?;
         let routes = render::routes(&view, Some(domain.as_str()));
         if routes.is_empty() {
-            return Err(to_status(
-                &UserError::new(
-                    ErrorCode::RouteNotFound,
-                    format!("no route serves {domain}; `jaco get routes` lists them"),
-                )
-                .with("domain", &domain),
-            ));
+            return Err(UserError::new(
+                ErrorCode::RouteNotFound,
+                format!("no route serves {domain}; `jaco get routes` lists them"),
+            )
+            .with("domain", &domain));
         }
         Ok(v1::GetRouteResponse { domain: domain.to_string(), routes })
     }
@@ -253,7 +246,7 @@ impl Api {
         &self,
         request: &v1::HistoryRequest,
         caller: &Identity,
-    ) -> Result<v1::HistoryResponse, Status> {
+    ) -> Result<v1::HistoryResponse, UserError> {
         caller.check_deployment(&request.deployment)?;
         let view = self.view()?;
         let deployment = find_deployment(&view, &request.deployment)?;

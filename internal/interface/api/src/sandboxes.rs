@@ -74,7 +74,7 @@ impl Sandboxes for Api {
             request.search.map(|search| v1::LogSearch { sources: Vec::new(), includes_removed: true, ..search });
         let deployment = sandbox.deployment.into();
         let service = sandbox.template.into();
-        self.open_logs(v1::LogsRequest { deployment, service, search, ..request }, &caller).await.map(Response::new)
+        answer(self.open_logs(v1::LogsRequest { deployment, service, search, ..request }, &caller)).await
     }
 }
 

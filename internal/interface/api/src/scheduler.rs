@@ -1,8 +1,8 @@
 //! Serves `Scheduler`.
 
 use jaco_controlplane::{RolloutCommand, SchedulerCommand, explain};
+use jaco_proto::v1;
 use jaco_proto::v1::scheduler_server::Scheduler;
-use jaco_proto::{from_status, v1};
 use jaco_state::Commit;
 use jaco_types::{ErrorCode, UserError};
 use tonic::Request;
@@ -10,7 +10,7 @@ use tonic::Request;
 use crate::Api;
 use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, operator};
-use crate::deploy::request_id;
+use crate::request_id::request_id;
 
 impl Api {
     async fn command(
@@ -19,7 +19,7 @@ impl Api {
         caller: &Identity,
         id: Option<v1::RequestId>,
     ) -> Result<Commit, UserError> {
-        let id = self.current_view().await.and(request_id(id)).map_err(|status| from_status(&status))?;
+        let id = self.current_view().await.and(request_id(id))?;
         let commit =
             command.commit(&*self.parts().store, &caller.requester(), id, self.parts().deployments.now_ms()).await;
         commit.map_err(|error| caller.without_owner(error))
@@ -30,9 +30,9 @@ impl Api {
 impl Scheduler for Api {
     async fn command_rollout(&self, request: Request<v1::CommandRolloutRequest>) -> Answer<v1::SchedulerResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        caller.check_deployment(&request.deployment)?;
         answer(async {
+            let request = request.into_inner();
+            caller.check_deployment(&request.deployment)?;
             let command = match request.command() {
                 v1::RolloutCommand::Pause => RolloutCommand::Pause,
                 v1::RolloutCommand::Resume => RolloutCommand::Resume,
@@ -58,9 +58,9 @@ impl Scheduler for Api {
 
     async fn run_job(&self, request: Request<v1::RunJobRequest>) -> Answer<v1::RunJobResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        caller.check_deployment(&request.deployment)?;
         answer(async {
+            let request = request.into_inner();
+            caller.check_deployment(&request.deployment)?;
             let commit = self
                 .command(
                     SchedulerCommand::RunJob(request.deployment.parse()?, request.job.parse()?),
@@ -78,8 +78,8 @@ impl Scheduler for Api {
 
     async fn cordon(&self, request: Request<v1::CordonRequest>) -> Answer<v1::SchedulerResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
         answer(async {
+            let request = request.into_inner();
             self.command(SchedulerCommand::Cordon(request.hostname.parse()?), &caller, request.request_id).await?;
             Ok(v1::SchedulerResponse {})
         })
@@ -88,15 +88,18 @@ impl Scheduler for Api {
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
         let caller = operator(&request)?;
-        let view = self.view()?;
-        answer(self.offload(move |_| {
-            let target = &request.get_ref().target;
-            // The replica must be the caller's, but the room on the nodes depends on all deployments.
-            if caller.deployments.is_limited() {
-                explain(&view.limited_to(&caller.deployments), target)?;
-            }
-            explain(&view, target).map(|explanation| crate::render::explanation(&view, explanation))
-        }))
+        answer(async {
+            let view = self.view()?;
+            self.offload(move |_| {
+                let target = &request.get_ref().target;
+                // The replica must be the caller's, but the room on the nodes depends on all deployments.
+                if caller.deployments.is_limited() {
+                    explain(&view.limited_to(&caller.deployments), target)?;
+                }
+                explain(&view, target).map(|explanation| crate::render::explanation(&view, explanation))
+            })
+            .await
+        })
         .await
     }
 }

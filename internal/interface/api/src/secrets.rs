@@ -1,18 +1,18 @@
 //! Serves `Secrets`, `Registry` and `NodeLabels`.
 
 use jaco_controlplane::{RecordChange, find_node, users_of_secret};
+use jaco_proto::v1;
 use jaco_proto::v1::node_labels_server::NodeLabels;
 use jaco_proto::v1::registry_server::Registry;
 use jaco_proto::v1::secrets_server::Secrets;
-use jaco_proto::{from_status, v1};
 use jaco_types::secret::SecretText;
 use jaco_types::{ErrorCode, Hostname, RegistryCredential, Secret, SecretName, UserError};
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::Api;
 use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, operator};
-use crate::deploy::request_id;
+use crate::request_id::request_id;
 
 impl Api {
     async fn change_record(
@@ -22,7 +22,7 @@ impl Api {
         id: Option<v1::RequestId>,
     ) -> Result<(), UserError> {
         let parts = self.parts();
-        let id = request_id(id).map_err(|status| from_status(&status))?;
+        let id = request_id(id)?;
         // A change that seems to have no effect is not proposed, so the view must be current.
         parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
         change
@@ -41,8 +41,8 @@ impl Api {
 impl Secrets for Api {
     async fn set(&self, request: Request<v1::SetSecretRequest>) -> Answer<v1::SetSecretResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
         answer(async {
+            let request = request.into_inner();
             let name = SecretName::new(request.name)?;
             let change = RecordChange::SetSecret {
                 name: name.clone(),
@@ -62,8 +62,8 @@ impl Secrets for Api {
 
     async fn remove(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
         answer(async {
+            let request = request.into_inner();
             self.change_record(
                 RecordChange::RemoveSecret(SecretName::new(&request.name)?),
                 &caller,
@@ -76,14 +76,18 @@ impl Secrets for Api {
     }
 
     async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListSecretsResponse> {
-        let view = self.view_for(&operator(&request)?)?;
-        let summary = |secret: &Secret| {
-            let mut deployments: Vec<String> =
-                users_of_secret(&view, &secret.name).map(|spec| spec.name.to_string()).collect();
-            deployments.dedup();
-            v1::SecretSummary { name: secret.name.to_string(), updated_at_ms: secret.updated_at_ms, deployments }
-        };
-        Ok(Response::new(v1::ListSecretsResponse { secrets: view.list().map(summary).collect() }))
+        let caller = operator(&request)?;
+        answer(async {
+            let view = self.view_for(&caller)?;
+            let summary = |secret: &Secret| {
+                let mut deployments: Vec<String> =
+                    users_of_secret(&view, &secret.name).map(|spec| spec.name.to_string()).collect();
+                deployments.dedup();
+                v1::SecretSummary { name: secret.name.to_string(), updated_at_ms: secret.updated_at_ms, deployments }
+            };
+            Ok(v1::ListSecretsResponse { secrets: view.list().map(summary).collect() })
+        })
+        .await
     }
 }
 
@@ -97,8 +101,8 @@ fn registry_key(given: &str) -> Result<String, UserError> {
 impl Registry for Api {
     async fn login(&self, request: Request<v1::LoginRequest>) -> Answer<v1::RegistryLogin> {
         let caller = operator(&request)?;
-        let v1::LoginRequest { registry, username, password, request_id } = request.into_inner();
         answer(async {
+            let v1::LoginRequest { registry, username, password, request_id } = request.into_inner();
             let registry = registry_key(&registry)?;
             self.change_record(
                 RecordChange::Login {
@@ -117,9 +121,9 @@ impl Registry for Api {
 
     async fn logout(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        let view = self.current_view().await?;
         answer(async {
+            let request = request.into_inner();
+            let view = self.current_view().await?;
             let name = registry_key(&request.name)?;
             self.change_record(RecordChange::Logout(name.clone()), &caller, request.request_id).await?;
             Ok(v1::RemoveResponse { removed: view.get::<RegistryCredential>(&name).is_some(), name })
@@ -128,32 +132,38 @@ impl Registry for Api {
     }
 
     async fn list(&self, _: Request<v1::ListRequest>) -> Answer<v1::ListLoginsResponse> {
-        let summary = |login: &RegistryCredential| v1::RegistryLogin {
-            registry: login.registry.clone(),
-            username: login.username.clone(),
-            updated_at_ms: login.updated_at_ms,
-        };
-        Ok(Response::new(v1::ListLoginsResponse { logins: self.view()?.list().map(summary).collect() }))
+        answer(async {
+            let summary = |login: &RegistryCredential| v1::RegistryLogin {
+                registry: login.registry.clone(),
+                username: login.username.clone(),
+                updated_at_ms: login.updated_at_ms,
+            };
+            Ok(v1::ListLoginsResponse { logins: self.view()?.list().map(summary).collect() })
+        })
+        .await
     }
 }
 
 #[tonic::async_trait]
 impl NodeLabels for Api {
     async fn get(&self, request: Request<v1::NodeLabelsRequest>) -> Answer<v1::NodeLabelsResponse> {
-        self.view()?;
-        answer(async { self.labels_of(&request.get_ref().hostname) }).await
+        answer(async {
+            self.view()?;
+            self.labels_of(&request.get_ref().hostname)
+        })
+        .await
     }
 
     async fn change(&self, request: Request<v1::NodeLabelsRequest>) -> Answer<v1::NodeLabelsResponse> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        let changes = request
-            .remove
-            .into_iter()
-            .map(|name| (name, None))
-            .chain(request.set.into_iter().map(|(name, value)| (name, Some(value))))
-            .collect();
         answer(async {
+            let request = request.into_inner();
+            let changes = request
+                .remove
+                .into_iter()
+                .map(|name| (name, None))
+                .chain(request.set.into_iter().map(|(name, value)| (name, Some(value))))
+                .collect();
             self.change_record(
                 RecordChange::LabelNode(Hostname::new(&request.hostname)?, changes),
                 &caller,

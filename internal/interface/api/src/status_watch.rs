@@ -7,10 +7,10 @@ use futures_util::stream::{self, StreamExt};
 use jaco_proto::{to_status, v1};
 use jaco_state::{Change, Event, WatchFrom, Watcher};
 use jaco_task::Pace;
+use jaco_types::UserError;
 use jaco_types::{Entity, Kind, ReplicaDesired, ReplicaObserved};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::Status;
 
 use crate::Api;
 use crate::access::majority::stale_ms;
@@ -37,10 +37,10 @@ impl Api {
         &self,
         caller: &Identity,
         request: v1::StatusRequest,
-    ) -> Result<AnswerStream<v1::StatusResponse>, Status> {
-        let share = self.call_limits().watches.take(caller).map_err(|error| to_status(&error))?;
+    ) -> Result<AnswerStream<v1::StatusResponse>, UserError> {
+        let share = self.call_limits().watches.take(caller)?;
         let watcher = self.parts().store.watch_client(WatchFrom::Now);
-        let mut watcher = watcher.map_err(|error| to_status(&error.user_error()))?;
+        let mut watcher = watcher.map_err(|error| error.user_error())?;
         // A watcher begins with the present state, and the first status is at least as new.
         watcher.try_next();
         let mut first = self.read_status(&request, caller).await?;
@@ -57,7 +57,7 @@ impl Api {
             _share: share,
         };
         let later = stream::try_unfold(watch, |mut watch| async move {
-            let status = watch.next().await?;
+            let status = watch.next().await.map_err(|error| to_status(&error))?;
             Ok(status.map(|status| (status, watch)))
         });
         Ok(Box::pin(stream::iter([Ok(first)]).chain(later)))
@@ -81,7 +81,7 @@ struct StatusWatch {
 impl StatusWatch {
     /// The next status that differs from the last one; `None` when the store has stopped. It is rendered only when the client is ready
     /// for it.
-    async fn next(&mut self) -> Result<Option<v1::StatusResponse>, Status> {
+    async fn next(&mut self) -> Result<Option<v1::StatusResponse>, UserError> {
         while self.change().await.is_some() {
             let mut status = self.api.read_status(&self.request, &self.caller).await?;
             self.rendered_at = Instant::now();

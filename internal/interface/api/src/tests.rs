@@ -13,6 +13,7 @@ use jaco_testkit::{ManualClock, TestStore, cluster_store, empty_store};
 use jaco_types::{DeploymentRevision, Node, NodeState, ReplicaDesired, ReplicaObserved, ReplicaState};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tonic::Status;
 use tonic::transport::Channel;
 
 use self::fake_daemon::FakeDaemon;

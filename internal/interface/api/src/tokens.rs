@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 
 use jaco_controlplane::NewToken;
 use jaco_identity::{CertificateRequest, TokenHash};
+use jaco_proto::v1;
 use jaco_proto::v1::tokens_server::Tokens;
-use jaco_proto::{to_status, v1};
 use jaco_state::{Clock, Retry, SystemClock, Transaction, UpdateError, View, update};
 use jaco_types::{DashboardLogin, DeploymentLimit, ErrorCode, OperatorName, Role, Token, UserError};
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
+use crate::answer_stream::{Answer, answer};
 use crate::caller::{Identity, identity, operator};
-use crate::deploy::request_id;
+use crate::request_id::request_id;
 use crate::{Api, logins};
 
 fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
@@ -60,7 +61,7 @@ fn new_token(request: &v1::IssueTokenRequest) -> Result<(NewToken, Option<Certif
 }
 
 impl Api {
-    async fn issue(&self, request: v1::IssueTokenRequest, by: &Identity) -> Result<v1::IssueTokenResponse, Status> {
+    async fn issue(&self, request: v1::IssueTokenRequest, by: &Identity) -> Result<v1::IssueTokenResponse, UserError> {
         let id = request_id(request.request_id.clone())?;
         let issued = async {
             let (token, csr) = new_token(&request)?;
@@ -75,7 +76,7 @@ impl Api {
                 ca_certificate: jaco_controlplane::authority_certificate(&self.parts().store.view())?,
             })
         };
-        issued.await.map_err(|error: UserError| to_status(&error))
+        issued.await
     }
 
     /// Commits a change of logins, which is planned from a view and the time.
@@ -112,66 +113,75 @@ fn wire(token: &Token) -> v1::OperatorToken {
 
 #[tonic::async_trait]
 impl Tokens for Api {
-    async fn issue(&self, request: Request<v1::IssueTokenRequest>) -> Result<Response<v1::IssueTokenResponse>, Status> {
+    async fn issue(&self, request: Request<v1::IssueTokenRequest>) -> Answer<v1::IssueTokenResponse> {
         let by = operator(&request)?;
-        self.view()?;
-        Api::issue(self, request.into_inner(), &by).await.map(Response::new)
+        answer(async {
+            self.view()?;
+            Api::issue(self, request.into_inner(), &by).await
+        })
+        .await
     }
 
-    async fn revoke(
-        &self,
-        request: Request<v1::RevokeTokenRequest>,
-    ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
+    async fn revoke(&self, request: Request<v1::RevokeTokenRequest>) -> Answer<v1::RevokeTokenResponse> {
         let actor = identity(&request)?;
-        self.view()?;
-        let request = request.into_inner();
-        let id = request_id(request.request_id)?;
-        let enrolment = self.parts().enrolment().map_err(|error| to_status(&error))?;
-        let revoked = enrolment.revoke_token(&request.identity, &actor, id).await;
-        let revoked_at_ms = revoked.map_err(|error| to_status(&error))?;
-        Ok(Response::new(v1::RevokeTokenResponse { identity: request.identity, revoked_at_ms }))
+        answer(async {
+            self.view()?;
+            let request = request.into_inner();
+            let id = request_id(request.request_id)?;
+            let enrolment = self.parts().enrolment()?;
+            let revoked = enrolment.revoke_token(&request.identity, &actor, id).await;
+            let revoked_at_ms = revoked?;
+            Ok(v1::RevokeTokenResponse { identity: request.identity, revoked_at_ms })
+        })
+        .await
     }
 
-    async fn get_own(&self, request: Request<v1::GetOwnTokenRequest>) -> Result<Response<v1::OperatorToken>, Status> {
+    async fn get_own(&self, request: Request<v1::GetOwnTokenRequest>) -> Answer<v1::OperatorToken> {
         let caller = operator(&request)?;
-        Ok(Response::new(v1::OperatorToken {
-            identity: caller.name.to_string(),
-            role: v1::Role::from(caller.role).into(),
-            issued_at_ms: self.view()?.get::<Token>(&caller.name).map_or(0, |token| token.issued_at_ms),
-            revoked_at_ms: None,
-            allows_privileged: caller.allows_privileged,
-            deployments: caller.deployments.entries(),
-        }))
+        answer(async {
+            Ok(v1::OperatorToken {
+                identity: caller.name.to_string(),
+                role: v1::Role::from(caller.role).into(),
+                issued_at_ms: self.view()?.get::<Token>(&caller.name).map_or(0, |token| token.issued_at_ms),
+                revoked_at_ms: None,
+                allows_privileged: caller.allows_privileged,
+                deployments: caller.deployments.entries(),
+            })
+        })
+        .await
     }
 
-    async fn issue_link(
-        &self,
-        request: Request<v1::IssueLinkRequest>,
-    ) -> Result<Response<v1::IssueLinkResponse>, Status> {
+    async fn issue_link(&self, request: Request<v1::IssueLinkRequest>) -> Answer<v1::IssueLinkResponse> {
         let caller = operator(&request)?;
-        self.view()?;
-        self.link_for(&caller, &request.get_ref().code_hash).await.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            self.view()?;
+            self.link_for(&caller, &request.get_ref().code_hash).await
+        })
+        .await
     }
 
-    async fn end_logins(
-        &self,
-        request: Request<v1::EndLoginsRequest>,
-    ) -> Result<Response<v1::EndLoginsResponse>, Status> {
+    async fn end_logins(&self, request: Request<v1::EndLoginsRequest>) -> Answer<v1::EndLoginsResponse> {
         let caller = identity(&request)?;
-        self.view()?;
-        let mut ended = 0;
-        let plan = |view: &View, now_ms| {
-            let own = Vec::from_iter(view.list::<DashboardLogin>().filter(|login| *login.identity == *caller));
-            ended = own.iter().filter(|login| !login.is_link && now_ms < login.expires_at_ms).count();
-            Ok(logins::log_out(view, &own))
-        };
-        self.commit_login(plan).await.map_err(|error| to_status(&error))?;
-        Ok(Response::new(v1::EndLoginsResponse { ended: u32::try_from(ended).unwrap_or(u32::MAX) }))
+        answer(async {
+            self.view()?;
+            let mut ended = 0;
+            let plan = |view: &View, now_ms| {
+                let own = Vec::from_iter(view.list::<DashboardLogin>().filter(|login| *login.identity == *caller));
+                ended = own.iter().filter(|login| !login.is_link && now_ms < login.expires_at_ms).count();
+                Ok(logins::log_out(view, &own))
+            };
+            self.commit_login(plan).await?;
+            Ok(v1::EndLoginsResponse { ended: u32::try_from(ended).unwrap_or(u32::MAX) })
+        })
+        .await
     }
 
-    async fn list(&self, request: Request<v1::ListTokensRequest>) -> Result<Response<v1::ListTokensResponse>, Status> {
+    async fn list(&self, request: Request<v1::ListTokensRequest>) -> Answer<v1::ListTokensResponse> {
         identity(&request)?;
-        let tokens = self.view()?.list::<Token>().map(wire).collect();
-        Ok(Response::new(v1::ListTokensResponse { tokens }))
+        answer(async {
+            let tokens = self.view()?.list::<Token>().map(wire).collect();
+            Ok(v1::ListTokensResponse { tokens })
+        })
+        .await
     }
 }

@@ -1,19 +1,20 @@
 //! Serves `Upgrades`.
 
 use jaco_controlplane::UpgradeStep;
+use jaco_proto::v1;
 use jaco_proto::v1::upgrades_server::Upgrades;
-use jaco_proto::{to_status, v1};
+use jaco_types::UserError;
 use jaco_types::{CLUSTER_KEY, ErrorCode, Upgrade, UpgradeOutcome};
-use tonic::{Request, Response};
+use tonic::Request;
 
 use crate::Api;
 use crate::answer_stream::{Answer, answer};
 use crate::caller::identity;
 
 impl Api {
-    async fn upgrade_step(&self, step: UpgradeStep, identity: &str) -> Answer<v1::UpgradeStepResponse> {
+    async fn upgrade_step(&self, step: UpgradeStep, identity: &str) -> Result<v1::UpgradeStepResponse, UserError> {
         self.current_view().await?;
-        answer(async { step.commit(&*self.parts().store, identity).await.map(|()| v1::UpgradeStepResponse {}) }).await
+        step.commit(&*self.parts().store, identity).await.map(|()| v1::UpgradeStepResponse {})
     }
 }
 
@@ -21,40 +22,53 @@ impl Api {
 impl Upgrades for Api {
     async fn request(&self, request: Request<v1::RequestUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
         let identity = identity(&request)?;
-        let v1::RequestUpgradeRequest { id, hostname, url, allow_downgrade } = request.into_inner();
-        let hostname = hostname.parse().map_err(|error: jaco_types::InvalidName| to_status(&error.into()))?;
-        self.upgrade_step(UpgradeStep::Request { id, hostname, url, allow_downgrade }, &identity).await
+        answer(async {
+            let v1::RequestUpgradeRequest { id, hostname, url, allow_downgrade } = request.into_inner();
+            let hostname = hostname.parse()?;
+            self.upgrade_step(UpgradeStep::Request { id, hostname, url, allow_downgrade }, &identity).await
+        })
+        .await
     }
 
     async fn begin(&self, request: Request<v1::BeginUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
-        let step = UpgradeStep::Begin { id: request.get_ref().id, node: self.parts().node };
-        self.upgrade_step(step, &identity(&request)?).await
+        let actor = identity(&request)?;
+        answer(async {
+            let step = UpgradeStep::Begin { id: request.get_ref().id, node: self.parts().node };
+            self.upgrade_step(step, &actor).await
+        })
+        .await
     }
 
     async fn finish(&self, request: Request<v1::FinishUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
         let identity = identity(&request)?;
-        let request = request.into_inner();
-        let v1::UpgradeOutcome { from, to, code, message } = request.outcome.unwrap_or_default();
-        // A newer `jaco` may know more codes.
-        let code = (!code.is_empty()).then(|| ErrorCode::parse(&code).unwrap_or(ErrorCode::UpgradeFailed));
-        let outcome = UpgradeOutcome { from, to, code, message };
-        self.upgrade_step(UpgradeStep::Finish { id: request.id, outcome }, &identity).await
+        answer(async {
+            let request = request.into_inner();
+            let v1::UpgradeOutcome { from, to, code, message } = request.outcome.unwrap_or_default();
+            // A newer `jaco` may know more codes.
+            let code = (!code.is_empty()).then(|| ErrorCode::parse(&code).unwrap_or(ErrorCode::UpgradeFailed));
+            let outcome = UpgradeOutcome { from, to, code, message };
+            self.upgrade_step(UpgradeStep::Finish { id: request.id, outcome }, &identity).await
+        })
+        .await
     }
 
     async fn get(&self, _: Request<v1::GetUpgradeRequest>) -> Answer<v1::GetUpgradeResponse> {
-        let view = self.current_view().await?;
-        let upgrade = view.get::<Upgrade>(CLUSTER_KEY).cloned().map(|upgrade| {
-            let UpgradeOutcome { from, to, code, message } = upgrade.outcome;
-            let code = code.map(|code| code.to_string()).unwrap_or_default();
-            v1::Upgrade {
-                id: upgrade.id,
-                is_own: upgrade.node == self.parts().node,
-                state: upgrade.state.to_string(),
-                url: upgrade.url,
-                allow_downgrade: upgrade.allow_downgrade,
-                outcome: Some(v1::UpgradeOutcome { from, to, code, message }),
-            }
-        });
-        Ok(Response::new(v1::GetUpgradeResponse { upgrade }))
+        answer(async {
+            let view = self.current_view().await?;
+            let upgrade = view.get::<Upgrade>(CLUSTER_KEY).cloned().map(|upgrade| {
+                let UpgradeOutcome { from, to, code, message } = upgrade.outcome;
+                let code = code.map(|code| code.to_string()).unwrap_or_default();
+                v1::Upgrade {
+                    id: upgrade.id,
+                    is_own: upgrade.node == self.parts().node,
+                    state: upgrade.state.to_string(),
+                    url: upgrade.url,
+                    allow_downgrade: upgrade.allow_downgrade,
+                    outcome: Some(v1::UpgradeOutcome { from, to, code, message }),
+                }
+            });
+            Ok(v1::GetUpgradeResponse { upgrade })
+        })
+        .await
     }
 }

@@ -25,7 +25,8 @@ type Events = AnswerStream<v1::VolumeEvent>;
 impl Volumes for Api {
     async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
         let caller = operator(&request)?;
-        let mut list = self.list_copies(&self.view_for(&caller)?).await;
+        let view = self.view_for(&caller).map_err(|error| to_status(&error))?;
+        let mut list = self.list_copies(&view).await;
         // The nodes report all that they have, and the paths of hosts belong to no deployment.
         for volumes in [&mut list.volumes, &mut list.replaced, &mut list.paths] {
             volumes.retain(|volume| caller.deployments.allows(&volume.deployment));

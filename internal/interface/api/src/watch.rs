@@ -5,13 +5,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::Stream;
+use jaco_proto::v1;
 use jaco_proto::v1::watch_server::Watch;
-use jaco_proto::{to_status, v1};
 use jaco_state::{Cursor, Event, Record, View, WatchFrom, Watcher};
 use jaco_types::{Entity, ErrorCode, Kind, UserError, Visibility};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use crate::Api;
+use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
 use crate::limits::shares::Share;
 
@@ -23,25 +24,25 @@ const RESYNC_BYTES: usize = 256 * 1024;
 impl Watch for Api {
     type SubscribeStream = Pin<Box<dyn Stream<Item = Result<v1::SubscribeResponse, Status>> + Send>>;
 
-    async fn subscribe(
-        &self,
-        request: Request<v1::SubscribeRequest>,
-    ) -> Result<Response<Self::SubscribeStream>, Status> {
+    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> Answer<Self::SubscribeStream> {
         let caller = operator(&request)?;
-        let request = request.into_inner();
-        self.view()?;
-        let filter = Filter::new(&request, caller.local).map_err(|error| to_status(&error))?;
-        let from = match request.since {
-            Some(cursor) => WatchFrom::After(Cursor { incarnation: cursor.incarnation, index: cursor.index }),
-            None => WatchFrom::Now,
-        };
-        let share = self.call_limits().watches.take(&caller).map_err(|error| to_status(&error))?;
-        let watcher = self.parts().store.watch_client(from).map_err(|error| to_status(&error.user_error()))?;
-        let subscription = Subscription { watcher, filter, resync: None, _share: share };
-        let messages = futures_util::stream::unfold(subscription, |mut subscription| async move {
-            subscription.next().await.map(|message| (Ok(message), subscription))
-        });
-        Ok(Response::new(Box::pin(messages)))
+        answer(async {
+            let request = request.into_inner();
+            self.view()?;
+            let filter = Filter::new(&request, caller.local)?;
+            let from = match request.since {
+                Some(cursor) => WatchFrom::After(Cursor { incarnation: cursor.incarnation, index: cursor.index }),
+                None => WatchFrom::Now,
+            };
+            let share = self.call_limits().watches.take(&caller)?;
+            let watcher = self.parts().store.watch_client(from).map_err(|error| error.user_error())?;
+            let subscription = Subscription { watcher, filter, resync: None, _share: share };
+            let messages = futures_util::stream::unfold(subscription, |mut subscription| async move {
+                subscription.next().await.map(|message| (Ok(message), subscription))
+            });
+            Ok(futures_util::StreamExt::boxed(messages))
+        })
+        .await
     }
 }
 

@@ -1,8 +1,8 @@
 //! Finds the node of an exec, checks the requester's rights, and describes the exec for the audit log. Pure.
 
 use jaco_controlplane::{AllowedBinds, check_projects_level, judge_exec, judge_host_access, one_off_node};
+use jaco_proto::v1;
 use jaco_proto::v1::exec_start::Action;
-use jaco_proto::{from_status, v1};
 use jaco_state::{Transaction, View};
 use jaco_types::{
     DeploymentRevision, DeploymentSpec, ErrorCode, NodeId, ReplicaObserved, Requester, ServiceName, ServiceSpec,
@@ -60,7 +60,7 @@ struct Place {
 fn place_one_off(view: &View, by: &Requester, target: &str) -> Result<Place, UserError> {
     let (name, service) = target.split_once('/').unwrap_or((target, ""));
     by.deployments.check(&by.identity, name)?;
-    let deployment = find_deployment(view, name).map_err(|status| from_status(&status))?;
+    let deployment = find_deployment(view, name)?;
     let active = view
         .get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
         .ok_or_else(|| UserError::new(ErrorCode::RevisionNotFound, "the active revision cannot be read"))?;

@@ -32,10 +32,9 @@ pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
         let text = format!("there is no replica and no deployment {target}; {advice}");
         return Err(UserError::new(ErrorCode::ReplicaNotFound, text).with("replica_id", target));
     }
-    let to_user_error = |status: tonic::Status| jaco_proto::from_status(&status);
-    let deployment = find_deployment(view, name).map_err(to_user_error)?;
+    let deployment = find_deployment(view, name)?;
     if let Some(service) = service {
-        check_service(view, deployment, service).map_err(to_user_error)?;
+        check_service(view, deployment, service)?;
     }
     let replicas = view.list::<ReplicaObserved>().filter(|replica| {
         replica.deployment == deployment.name && service.is_none_or(|service| replica.service.as_str() == service)

@@ -11,7 +11,7 @@ type Answers<'a> = [(&'a Node, Result<v1::NodeImages, UserError>)];
 impl Api {
     /// Errors: `conflict`. The other nodes make their copies by themselves, so it passes soon.
     pub(crate) async fn refuse_last_copies(&self, hostname: &str) -> Result<(), UserError> {
-        let view = self.view().map_err(|status| jaco_proto::from_status(&status))?;
+        let view = self.view()?;
         let own = needed_images(&view).into_iter().filter(|(_, needed)| needed.image.repository.is_none());
         let own = Vec::from_iter(own.map(|(digest, _)| digest.to_string()));
         if own.is_empty() || view.count::<Node>() < 2 {

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
+use jaco_admission::check_level;
 use jaco_image_store::{ImageError, Pieces, Upload};
 use jaco_proto::v1::push_event::Event;
 use jaco_proto::v1::push_request::Message;
-use jaco_proto::{from_status, to_status, v1};
+use jaco_proto::{to_status, v1};
 use jaco_types::{DeploymentName, ErrorCode, ImageInfo, UserError};
 use tokio::sync::Mutex;
 use tonic::Streaming;
 
 use crate::Api;
 use crate::answer_stream::AnswerStream;
-use crate::builds::images::check_level;
 use crate::caller::Identity;
 use crate::long_calls::requester;
 
@@ -37,7 +37,7 @@ impl Api {
         let Some(Message::Start(start)) = messages.next().await.and_then(|first| first.ok()?.message) else {
             return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not say what is pushed"));
         };
-        let view = self.current_view().await.map_err(|status| from_status(&status))?;
+        let view = self.current_view().await?;
         let purpose = if start.image.is_empty() {
             caller.deployments.check(&caller.name, &start.deployment)?;
             let fingerprint = format!("{:.MAX_FINGERPRINT_BYTES$}", start.fingerprint);
@@ -79,7 +79,7 @@ impl Api {
             }
             Purpose::Tag(tag) => {
                 // The upload may have taken long, so the rights are read again.
-                let view = self.current_view().await.map_err(|status| from_status(&status))?;
+                let view = self.current_view().await?;
                 let by = requester(&view, identity)?;
                 let now_ms = parts.images()?.now_ms();
                 let transaction = jaco_controlplane::push_image(&view, (&tag, image), &by, now_ms)?;

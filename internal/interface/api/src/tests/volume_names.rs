@@ -100,7 +100,7 @@ async fn deployments_that_share_a_volume_already_stay_applicable_with_a_warning(
     let view = server.store.view();
     let shop = view.active_spec(&DeploymentName::new("shop").unwrap()).unwrap();
     let without_blog = jaco_testkit::cluster_store(&["a"]).store.view();
-    let remark = crate::volume_names::shared_name_remark(&view, &without_blog, shop).unwrap();
+    let remark = jaco_admission::shared_name_remark(&view, &without_blog, shop).unwrap();
     assert!(remark.message.starts_with("another deployment has a volume named db-0 too"), "{remark:?}");
     assert!(!format!("{remark:?}").contains("blog"), "{remark:?}");
     server.end().await;

@@ -75,7 +75,7 @@ impl Api {
 
     /// Returns the view by which the operator may give this command.
     async fn permit(&self, command: &Command) -> Result<View, UserError> {
-        let view = self.current_view().await.map_err(|status| from_status(&status))?;
+        let view = self.current_view().await?;
         check_projects_level(&view)?;
         if matches!(command.verb, Verb::CopyFromCompose(_))
             && !requester(&view, &command.identity)?.rights.allows_privileged

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_controlplane::{
     CopyChoice, GivenUp, data_nodes, find_node, is_awaited_by, is_scaled_down, namesake_on, needs_copy, node_name,
 };
-use jaco_proto::{from_status, v1};
+use jaco_proto::v1;
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
     Deployment, DeploymentName, Divergence, ErrorCode, Hostname, Node, NodeId, Placement, ReplicaDesired, Reschedule,
@@ -72,7 +72,7 @@ impl Api {
         request: &v1::ChooseCopyRequest,
     ) -> Result<v1::ChooseCopyResponse, UserError> {
         let identity = caller.name.to_string();
-        let view = self.current_view().await.map_err(|status| from_status(&status))?;
+        let view = self.current_view().await?;
         judge(&view, &identity, &request.engine_name)?;
         let new_node =
             if request.take.is_empty() { None } else { Some(find_node(&view, &Hostname::new(&request.take)?)?) };

@@ -75,7 +75,7 @@ pub(super) fn take_in_order(
 }
 
 /// Checks the names of base images that a client has sent. Each becomes part of an argument of the builder.
-pub(super) fn check_names<'a>(mut names: impl ExactSizeIterator<Item = &'a String>) -> Result<(), UserError> {
+pub fn check_names<'a>(mut names: impl ExactSizeIterator<Item = &'a String>) -> Result<(), UserError> {
     let limit = BuildSpec::MAX_NAMED_CONTEXTS;
     if names.len() <= limit && names.all(|name| BuildSpec::is_context_name(name)) {
         return Ok(());

@@ -13,7 +13,7 @@ pub(super) type Reported = BTreeMap<String, BTreeMap<String, String>>;
 
 /// What compose runs under each tag. Only the tag of a service with data is listed with no digest, or with several.
 #[derive(Debug, Default)]
-pub(crate) struct RunningImages(BTreeMap<String, Running>);
+pub struct RunningImages(BTreeMap<String, Running>);
 
 #[derive(Debug)]
 struct Running {
@@ -45,7 +45,7 @@ impl RunningImages {
     /// Puts compose's digests in the place of the registry's, and returns a remark for each tag where they may differ.
     ///
     /// Errors: `data_choice_needed` if compose runs several images of a tag on data.
-    pub(crate) fn keep_in(&self, lookups: &mut Lookups) -> Result<Vec<v1::Remark>, UserError> {
+    pub fn keep_in(&self, lookups: &mut Lookups) -> Result<Vec<v1::Remark>, UserError> {
         let mut remarks = Vec::new();
         let mut remark = |severity, text| {
             remarks.push(remark_to_wire(severity, UserError::new(ErrorCode::ValidationFailed, text)));

@@ -19,15 +19,13 @@ use jaco_types::{
 };
 
 pub(crate) use fixed_names::follow_fixed_names;
-pub(crate) use images::RunningImages;
+pub use images::RunningImages;
+pub(crate) use search::Findings;
 
 use self::foreseen::after_copies;
 use self::missed::{has_data, is_all_settled, is_settled, may_use_data, missed, passed_over, without_data};
 use self::objection::{described, fit_nothing, objection};
 use self::other_names::about_alike;
-use self::search::Findings;
-use crate::Api;
-use crate::caller::Identity;
 
 const MOVE_IN_AGAIN: &str = "move in a second time, as the guide \"Coming from docker compose\" says";
 
@@ -197,54 +195,55 @@ fn weigh(
     }
 }
 
-impl Api {
-    /// A volume of the spec that has the name of one of compose's gets another.
-    ///
-    /// Errors: those of [`refuse_foreign`]; `data_choice_needed`, for which a dry run without a choice gets a warning.
-    pub(crate) async fn guard_compose_data(
-        &self,
-        view: &View,
-        caller: &Identity,
-        spec: &mut DeploymentSpec,
-        request: &v1::ApplyRequest,
-    ) -> Result<FoundData, UserError> {
-        let name = &spec.name.to_string();
-        let choice = request.compose_data();
-        let mut found = FoundData::default();
-        if spec.preview.is_some() {
-            return Ok(found);
-        }
-        if choice == ComposeData::Copy && !view.records_volumes() {
-            return Err(UserError::new(
-                ErrorCode::VersionIncompatible,
-                "a node cannot copy compose's data: upgrade every node first",
-            ));
-        }
-        if view.version::<Deployment>(name).is_some() {
-            let text = format!(
-                "{name} exists, so nothing is copied from docker compose, and it goes on with the cluster's data. To \
-                 take compose's instead, {MOVE_IN_AGAIN}"
-            );
-            if choice == ComposeData::Copy {
-                found.remarks.push(warning(text));
-            }
-            return Ok(found);
-        }
-        let is_answered = choice == ComposeData::Unspecified && is_all_settled(view, spec);
-        // The question below waits for a node that hangs, so it is not asked in vain.
-        let is_pointless = choice != ComposeData::Copy && !may_use_data(spec);
-        if is_answered || is_pointless || !view.records_volumes() {
-            return Ok(found);
-        }
-        let mut findings = self.search_compose_data(view, spec, request).await;
-        let by = caller.requester();
-        if !by.deployments.is_limited() {
-            return judge(view, &by, spec, request, findings);
-        }
-        // A caller with a limit must not learn of the data of other projects, nor take it.
-        findings.keep_to_deployment(spec);
-        let request =
-            v1::ApplyRequest { compose_project: String::new(), is_compose_project_chosen: false, ..request.clone() };
-        judge(view, &by, spec, &request, findings)
+/// Returns the query for Docker Compose's volumes, or `None` if they cannot affect this apply.
+pub(crate) fn query(
+    view: &View,
+    spec: &DeploymentSpec,
+    request: &v1::ApplyRequest,
+) -> Result<Option<v1::ComposeVolumesRequest>, UserError> {
+    let choice = request.compose_data();
+    if spec.preview.is_some() {
+        return Ok(None);
     }
+    if choice == ComposeData::Copy && !view.records_volumes() {
+        return Err(UserError::new(
+            ErrorCode::VersionIncompatible,
+            "a node cannot copy compose's data: upgrade every node first",
+        ));
+    }
+    let exists = view.version::<Deployment>(spec.name.as_str()).is_some();
+    let is_decided = choice == ComposeData::Unspecified && is_all_settled(view, spec);
+    // The query waits for an unresponsive node, so it is sent only if the result matters.
+    let is_irrelevant = choice != ComposeData::Copy && !may_use_data(spec);
+    let is_needed = !exists && !is_decided && !is_irrelevant && view.records_volumes();
+    Ok(is_needed.then(|| search::question(spec, request)))
+}
+
+/// Decides on the results of [`query`]. Renames each volume of the spec that has the name of a Docker Compose volume.
+///
+/// Errors: those of [`refuse_foreign`]; `data_choice_needed`, for which a dry run without a choice gets a warning.
+pub(crate) fn admit(
+    view: &View,
+    by: &Requester,
+    spec: &mut DeploymentSpec,
+    request: &v1::ApplyRequest,
+    findings: Option<Findings>,
+) -> Result<FoundData, UserError> {
+    let Some(mut findings) = findings else {
+        let name = &spec.name;
+        let text = format!(
+            "{name} exists, so nothing is copied from docker compose, and it goes on with the cluster's data. To \
+             take compose's instead, {MOVE_IN_AGAIN}"
+        );
+        let ignores_copy = request.compose_data() == ComposeData::Copy && spec.preview.is_none();
+        return Ok(FoundData { remarks: Vec::from_iter(ignores_copy.then(|| warning(text))), ..FoundData::default() });
+    };
+    if !by.deployments.is_limited() {
+        return judge(view, by, spec, request, findings);
+    }
+    // A caller with a limit must not learn of the data of other projects, nor take it.
+    findings.keep_to_deployment(spec);
+    let request =
+        v1::ApplyRequest { compose_project: String::new(), is_compose_project_chosen: false, ..request.clone() };
+    judge(view, by, spec, &request, findings)
 }

@@ -1,18 +1,17 @@
-//! Asks all nodes for the volumes of docker compose that a first apply may mean.
+//! Builds the query for the Docker Compose volumes that a first apply may refer to, and collects the responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
-use jaco_state::View;
 use jaco_types::{DeploymentSpec, Node, PullPolicy};
 
 use super::images::Reported;
 use super::{fixed_names, projects};
-use crate::Api;
+use crate::NodeResponses;
 
 /// What the nodes have told, each volume with its host.
 #[derive(Debug, Default)]
-pub(super) struct Findings {
+pub(crate) struct Findings {
     /// The volumes of the project's names, and those with a `name:` of the spec.
     pub(super) own: Vec<(String, ComposeVolume)>,
     /// Those of other projects that compose has run from the same folder.
@@ -28,6 +27,25 @@ pub(super) struct Findings {
 }
 
 impl Findings {
+    pub(crate) fn new(query: v1::ComposeVolumesRequest, responses: NodeResponses<v1::ComposeVolumesResponse>) -> Self {
+        let digests = query.images.into_iter().map(|tag| (tag, BTreeMap::new())).collect();
+        let mut findings = Findings { digests, ..Findings::default() };
+        for (node, response) in responses {
+            let Ok(response) = response else {
+                findings.silent.push(node);
+                continue;
+            };
+            let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
+            for (tag, digest) in response.digests {
+                findings.digests.entry(tag).or_default().insert(node.hostname.to_string(), digest);
+            }
+            findings.own.extend(on_node(response.volumes));
+            findings.from_folder.extend(on_node(response.from_folder));
+            findings.with_key.extend(on_node(response.with_key));
+        }
+        findings
+    }
+
     /// Leaves what is on this node.
     pub(super) fn keep_to_node(&mut self, hostname: &str) {
         for volumes in [&mut self.own, &mut self.from_folder, &mut self.with_key] {
@@ -51,7 +69,7 @@ impl Findings {
     }
 }
 
-fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
+pub(super) fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
     let projects = projects(spec, request);
     let names = fixed_names::given_names(spec);
     let mut question = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
@@ -68,32 +86,4 @@ fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVol
         question.keys.extend(spec.volumes.keys().filter(|key| spec.holds_its_data(key)).map(ToString::to_string));
     }
     question
-}
-
-impl Api {
-    pub(super) async fn search_compose_data(
-        &self,
-        view: &View,
-        spec: &DeploymentSpec,
-        request: &v1::ApplyRequest,
-    ) -> Findings {
-        let question = question(spec, request);
-        let digests = question.images.iter().map(|tag| (tag.clone(), BTreeMap::new())).collect();
-        let mut findings = Findings { digests, ..Findings::default() };
-        for (node, answer) in self.ask_all(view, question).await {
-            let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
-            match answer {
-                Ok(answer) => {
-                    for (tag, digest) in answer.digests {
-                        findings.digests.entry(tag).or_default().insert(node.hostname.to_string(), digest);
-                    }
-                    findings.own.extend(on_node(answer.volumes));
-                    findings.from_folder.extend(on_node(answer.from_folder));
-                    findings.with_key.extend(on_node(answer.with_key));
-                }
-                Err(_) => findings.silent.push(node.clone()),
-            }
-        }
-        findings
-    }
 }

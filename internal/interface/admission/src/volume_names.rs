@@ -19,7 +19,7 @@ use jaco_types::{
 /// part the two deployments, and would keep both from any other change.
 ///
 /// Errors: `name_conflict`, with the details of a claim that is taken.
-pub(crate) fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+pub fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     let shared = shared_names(view, spec);
     if shared.is_empty() {
         return Ok(());
@@ -36,7 +36,7 @@ pub(crate) fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(
 
 /// The warning for a spec that keeps a name which another deployment has. It names the first, since each replica may have one.
 /// The other deployment is named only if it is in `known`, the view within the caller's limit.
-pub(crate) fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
+pub fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
     let (name, other) = shared_names(view, spec).pop_first()?;
     let is_known = known.get::<Deployment>(other.as_str()).is_some();
     let owner = if is_known { format!("the deployment {other}") } else { "another deployment".to_owned() };

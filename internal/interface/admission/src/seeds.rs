@@ -7,19 +7,14 @@
 mod tests;
 
 use std::collections::BTreeMap;
-use std::io::BufReader;
 
 use jaco_manifest::project_paths::{Existing, Found, Reseed, SeedChoice, volume_key};
 use jaco_proto::v1::{self, project_path::Found as Sent};
 use jaco_state::View;
 use jaco_types::{BlobId, DeploymentName, ErrorCode, UserError, VolumeSpec, volume_name};
 
-use crate::Api;
-
 /// Maximum number of files that a refusal names for each path.
 const NAMED_FILES: usize = 5;
-/// Larger archives are not compared, since the apply waits meanwhile. They count as different.
-const COMPARED_BYTES: u64 = 256 << 20;
 
 /// What the cluster knows of a seeded volume.
 #[derive(Debug, Default)]
@@ -132,70 +127,68 @@ fn warning(path: &str, text: String) -> v1::Remark {
     jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error)
 }
 
-impl Api {
-    /// Says in `found` which seeds may reach their volumes. A dry run has sent no file, and gets a warning for each question.
-    ///
-    /// Errors: `data_choice_needed`, for all paths at once.
-    pub(crate) async fn guard_seeds(
-        &self,
-        view: &View,
-        deployment: &DeploymentName,
-        request: &v1::ApplyRequest,
-        existing: &Existing<'_>,
-        found: &mut BTreeMap<String, Found>,
-    ) -> Result<Vec<v1::Remark>, UserError> {
-        let jaco_yaml = request.jaco_yaml.clone();
-        let for_good = self.offload(move |_| Ok(jaco_manifest::seed_choices(&jaco_yaml))).await?;
-        let unknown = for_good.keys().filter(|path| !found.contains_key(*path));
-        let mut remarks =
-            Vec::from_iter(unknown.map(|path| warning(path, format!("`seeds` names {path}, which no service mounts"))));
-        let mut questions = Vec::new();
-        for (path, found) in found {
-            let Found::Seed(sent) = found.clone() else { continue };
-            let choice = request.paths.get(path).and_then(flag).or(for_good.get(path).copied());
-            if existing.volumes.get(path.as_str()).is_some_and(|volume| volume.is_live_data) {
-                if choice == Some(SeedChoice::Merge) {
-                    let text = format!("{path} came with --copy-data or --empty-data, so no files are merged into it");
-                    remarks.push(warning(path, text));
-                }
+/// A seeded volume that containers write to, and for which the client has sent a different archive without a merge policy.
+#[derive(Debug)]
+pub struct SeedConflict {
+    /// The archive that was sent last.
+    pub old: Option<BlobId>,
+    /// The archive of this apply.
+    pub new: BlobId,
+}
+
+#[derive(Default)]
+pub(crate) struct Seeds {
+    pub(crate) remarks: Vec<v1::Remark>,
+    /// By project path. These volumes are left unchanged, and [`reject_changed`] decides whether the apply may continue.
+    pub(crate) conflicts: BTreeMap<String, SeedConflict>,
+}
+
+/// Records in `found` which seeds may reach their volumes. A dry run has uploaded no files, so it gets a warning for each conflict.
+pub(crate) fn guard_seeds(
+    view: &View,
+    deployment: &DeploymentName,
+    request: &v1::ApplyRequest,
+    existing: &Existing<'_>,
+    found: &mut BTreeMap<String, Found>,
+) -> Result<Seeds, UserError> {
+    let configured = jaco_manifest::seed_choices(&request.jaco_yaml);
+    let unknown = configured.keys().filter(|path| !found.contains_key(*path));
+    let mut remarks =
+        Vec::from_iter(unknown.map(|path| warning(path, format!("`seeds` names {path}, which no service mounts"))));
+    let mut conflicts = BTreeMap::new();
+    for (path, found) in found {
+        let Found::Seed(sent) = found.clone() else { continue };
+        let choice = request.paths.get(path).and_then(flag).or(configured.get(path).copied());
+        if existing.volumes.get(path.as_str()).is_some_and(|volume| volume.is_live_data) {
+            if choice == Some(SeedChoice::Merge) {
+                let text = format!("{path} came with --copy-data or --empty-data, so no files are merged into it");
+                remarks.push(warning(path, text));
+            }
+            continue;
+        }
+        let Some(known) = Known::of(view, deployment, existing, path)? else { continue };
+        let reseed = match known.judge(&sent, choice) {
+            Some(reseed) => reseed,
+            None if request.dry_run => {
+                remarks.push(warning(path, question(path, None)));
                 continue;
             }
-            let Some(known) = Known::of(view, deployment, existing, path)? else { continue };
-            let reseed = match known.judge(&sent, choice) {
-                Some(reseed) => reseed,
-                None if request.dry_run => {
-                    remarks.push(warning(path, question(path, None)));
-                    continue;
-                }
-                None => {
-                    let changed = self.changed_files(known.last_sent(), &sent).await;
-                    if changed.as_ref().is_none_or(|changed| !changed.is_empty()) {
-                        questions.push((path, question(path, changed.as_deref())));
-                    }
-                    known.unchanged(&sent)
-                }
-            };
-            *found = Found::Reseed(if view.records_volumes() { reseed } else { without_choice(reseed) });
-        }
-        let Some((first, _)) = questions.first() else { return Ok(remarks) };
-        let text = Vec::from_iter(questions.iter().map(|(_, question)| question.as_str())).join(". ");
-        Err(UserError::new(ErrorCode::DataChoiceNeeded, text).with("path", first))
-    }
-
-    /// `None` when the archives cannot be compared: that of a deleted deployment is gone after a day.
-    async fn changed_files(&self, old: Option<&BlobId>, new: &BlobId) -> Option<Vec<String>> {
-        let open = async |blob: &BlobId| {
-            if blob.bytes() > COMPARED_BYTES {
-                return None;
+            None => {
+                conflicts.insert(path.clone(), SeedConflict { old: known.last_sent().cloned(), new: sent.clone() });
+                known.unchanged(&sent)
             }
-            let blobs = self.parts().blobs().ok()?;
-            blobs.open(blob).await.ok().map(BufReader::new)
         };
-        let old = match old {
-            Some(old) => Some(open(old).await?),
-            None => None,
-        };
-        let new = open(new).await?;
-        tokio::task::spawn_blocking(move || jaco_file_copy::changed_paths(old, new)).await.ok()?.ok()
+        *found = Found::Reseed(if view.records_volumes() { reseed } else { without_choice(reseed) });
     }
+    Ok(Seeds { remarks, conflicts })
+}
+
+/// Rejects the conflicts whose archives contain different files, or cannot be compared.
+///
+/// Errors: `data_choice_needed`, for all paths at once.
+pub(crate) fn reject_changed(changed_files: &BTreeMap<String, Option<Vec<String>>>) -> Result<(), UserError> {
+    let changed = Vec::from_iter(changed_files.iter().filter(|(_, files)| !files.as_ref().is_some_and(Vec::is_empty)));
+    let Some((first, _)) = changed.first() else { return Ok(()) };
+    let text = Vec::from_iter(changed.iter().map(|(path, files)| question(path, files.as_deref()))).join(". ");
+    Err(UserError::new(ErrorCode::DataChoiceNeeded, text).with("path", first))
 }

@@ -1,0 +1,178 @@
+//! Decides whether an apply is admitted, and completes its spec. Pure: the API does all I/O between the three steps.
+//!
+//! 1. [`Admission::authorize`] checks the caller's permissions. It comes first, because any later step could reveal something about the
+//!    volumes, networks and images that the spec names.
+//! 2. [`Admission::prepare`] runs the checks that need only the cluster state, and returns the [`Queries`] for everything else.
+//! 3. [`Admission::decide`] takes the resulting [`Facts`], and returns the spec to commit.
+//!
+//! Image tags are resolved afterwards, because only the final spec shows which services get new containers.
+
+mod builds;
+mod compose_data;
+mod manifest;
+mod other_deployments;
+mod previews;
+mod project_files;
+mod seeds;
+#[cfg(test)]
+mod tests;
+mod volume_names;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_controlplane::{
+    confine_preview, drop_unsupported_restarts, judge_image_names, judge_reach, refuse_split_database, spare_used_paths,
+};
+use jaco_proto::remark_to_wire;
+use jaco_proto::v1::{self, remark::Severity};
+use jaco_state::View;
+use jaco_types::{BlobId, ClusterMeta, DeploymentSpec, ErrorCode, Node, NodeId, Requester, UserError};
+
+pub use builds::{architecture, check_level, check_names, find_image};
+pub use compose_data::RunningImages;
+pub use manifest::{ManifestLimits, Resolved, resolve};
+pub use seeds::SeedConflict;
+pub use volume_names::{refuse_taken_names, shared_name_remark};
+
+/// An authorized apply that is not decided yet.
+pub struct Admission {
+    view: View,
+    by: Requester,
+    request: v1::ApplyRequest,
+    spec: DeploymentSpec,
+    remarks: Vec<v1::Remark>,
+}
+
+/// What the API must find out before an apply can be decided.
+#[derive(Debug, Default)]
+pub struct Queries {
+    /// The archives to compare, by project path.
+    pub seeds: BTreeMap<String, SeedConflict>,
+    /// The request for Docker Compose's volumes, to be sent to all nodes.
+    pub compose_volumes: Option<v1::ComposeVolumesRequest>,
+    /// The build results to fetch, by service.
+    pub builds: BTreeMap<String, v1::BuildTicket>,
+    /// Whether all nodes must list their volumes.
+    pub lists_volumes: bool,
+}
+
+/// Each node's response to a query, or the reason why it is missing.
+pub type NodeResponses<T> = Vec<(Node, Result<T, UserError>)>;
+
+/// The results of [`Queries`].
+#[derive(Debug, Default)]
+pub struct Facts {
+    /// The files that differ, by project path. `None` if the archives cannot be compared.
+    pub changed_files: BTreeMap<String, Option<Vec<String>>>,
+    /// The query for Docker Compose's volumes, and the responses.
+    pub compose_volumes: Option<(v1::ComposeVolumesRequest, NodeResponses<v1::ComposeVolumesResponse>)>,
+    /// The build results, by service.
+    pub builds: BTreeMap<String, v1::BuiltImageResponse>,
+    /// The volumes on each node.
+    pub volumes: NodeResponses<v1::ListVolumesResponse>,
+}
+
+/// An admitted apply.
+pub struct Admitted {
+    /// The request.
+    pub request: v1::ApplyRequest,
+    /// The complete spec, except for the digests of images from registries.
+    pub spec: DeploymentSpec,
+    /// Notes and warnings for the user.
+    pub remarks: Vec<v1::Remark>,
+    /// For a dry run: the builds that the client must run first, in order.
+    pub needed_builds: Vec<v1::NeededBuild>,
+    /// For a dry run: the Docker Compose volumes that the client must copy first.
+    pub compose_volumes: Vec<v1::ComposeVolume>,
+    /// For a dry run: the cluster state after those copies, so that the plan places services where they will start.
+    pub view_after_copies: Option<View>,
+    /// The images that Docker Compose runs, which a migrating project keeps.
+    pub running_images: RunningImages,
+    /// For a new preview: the nodes that have no volume under its name.
+    pub nodes_without_data: BTreeSet<NodeId>,
+}
+
+impl Admission {
+    /// Parses the manifests, confines a preview, and checks that the caller may use everything that the spec names.
+    pub fn authorize(
+        view: View,
+        by: Requester,
+        request: v1::ApplyRequest,
+        limits: &ManifestLimits,
+    ) -> Result<Self, UserError> {
+        if request.pull && !view.cluster().is_some_and(ClusterMeta::pins_images) {
+            let text = "a node does not know --pull: upgrade every node first, or use `jaco restart`";
+            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        }
+        let Resolved { mut spec, mut remarks } = resolve(&request, limits)?;
+        if request.is_preview {
+            by.deployments.check(&by.identity, spec.name.as_str())?;
+            let note = |loss| UserError::new(ErrorCode::ValidationFailed, format!("in this preview, {loss}"));
+            let losses = confine_preview(&view, &mut spec, request.ttl_ms)?;
+            remarks.extend(losses.into_iter().map(|loss| remark_to_wire(Severity::Note, note(loss))));
+        }
+        remarks.extend(compose_data::follow_fixed_names(&view, &mut spec, &by.deployments));
+        judge_reach(&view, &spec, &by)?;
+        judge_image_names(&view, &spec, &by)?;
+        Ok(Admission { view, by, request, spec, remarks })
+    }
+
+    /// Returns the spec as far as it is decided.
+    pub fn spec(&self) -> &DeploymentSpec {
+        &self.spec
+    }
+
+    /// Returns the uploaded blobs that the apply will read. The API must check that the caller may use them.
+    pub fn uploaded_blobs(&self) -> Result<Vec<BlobId>, UserError> {
+        project_files::uploaded_blobs(&self.spec, &self.request)
+    }
+
+    /// Adds the project files and secrets to the spec, and runs the checks that need only the cluster state.
+    ///
+    /// `decrypt_active` returns the active revision's spec with its secrets in plaintext. It is called only if that is needed.
+    pub fn prepare(
+        &mut self,
+        decrypt_active: impl FnOnce() -> Result<Option<DeploymentSpec>, UserError>,
+    ) -> Result<Queries, UserError> {
+        let Admission { view, by, request, spec, remarks } = self;
+        let seeds = project_files::add_to_spec(view, spec, request, decrypt_active)?;
+        remarks.extend(seeds.remarks);
+        spare_used_paths(view, spec);
+        remarks.extend(drop_unsupported_restarts(view, spec).map(|warning| remark_to_wire(Severity::Warning, warning)));
+        if request.is_second {
+            other_deployments::refuse_shared_data(view, spec)?;
+        } else if request.compose_data() == v1::ComposeData::Unspecified && !request.is_preview {
+            remarks.extend(other_deployments::rename_remarks(&view.limited_to(&by.deployments), spec));
+        }
+        Ok(Queries {
+            seeds: seeds.conflicts,
+            compose_volumes: compose_data::query(view, spec, request)?,
+            builds: builds::tickets(spec, request),
+            lists_volumes: previews::is_new(view, spec),
+        })
+    }
+
+    /// Admits or rejects the apply.
+    pub fn decide(self, facts: Facts) -> Result<Admitted, UserError> {
+        let Admission { view, by, request, mut spec, mut remarks } = self;
+        seeds::reject_changed(&facts.changed_files)?;
+        let findings = facts.compose_volumes.map(|(query, responses)| compose_data::Findings::new(query, responses));
+        let compose = compose_data::admit(&view, &by, &mut spec, &request, findings)?;
+        remarks.extend(compose.remarks);
+        // The volume names are final only here, because a volume is renamed if Docker Compose has one of the same name.
+        refuse_taken_names(&view, &spec)?;
+        if !request.split_data {
+            refuse_split_database(&view, &spec)?;
+        }
+        Ok(Admitted {
+            needed_builds: builds::put_built_images(&view, &mut spec, &request, &facts.builds)?,
+            nodes_without_data: previews::nodes_without_data(&view, &spec, facts.volumes)?,
+            compose_volumes: compose.volumes,
+            view_after_copies: compose.after_copies,
+            running_images: compose.images,
+            request,
+            spec,
+            remarks,
+        })
+    }
+}

@@ -1,0 +1,109 @@
+//! Parses the manifests of an apply into a spec, and enforces the daemon's limits on it.
+
+use std::collections::BTreeSet;
+
+use jaco_manifest::model::Options;
+use jaco_manifest::{Diagnostic, Resolution, Severity, SourceNames, resolve as resolve_texts};
+use jaco_proto::v1;
+use jaco_types::secret::HIDDEN;
+use jaco_types::{DeploymentSpec, ErrorCode, ServiceSpec, UserError};
+
+/// The daemon's limits on a deployment.
+#[derive(Debug)]
+pub struct ManifestLimits {
+    /// Maximum size of each of the two files.
+    pub max_bytes: usize,
+    /// Maximum number of replicas of all services together.
+    pub max_replicas: u64,
+    /// The daemon's own ports, which no service may publish.
+    pub reserved_ports: BTreeSet<u16>,
+}
+
+/// A valid manifest.
+pub struct Resolved {
+    /// The spec, without project files, secrets and image digests.
+    pub spec: DeploymentSpec,
+    /// The parser's notes and warnings.
+    pub remarks: Vec<v1::Remark>,
+}
+
+/// Parses the request's two files. The error describes the first problem, and its details list all of them.
+pub fn resolve(request: &v1::ApplyRequest, limits: &ManifestLimits) -> Result<Resolved, UserError> {
+    for (name, text) in [("jaco.yaml", &request.jaco_yaml), ("compose.yaml", &request.compose_yaml)] {
+        check_size(name, text.len(), limits.max_bytes)?;
+    }
+    let options = Options { daemon_ports: limits.reserved_ports.iter().copied().collect() };
+    let Resolution { spec, mut diagnostics } =
+        resolve_texts(&request.jaco_yaml, &request.compose_yaml, &SourceNames::default(), &options);
+    if request.strict {
+        diagnostics.make_strict();
+    }
+    let diagnostics = diagnostics.into_vec();
+    let errors: Vec<&Diagnostic> = diagnostics.iter().filter(|d| d.severity == Severity::Error).collect();
+    if let Some(refusal) = refusal(&errors) {
+        return Err(refusal);
+    }
+    let spec = spec.ok_or_else(|| UserError::internal("the manifest gave no deployment", "no diagnostic says why"))?;
+    check_replicas(&spec, limits.max_replicas)?;
+    refuse_hidden(&spec)?;
+    Ok(Resolved { spec, remarks: diagnostics.iter().filter_map(remark).collect() })
+}
+
+fn check_size(name: &str, bytes: usize, limit: usize) -> Result<(), UserError> {
+    if bytes <= limit {
+        return Ok(());
+    }
+    Err(UserError::new(
+        ErrorCode::RequestTooLarge,
+        format!("{name} has {bytes} bytes and the limit is {limit}; split the deployment into smaller ones"),
+    )
+    .with("limit", limit)
+    .with("size", bytes)
+    .with("unit", "bytes"))
+}
+
+/// Refuses a text that came from `jaco get deployment`, which shows a placeholder for each secret: containers would get the placeholder.
+fn refuse_hidden(spec: &DeploymentSpec) -> Result<(), UserError> {
+    let has_placeholder = |service: &ServiceSpec| service.container.has_text(HIDDEN);
+    let Some((name, _)) = spec.services.iter().find(|(_, service)| has_placeholder(service)) else { return Ok(()) };
+    let message = format!(
+        "service {name:?} has the text {HIDDEN}, which `jaco get deployment` shows instead of a secret; write the secret itself, or apply the \
+         file that this came from"
+    );
+    Err(UserError::new(ErrorCode::ValidationFailed, message).with("service", name))
+}
+
+fn check_replicas(spec: &DeploymentSpec, limit: u64) -> Result<(), UserError> {
+    let wanted: u64 = spec.services.values().map(|service| u64::from(service.replicas)).sum();
+    if wanted <= limit {
+        return Ok(());
+    }
+    Err(UserError::new(
+        ErrorCode::RequestTooLarge,
+        format!("{} asks for {wanted} replicas and the limit of a deployment is {limit}", spec.name),
+    )
+    .with("limit", limit)
+    .with("size", wanted)
+    .with("unit", "replicas"))
+}
+
+/// One error for all problems, with the code and text of the first. If there are more, `details.problems` has all texts, one per line.
+fn refusal(errors: &[&Diagnostic]) -> Option<UserError> {
+    let (first, more) = errors.split_first()?;
+    let mut error = first.to_user_error();
+    if !more.is_empty() {
+        let all: Vec<String> = errors.iter().map(|problem| format!("{}: {problem}", problem.code)).collect();
+        error.message = format!("{} (and {} more)", error.message, more.len());
+        error = error.with("problems", all.join("\n"));
+    }
+    Some(error)
+}
+
+fn remark(diagnostic: &Diagnostic) -> Option<v1::Remark> {
+    let severity = match diagnostic.severity {
+        Severity::Note => v1::remark::Severity::Note,
+        Severity::Warning => v1::remark::Severity::Warning,
+        Severity::Error => return None,
+    };
+    Some(jaco_proto::remark_to_wire(severity, diagnostic.to_user_error()))
+}

@@ -1,0 +1,43 @@
+//! Rejects a new preview whose name already has data on a node. Deleting the preview would delete that data, and the cluster state may
+//! have no record of the volume.
+
+use std::collections::BTreeSet;
+
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{Deployment, DeploymentSpec, ErrorCode, NodeId, UserError};
+
+use crate::NodeResponses;
+
+pub(crate) fn is_new(view: &View, spec: &DeploymentSpec) -> bool {
+    spec.preview.is_some() && view.get::<Deployment>(spec.name.as_str()).is_none()
+}
+
+/// Returns the nodes that have no volume under the name of a new preview.
+///
+/// Errors: `conflict` if a node has one.
+pub(crate) fn nodes_without_data(
+    view: &View,
+    spec: &DeploymentSpec,
+    volumes: NodeResponses<v1::ListVolumesResponse>,
+) -> Result<BTreeSet<NodeId>, UserError> {
+    let name = &spec.name;
+    let mut nodes = BTreeSet::new();
+    for (node, answer) in volumes {
+        // A node that is down must not hold up every pull request. It looks when it is back.
+        let Ok(listed) = answer else { continue };
+        let Some(left) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) else {
+            nodes.insert(node.id);
+            continue;
+        };
+        // The node is about to delete what an ended preview has left, and the apply says that.
+        if view.preview(name).is_none() {
+            let text = format!(
+                "an earlier {name} has left the volume {} on {}; remove it with `jaco volume remove`, or choose another label",
+                left.engine_name, node.hostname
+            );
+            return Err(UserError::new(ErrorCode::Conflict, text));
+        }
+    }
+    Ok(nodes)
+}

@@ -1,0 +1,197 @@
+//! Handles an apply: authorizes it, gathers facts, lets `jaco-admission` decide, pins the images, and commits the revision.
+
+use std::io::BufReader;
+
+use jaco_admission::{
+    Admission, Admitted, Facts, ManifestLimits, NodeResponses, Queries, SeedConflict, shared_name_remark,
+};
+use jaco_controlplane::{Applied, ApplyCommand, Deployments, Pinning, judge_unpinned_images};
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{BlobId, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Node, UserError};
+
+use crate::caller::Identity;
+use crate::request_id::request_id;
+use crate::{Api, diff, render};
+
+/// Larger archives count as different without a comparison, because the apply waits for it.
+const MAX_COMPARED_BYTES: u64 = 256 << 20;
+
+impl Api {
+    pub(crate) async fn apply_manifest(
+        &self,
+        caller: &Identity,
+        request: v1::ApplyRequest,
+    ) -> Result<v1::ApplyResponse, UserError> {
+        let view = self.current_view().await?;
+        let (admission, queries) = {
+            let (view, caller) = (view.clone(), caller.clone());
+            self.offload(move |api| api.authorize_apply(&view, &caller, request)).await?
+        };
+        let facts = self.gather_facts(&view, &admission.spec().name, queries).await?;
+        let mut admitted = admission.decide(facts)?;
+
+        let pinning = if admitted.request.pull { Pinning::Pull } else { Pinning::Apply };
+        let pinned = self.pin_images(&view, &mut admitted.spec, pinning, &admitted.running_images).await?;
+        judge_unpinned_images(&view, &admitted.spec, &caller.requester(), &pinned.lookups)?;
+        admitted.remarks.extend(pinned.remarks);
+
+        self.commit_apply(&view, caller, admitted).await
+    }
+
+    pub(crate) fn manifest_limits(&self) -> ManifestLimits {
+        let parts = self.parts();
+        ManifestLimits {
+            max_bytes: parts.limits.manifest_bytes,
+            max_replicas: parts.limits.deployment_replicas,
+            reserved_ports: parts.reserved_ports.iter().copied().collect(),
+        }
+    }
+
+    /// Runs the steps that need no I/O. They parse and decrypt, which blocks.
+    fn authorize_apply(
+        &self,
+        view: &View,
+        caller: &Identity,
+        request: v1::ApplyRequest,
+    ) -> Result<(Admission, Queries), UserError> {
+        let mut admission = Admission::authorize(view.clone(), caller.requester(), request, &self.manifest_limits())?;
+        self.check_blobs(view, caller, &admission.uploaded_blobs()?)?;
+        let active = view.get::<Deployment>(admission.spec().name.as_str()).and_then(|deployment| {
+            view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
+        });
+        let decrypt = |active| Ok(DeploymentSpec::clone(&self.parts().deployments.open(view, active)?.spec));
+        let queries = admission.prepare(|| active.map(decrypt).transpose())?;
+        Ok((admission, queries))
+    }
+
+    async fn gather_facts(&self, view: &View, name: &DeploymentName, queries: Queries) -> Result<Facts, UserError> {
+        let mut facts = Facts::default();
+        for (path, conflict) in queries.seeds {
+            facts.changed_files.insert(path, self.changed_files(&conflict).await);
+        }
+        if let Some(query) = queries.compose_volumes {
+            facts.compose_volumes = Some((query.clone(), owned(self.ask_all(view, query).await)));
+        }
+        for (service, ticket) in queries.builds {
+            facts.builds.insert(service, self.build_result(name, &ticket).await?);
+        }
+        if queries.lists_volumes {
+            facts.volumes = owned(self.ask_all(view, v1::ListRequest {}).await);
+        }
+        Ok(facts)
+    }
+
+    /// Returns `None` if the archives cannot be compared. A deleted deployment's archive is removed after a day.
+    async fn changed_files(&self, conflict: &SeedConflict) -> Option<Vec<String>> {
+        let open = async |blob: &BlobId| {
+            if blob.bytes() > MAX_COMPARED_BYTES {
+                return None;
+            }
+            self.parts().blobs().ok()?.open(blob).await.ok().map(BufReader::new)
+        };
+        let old = match &conflict.old {
+            Some(old) => Some(open(old).await?),
+            None => None,
+        };
+        let new = open(&conflict.new).await?;
+        tokio::task::spawn_blocking(move || jaco_file_copy::changed_paths(old, new)).await.ok()?.ok()
+    }
+
+    /// Replicates the project files and images to a quorum, and then commits the revision. A dry run only plans it.
+    async fn commit_apply(
+        &self,
+        view: &View,
+        caller: &Identity,
+        admitted: Admitted,
+    ) -> Result<v1::ApplyResponse, UserError> {
+        let Admitted { request, spec, mut remarks, .. } = admitted;
+        remarks.extend(remarks_on_spec(view, &view.limited_to(&caller.deployments), &spec));
+        let command = ApplyCommand {
+            spec,
+            jaco_yaml: request.jaco_yaml,
+            compose_yaml: request.compose_yaml,
+            by: caller.requester(),
+            request_id: request_id(request.request_id)?,
+            nodes_without_data: admitted.nodes_without_data,
+        };
+        let (applied, diff) = if request.dry_run {
+            let planned = admitted.view_after_copies.unwrap_or_else(|| view.clone());
+            self.dry_run(view, move |deployments| deployments.rehearse_apply(&planned, &command)).await?
+        } else {
+            let blobs = Vec::from_iter(command.spec.blobs().into_iter().cloned());
+            if !blobs.is_empty() {
+                self.parts().blobs()?.replicate(&blobs).await?;
+            }
+            self.replicate_images(view, &command.spec).await?;
+            self.commit_revision(view, async move |deployments| deployments.apply(command).await).await?
+        };
+        remarks.extend(render::downtime_remarks(view, &applied.after));
+        Ok(v1::ApplyResponse {
+            compose_volumes: admitted.compose_volumes,
+            needed_builds: admitted.needed_builds,
+            preview: render::preview(&self.parts().store.view(), &applied.after, self.now_ms()),
+            ..apply_response(&applied, diff, remarks)
+        })
+    }
+
+    /// Commits a change, and computes its diff on the same thread: a committed change must not time out in a queue.
+    pub(crate) async fn commit_revision(
+        &self,
+        view: &View,
+        change: impl AsyncFnOnce(&Deployments) -> Result<Applied, UserError> + Send + 'static,
+    ) -> Result<(Applied, v1::Diff), UserError> {
+        let view = view.clone();
+        self.offload_change(async move |deployments| Ok(with_diff(&view, change(deployments).await?))).await
+    }
+
+    pub(crate) async fn dry_run(
+        &self,
+        view: &View,
+        plan: impl FnOnce(&Deployments) -> Result<Applied, UserError> + Send + 'static,
+    ) -> Result<(Applied, v1::Diff), UserError> {
+        let view = view.clone();
+        self.offload(move |api| Ok(with_diff(&view, plan(&api.parts().deployments)?))).await
+    }
+}
+
+/// The remarks on a final spec. Those that may name other deployments are made from `known`, the view within the caller's limit.
+fn remarks_on_spec(view: &View, known: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    let mut remarks = Vec::new();
+    remarks.extend(render::pool_remark(view));
+    remarks.extend(render::certificate_remarks(view, spec));
+    remarks.extend(render::host_port_remarks(spec));
+    remarks.extend(render::left_data_remarks(known, spec));
+    remarks.extend(render::unmounted_data_remarks(known, spec));
+    remarks.extend(render::shared_data_remarks(known, spec));
+    remarks.extend(render::scaling_remarks(known, spec));
+    remarks.extend(shared_name_remark(view, known, spec));
+    remarks
+}
+
+fn with_diff(view: &View, applied: Applied) -> (Applied, v1::Diff) {
+    let diff = diff::diff(view, &applied);
+    (applied, diff)
+}
+
+pub(crate) fn apply_response(applied: &Applied, diff: v1::Diff, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {
+    v1::ApplyResponse {
+        deployment: applied.after.name.to_string(),
+        applied_revision: applied.revision,
+        previous_revision: applied.previous_revision,
+        changed: diff::has_changes(&diff),
+        diff: Some(diff),
+        remarks,
+        index: applied.index,
+        attempt: applied.attempt,
+        compose_volumes: Vec::new(),
+        knows_compose_data: true,
+        needed_builds: Vec::new(),
+        knows_builds: true,
+        preview: None,
+    }
+}
+
+fn owned<T>(responses: Vec<(&Node, Result<T, UserError>)>) -> NodeResponses<T> {
+    responses.into_iter().map(|(node, response)| (node.clone(), response)).collect()
+}
