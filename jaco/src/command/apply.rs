@@ -1,5 +1,8 @@
 //! `apply`: makes the user's files the next revision of their deployment.
 
+mod older_daemons;
+mod plan;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -7,9 +10,12 @@ use clap::Args;
 use jaco_client::Client;
 use jaco_manifest::{PROJECT_VARIABLE, empty_comment};
 use jaco_project::{Blob, local_mounts};
-use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, GetDeploymentResponse, ProjectPath, SecretValues};
+use jaco_proto::v1::{
+    ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, GetDeploymentResponse, ProjectPath, SecretValues,
+};
 use jaco_types::{ErrorCode, UserError};
 
+use self::plan::Plan;
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
@@ -18,7 +24,6 @@ use crate::files::deployed::Candidates;
 use crate::files::manifest::{Texts, compose_folders, compose_project, read};
 use crate::files::paths::{MOUNTED_EMPTY, PathChoices, described, missing, survey, to_wire};
 use crate::files::project::Selection;
-use crate::files::upload::upload;
 use crate::invocation::Invocation;
 use crate::text::{one_line, parse_duration};
 use crate::transfer::Transfer;
@@ -111,21 +116,19 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let Some(texts) = manifest.texts else { return Err(refused(manifest.errors)) };
     let (mut request, blobs, builds) = request(texts, &choice.filled, arguments, invocation).await?;
     let client = client?;
-    if request.is_preview {
-        refuse_daemon_without_previews(&client, &request, invocation).await?;
-    }
-    builds.run(&client, &mut request, invocation).await?;
-    if (arguments.copy_compose_data || request.is_second || request.pull) && !arguments.dry_run {
-        refuse_older_daemon(&client, &request, invocation).await?;
-    }
+    builds.warn_of_unbuilt_bases(invocation);
     if !arguments.dry_run {
-        upload(&client, blobs, &request, invocation).await?;
-    }
-    if arguments.copy_compose_data && !arguments.dry_run {
-        copy_from_compose(&client, &request, invocation).await?;
+        let plan = Plan::request(&client, &request, blobs, invocation).await?;
+        builds.run(&client, plan.builds, &mut request, invocation).await?;
+        plan.upload.run(&client, invocation).await?;
+        copy_from_compose(&client, plan.copies, invocation).await?;
     }
     let wait_deadline = invocation.deadline(WAIT);
-    let answer = client.apply(request, invocation.deadline(NORMAL)).await?;
+    let answer = client.apply(request.clone(), invocation.deadline(NORMAL)).await;
+    let answer = if arguments.dry_run { older_daemons::check(&request, answer)? } else { answer? };
+    if arguments.dry_run {
+        builds.run(&client, answer.needed_builds.clone(), &mut request, invocation).await?;
+    }
     let of_daemon = new_remarks(&manifest.remarks, &answer)?;
     // Only the daemon's notes about the files can have been seen. Others tell what this apply does.
     let (of_files, others): (Vec<_>, Vec<_>) =
@@ -181,47 +184,12 @@ async fn look_up(
     Ok((client, active))
 }
 
-/// A daemon before 0.0.3 would start empty beside compose's data, let a second deployment write to the data of the first, and
-/// report success without a newer image.
-async fn refuse_older_daemon(
-    client: &Client,
-    request: &ApplyRequest,
-    invocation: &Invocation<'_>,
-) -> Result<(), UserError> {
-    if client
-        .apply(ApplyRequest { dry_run: true, pull: false, ..request.clone() }, invocation.deadline(NORMAL))
-        .await?
-        .knows_compose_data
-    {
-        return Ok(());
-    }
-    Err(UserError::new(
-        ErrorCode::VersionIncompatible,
-        "the daemon knows none of --copy-compose-data, --pull and -p: upgrade it first",
-    ))
-}
-
-/// An older daemon would make a full deployment, with the original's secrets and named volumes.
-async fn refuse_daemon_without_previews(
-    client: &Client,
-    request: &ApplyRequest,
-    invocation: &Invocation<'_>,
-) -> Result<(), UserError> {
-    let dry_run = ApplyRequest { dry_run: true, pull: false, ..request.clone() };
-    if client.apply(dry_run, invocation.deadline(NORMAL)).await?.preview.is_some() {
-        return Ok(());
-    }
-    Err(UserError::new(ErrorCode::VersionIncompatible, "the daemon does not know --preview: upgrade it first"))
-}
-
-/// Copies the volumes that a dry run names. So nothing is copied for files that the cluster refuses.
 async fn copy_from_compose(
     client: &Client,
-    request: &ApplyRequest,
+    volumes: Vec<ComposeVolume>,
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
-    let plan = client.apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(NORMAL)).await?;
-    for volume in plan.compose_volumes {
+    for volume in volumes {
         let text = format!("Copied {}. Compose's own volume stays as a way back.", one_line(&volume.to_string()));
         Transfer::of_compose(client, volume, invocation).await?.next().await?;
         if invocation.speaks_text() {

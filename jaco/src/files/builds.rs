@@ -10,8 +10,8 @@ use jaco_project::{BuildChoices, BuildFiles, Context, build_secrets, contexts};
 use jaco_proto::v1::build_event::Event;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{
-    ApplyRequest, ApplyResponse, BuildBase, BuildEvent, BuildInput, BuildRequest, BuildStart, BuildTicket,
-    ContextListing, NeededBuild, PushStart, SecretValues,
+    ApplyRequest, BuildBase, BuildEvent, BuildInput, BuildRequest, BuildStart, BuildTicket, ContextListing,
+    NeededBuild, PushStart, SecretValues,
 };
 use jaco_types::{AdditionalContext, ContextEntry, ErrorCode, UserError, size_text};
 use tokio::sync::mpsc;
@@ -27,7 +27,7 @@ use crate::text::{one_line, only_colours};
 const PIECE_BYTES: usize = 256 * 1024;
 /// With the longest paths and targets, so many entries still fit into one message.
 const LISTED_AT_ONCE: usize = 100;
-/// The deadline of the plan, and of the start of each build. The node limits the build itself.
+/// Timeout for starting a build. The node limits the duration of the build itself.
 const CALL: Duration = Duration::from_secs(30);
 
 /// Where images are built.
@@ -85,23 +85,24 @@ impl Builds {
         self.contexts.iter().map(|(name, files)| (name.clone(), input(files))).collect()
     }
 
-    /// Asks which builds are needed. Unless it is a dry run, it has them built, and puts their tickets into the request.
-    pub async fn run(
-        &self,
-        client: &Client,
-        request: &mut ApplyRequest,
-        invocation: &Invocation<'_>,
-    ) -> Result<(), UserError> {
-        if self.contexts.is_empty() {
-            return Ok(());
-        }
+    /// Warns about each service whose base image comes from a service that this apply does not build.
+    pub fn warn_of_unbuilt_bases(&self, invocation: &Invocation<'_>) {
         for (service, base) in self.bases_not_built() {
             invocation.warn(&one_line(&format!(
                 "{service} is built on the image of {base}, which is not rebuilt, so a change to its files does \
                  not reach {service}. Pass `--build`, or give {base} `pull_policy: build`"
             )));
         }
-        let builds = plan(client, request, invocation).await?.needed_builds;
+    }
+
+    /// Runs the builds of the plan and adds their tickets to the request. A dry run only lists them.
+    pub async fn run(
+        &self,
+        client: &Client,
+        builds: Vec<NeededBuild>,
+        request: &mut ApplyRequest,
+        invocation: &Invocation<'_>,
+    ) -> Result<(), UserError> {
         let is_needed = |service: &String| builds.iter().any(|needed| needed.services.contains(service));
         for (service, _) in
             self.contexts.iter().filter(|(service, files)| files.context.is_none() && !is_needed(service))
@@ -214,19 +215,6 @@ impl Builds {
         };
         let (input, events) = client.build(start, invocation.deadline(CALL)).await?;
         Ok(Finished { ticket: follow(events, (input, files), all, invocation).await?, local: None })
-    }
-}
-
-async fn plan(
-    client: &Client,
-    request: &ApplyRequest,
-    invocation: &Invocation<'_>,
-) -> Result<ApplyResponse, UserError> {
-    let too_old = UserError::new(ErrorCode::VersionIncompatible, "the daemon does not know `build`: upgrade it first");
-    match client.apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(CALL)).await {
-        Ok(plan) if !plan.knows_builds => Err(too_old),
-        Err(error) if error.details.get("feature").is_some_and(|feature| feature == "build") => Err(too_old),
-        answer => answer,
     }
 }
 

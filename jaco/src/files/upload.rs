@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jaco_client::Client;
 use jaco_project::Blob;
-use jaco_proto::v1::{ApplyRequest, BlobList, BlobPiece};
+use jaco_proto::v1::{BlobList, BlobPiece};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::invocation::Invocation;
@@ -15,37 +15,55 @@ const PIECE_BYTES: u64 = 512 * 1024;
 /// The deadline of each call. The upload as a whole has none.
 const CALL: Duration = Duration::from_secs(60);
 
-/// Returns when a majority of the nodes has the blobs.
-pub async fn upload(
-    client: &Client,
-    mut blobs: Vec<Blob>,
-    apply: &ApplyRequest,
-    invocation: &Invocation<'_>,
-) -> Result<(), UserError> {
-    if blobs.is_empty() {
-        return Ok(());
-    }
-    let all = BlobList { blobs: blobs.iter().map(|blob| blob.id.to_string()).collect() };
-    let lacking = client.lacking_blobs(all.clone(), invocation.deadline(CALL)).await?.blobs;
-    blobs.retain(|blob| lacking.iter().any(|id| id == blob.id.as_str()));
-    let mut meter = Meter::new("project files", invocation);
-    if !blobs.is_empty() {
-        // No file leaves this machine for a manifest that the cluster refuses.
-        client.apply(ApplyRequest { dry_run: true, ..apply.clone() }, invocation.deadline(CALL)).await?;
-        meter.show("sending", 0);
-    }
-    for blob in &mut blobs {
-        match send(client, blob, &mut meter, invocation).await {
-            // After a power cut the node may have had a damaged beginning. It has dropped that now.
-            Err(error) if error.code == ErrorCode::DigestMismatch => send(client, blob, &mut meter, invocation).await?,
-            sent => sent?,
+/// The blobs of a project.
+pub struct Upload {
+    all: BlobList,
+    /// The blobs that the cluster does not have yet.
+    missing: Vec<Blob>,
+}
+
+impl Upload {
+    pub async fn find_missing(
+        client: &Client,
+        mut blobs: Vec<Blob>,
+        invocation: &Invocation<'_>,
+    ) -> Result<Self, UserError> {
+        let all = BlobList { blobs: blobs.iter().map(|blob| blob.id.to_string()).collect() };
+        if !blobs.is_empty() {
+            let missing = client.lacking_blobs(all.clone(), invocation.deadline(CALL)).await?.blobs;
+            blobs.retain(|blob| missing.iter().any(|id| id == blob.id.as_str()));
         }
+        Ok(Upload { all, missing: blobs })
     }
-    while !client.replicate_blobs(all.clone(), invocation.deadline(CALL)).await?.done {
-        meter.show("copying to other nodes", 0);
+
+    pub fn sends_files(&self) -> bool {
+        !self.missing.is_empty()
     }
-    meter.finish();
-    Ok(())
+
+    /// Sends the missing blobs, and returns when a quorum of the nodes has all blobs.
+    pub async fn run(mut self, client: &Client, invocation: &Invocation<'_>) -> Result<(), UserError> {
+        if self.all.blobs.is_empty() {
+            return Ok(());
+        }
+        let mut meter = Meter::new("project files", invocation);
+        if self.sends_files() {
+            meter.show("sending", 0);
+        }
+        for blob in &mut self.missing {
+            match send(client, blob, &mut meter, invocation).await {
+                // After a power cut the node may have had a damaged beginning. It has dropped that now.
+                Err(error) if error.code == ErrorCode::DigestMismatch => {
+                    send(client, blob, &mut meter, invocation).await?
+                }
+                sent => sent?,
+            }
+        }
+        while !client.replicate_blobs(self.all.clone(), invocation.deadline(CALL)).await?.done {
+            meter.show("copying to other nodes", 0);
+        }
+        meter.finish();
+        Ok(())
+    }
 }
 
 async fn send(

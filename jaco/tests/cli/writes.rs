@@ -38,7 +38,7 @@ fn a_preview_is_sent_only_to_a_daemon_that_knows_previews() {
     let fake = Fake::start();
     let sent = || fake.script.applied.lock().unwrap().clone().unwrap();
     let end = apply(&fake, &["--preview", "pr-1"]);
-    assert!(end.code == 7 && end.stderr.contains("does not know --preview") && sent().dry_run, "{end:?}");
+    assert!(end.code == 7 && end.stderr.contains("does not support --preview") && sent().dry_run, "{end:?}");
 
     let preview = jaco_proto::v1::Preview { urls: vec!["https://pr-1.shop.test".into()], ..Default::default() };
     fake.script.apply.lock().unwrap().preview = Some(preview);
@@ -56,6 +56,31 @@ fn a_preview_is_sent_only_to_a_daemon_that_knows_previews() {
         assert_eq!(run(jaco_at(&fake.socket(), &arguments).env("LOOT", "secret")).code, 0);
         assert!(sent().compose_yaml.contains(image), "{:?}", sent());
     }
+}
+
+#[test]
+fn an_apply_is_planned_with_at_most_one_dry_run_and_never_sent_to_a_daemon_that_is_too_old() {
+    let fake = Fake::start();
+    let (directory, manifest) = small_project();
+    let apply = |flags: &[&str]| {
+        let end = run(&mut jaco_at(&fake.socket(), &[&["apply", manifest.to_str().unwrap()], flags].concat()));
+        let is_applied = !fake.script.applied.lock().unwrap().take().unwrap().dry_run;
+        (end.code, std::mem::take(&mut *fake.script.dry_runs.lock().unwrap()), is_applied)
+    };
+    assert_eq!(apply(&[]), (0, 0, true));
+
+    std::fs::write(directory.path().join("compose.yml"), "services: {web: {build: .}}").unwrap();
+    std::fs::write(directory.path().join("Dockerfile"), "FROM scratch").unwrap();
+    let all = ["-p", "staging", "--pull", "--copy-compose-data"];
+    assert_eq!((apply(&all), apply(&["--dry-run"])), ((0, 1, true), (0, 1, false)));
+
+    fake.script.apply.lock().unwrap().knows_compose_data = false;
+    for flags in [&all[..2], &all[2..3], &all[3..]] {
+        assert_eq!(apply(flags), (7, 1, false), "{flags:?}");
+    }
+    assert_eq!(apply(&[]), (0, 1, true));
+    fake.script.apply.lock().unwrap().knows_builds = false;
+    assert_eq!((apply(&[]), apply(&["--dry-run"])), ((7, 1, false), (7, 1, false)));
 }
 
 #[test]

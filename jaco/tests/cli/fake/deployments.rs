@@ -9,7 +9,9 @@ impl Deploy for Service {
     async fn apply(&self, request: Request<ApplyRequest>) -> Result<Response<ApplyResponse>, Status> {
         let request = request.into_inner();
         *self.0.applied.lock().unwrap() = Some(request.clone());
-        if !request.dry_run {
+        if request.dry_run {
+            *self.0.dry_runs.lock().unwrap() += 1;
+        } else {
             self.0.check_change(request.request_id)?;
         }
         Ok(Response::new(self.0.apply.lock().unwrap().clone()))

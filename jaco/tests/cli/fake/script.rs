@@ -11,6 +11,8 @@ pub struct Script {
     pub request_ids: Mutex<Vec<RequestId>>,
     /// The last `apply` that arrived.
     pub applied: Mutex<Option<ApplyRequest>>,
+    /// The number of dry runs of `apply` that arrived.
+    pub dry_runs: Mutex<u32>,
     /// The deployment that the caller may not see.
     pub hidden: Mutex<Option<String>>,
     /// The active revisions, by deployment.

@@ -1,0 +1,40 @@
+//! Plans an apply: finds out what the client must build, upload and copy before the daemon can commit it.
+
+use jaco_client::Client;
+use jaco_project::Blob;
+use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, NeededBuild};
+use jaco_types::UserError;
+
+use super::older_daemons;
+use crate::command::NORMAL;
+use crate::files::upload::Upload;
+use crate::invocation::Invocation;
+
+/// The work that precedes an apply, in the order in which it is done.
+pub(super) struct Plan {
+    pub(super) builds: Vec<NeededBuild>,
+    pub(super) upload: Upload,
+    pub(super) copies: Vec<ComposeVolume>,
+}
+
+impl Plan {
+    /// Sends one dry run, so that nothing is built, uploaded or copied for files that the cluster rejects. An apply that needs no
+    /// preparation skips it.
+    pub(super) async fn request(
+        client: &Client,
+        request: &ApplyRequest,
+        blobs: Vec<Blob>,
+        invocation: &Invocation<'_>,
+    ) -> Result<Plan, UserError> {
+        let upload = Upload::find_missing(client, blobs, invocation).await?;
+        let has_work =
+            !request.builds.is_empty() || upload.sends_files() || request.compose_data() == ComposeData::Copy;
+        let mut response = ApplyResponse::default();
+        if has_work || older_daemons::needs_check(request) {
+            // A dry run that only checks the daemon's version need not query the registries.
+            let dry_run = ApplyRequest { dry_run: true, pull: request.pull && has_work, ..request.clone() };
+            response = older_daemons::check(request, client.apply(dry_run, invocation.deadline(NORMAL)).await)?;
+        }
+        Ok(Plan { builds: response.needed_builds, upload, copies: response.compose_volumes })
+    }
+}
