@@ -1,34 +1,24 @@
 //! Runs the real programs on a real engine for end-to-end tests.
 //!
-//! [`Engine`] is a separate Docker engine, so that a test can stop and restart it under running containers; [`Daemon`] is a real `jacod` in
+//! [`Engine`] is a separate Docker engine, so that a test can stop and restart it under running containers; `Daemon` is a real `jacod` in
 //! a folder of its own; [`Cli`] is the real `jaco`. All of them clean up when they are dropped.
 
 mod cli;
-mod daemon;
 mod engine;
 mod http;
 mod image;
-mod manager;
-mod netns;
-mod node;
 mod project;
 mod settings;
-mod stream;
 mod suite;
 mod traffic;
 mod wait;
 
 pub use cli::{Answer, Cli};
-pub use daemon::{Daemon, free_ports};
 pub use engine::Engine;
 pub use http::{Reply, get, try_get};
 pub use image::{WEB_IMAGE, WEB_IMAGE_CHANGES, build_web_image, pack_web_image};
-pub use manager::Manager;
-pub use netns::UdpEcho;
-pub use node::Node;
 pub use project::{Project, web_compose, web_jaco};
 pub use settings::{repeats, seed, setting};
-pub use stream::Stream;
 pub use suite::{Case, Run, Shared, skip};
 pub use traffic::Traffic;
 pub use wait::{eventually, pause};

@@ -231,6 +231,17 @@ impl Host {
         self.run_within(deadline, &command)
     }
 
+    /// A `jaco` command for this host's daemon. The client runs outside the host as a direct child process, so the caller can kill it,
+    /// or attach pipes or a terminal.
+    pub fn jaco_command(&self, arguments: &[&str]) -> anyhow::Result<Command> {
+        let mut command = Command::new(program("jaco"));
+        command.arg("--socket").arg(self.path("/run/jaco/jaco.sock")?).args(arguments).stdin(Stdio::null());
+        for variable in FOREIGN {
+            command.env_remove(variable);
+        }
+        Ok(command)
+    }
+
     /// Runs `jaco -o json` and parses the answer.
     ///
     /// # Errors

@@ -78,6 +78,12 @@ impl JacodOptions {
         self
     }
 
+    /// Runs a bash script in the daemon's own process before it executes the daemon, for example to set `LISTEN_PID`.
+    #[must_use]
+    pub fn before_exec(self, script: &str) -> Self {
+        self.env("JACO_LAB_BEFORE_EXEC", script)
+    }
+
     /// Runs this program instead of the `jacod` that was built here.
     #[must_use]
     pub fn program(mut self, path: &str) -> Self {

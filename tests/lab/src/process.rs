@@ -173,6 +173,16 @@ impl Process {
         })?
     }
 
+    /// Like [`Process::pid`], but polls every millisecond at first, so that the caller can kill the program early in its startup.
+    #[allow(clippy::disallowed_methods)] // The poll interval of `eventually` is too long for this.
+    pub(crate) fn pid_promptly(&mut self) -> anyhow::Result<u32> {
+        let end = Instant::now() + Duration::from_millis(100);
+        while child_of(self.helper.id()).is_none() && Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        self.pid()
+    }
+
     /// Sends a signal by number, as in signal(7), to the program.
     pub fn signal(&mut self, number: i32) -> anyhow::Result<()> {
         let signal = Signal::from_named_raw(number).with_context(|| format!("no signal {number}"))?;

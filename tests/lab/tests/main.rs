@@ -1,18 +1,22 @@
-//! Runs the suites that test the real programs on several hosts. Each suite starts a lab of its own.
+//! Runs the suites that test the real programs on one or several hosts. Each suite starts a lab of its own.
 
 mod application;
 mod backups;
+mod bad_input;
 mod cluster;
 mod commands;
+mod crash;
 mod failures;
 mod guides;
 mod harness;
 mod https;
 mod limits;
 mod network;
+mod one_node;
 mod programs;
 mod projects;
 mod released;
+mod restart;
 mod rollouts;
 mod sandboxes;
 mod soak;
@@ -30,6 +34,10 @@ fn main() -> ExitCode {
         return released::make_fixture(&commit);
     }
     Run::main(|run| {
+        run.suite("one_node", one_node::CASES);
+        run.suite("restart", restart::CASES);
+        run.suite("crash", crash::CASES);
+        run.suite("bad_input", bad_input::CASES);
         run.suite("cluster", cluster::CASES);
         run.suite("projects", projects::CASES);
         run.suite("programs", programs::CASES);

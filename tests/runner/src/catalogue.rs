@@ -31,7 +31,7 @@ pub struct Suite {
 /// When a case runs. Each phase ends before the next one starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Needs no root. These run first, because the single-node suites change the machine's firewall.
+    /// Needs no root. These run first.
     InProcess,
     /// Beside other suites.
     Parallel,

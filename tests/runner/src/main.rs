@@ -219,7 +219,7 @@ fn run_named(catalogue: &Catalogue, words: &[&str]) -> anyhow::Result<bool> {
     let executor = Executor::new(LOGS.into(), tier)?;
     if plan.cases().any(|case| case.phase != Phase::InProcess) {
         require_hosts()?;
-        for step in [install(&plan, ""), preparation("build", &format!("{BUILD} --test lab --test node"))] {
+        for step in [install(&plan, ""), preparation("build", &format!("{BUILD} --test lab"))] {
             ensure!(executor.run_on_terminal(&step)?, "the {} failed", step.name);
         }
     }

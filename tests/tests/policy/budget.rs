@@ -27,7 +27,7 @@ fn catalogue() -> Catalogue {
 #[test]
 fn the_catalogue_has_the_cases_of_each_suite_in_their_order() {
     let catalogue = catalogue();
-    let files = git_grep(&["--untracked", "-lF", "= cases![", "--", "tests/lab/tests", "tests/tests/node"]);
+    let files = git_grep(&["--untracked", "-lF", "= cases![", "--", "tests/lab/tests"]);
     assert!(!files.is_empty());
     for file in files.lines() {
         let prefix = format!("{}::", Path::new(file).file_stem().unwrap().display());

@@ -46,6 +46,9 @@ pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
         "--no-new-privs".into(),
     ];
     words.extend(["inh-caps", "ambient-caps", "bounding-set"].map(|set| format!("--{set}=-all{capabilities}").into()));
+    if let Ok(script) = std::env::var("JACO_LAB_BEFORE_EXEC") {
+        words.extend(["bash", "-ec", &format!("{script}\nexec \"$@\""), "bash"].map(OsString::from));
+    }
     if let Ok(library) = std::env::var("JACO_LAB_PRELOAD") {
         words.extend(["env".into(), format!("LD_PRELOAD={library}").into()]);
     }

@@ -56,7 +56,7 @@ impl Host {
     }
 
     /// Whether the host has a process `dockerd`. It starts nothing in the host, which may have no memory for that.
-    pub(crate) fn has_engine_process(&self) -> bool {
+    pub fn has_engine_process(&self) -> bool {
         let processes = self.path("/proc").ok().and_then(|folder| std::fs::read_dir(folder).ok());
         processes.into_iter().flatten().flatten().any(|process| read_lossy(&process.path().join("comm")) == "dockerd\n")
     }

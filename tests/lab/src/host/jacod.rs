@@ -50,7 +50,7 @@ impl Host {
         let mut process = Process::start(command, "jacod", self.log_folder().join("jacod.log"))?;
         // The daemon runs as long as the host, even if this process ends before.
         process.detach();
-        write_json(&self.folder.jacod(), &PidRecord::of(process.pid()?)?)?;
+        write_json(&self.folder.jacod(), &PidRecord::of(process.pid_promptly()?)?)?;
         hold(&self.helpers).push(process);
         Ok(self.jacod())
     }

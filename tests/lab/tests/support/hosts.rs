@@ -1,6 +1,7 @@
 //! Runs scripts and projects on hosts, and gives a host the newest engine.
 
-use std::path::Path;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -21,6 +22,15 @@ pub(crate) fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
 
 pub(crate) fn within<T>(seconds: u64, what: &str, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     eventually(Duration::from_secs(seconds), what, || look().map_err(|error| format!("{error:#}")))
+}
+
+/// Binds a Unix socket in a host, in place of a stale one. The daemon's unprivileged user may connect to it.
+pub(crate) fn bind_socket<T>(host: &Host, path: &str, bind: fn(PathBuf) -> std::io::Result<T>) -> anyhow::Result<T> {
+    let file = host.path(path)?;
+    let _ = std::fs::remove_file(&file);
+    let socket = bind(file.clone()).with_context(|| format!("binding {path}"))?;
+    std::fs::set_permissions(file, PermissionsExt::from_mode(0o666))?;
+    Ok(socket)
 }
 
 pub(crate) fn has_newest_engine() -> bool {

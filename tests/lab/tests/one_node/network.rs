@@ -5,92 +5,92 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Node, Project, UdpEcho, WEB_IMAGE, eventually, free_ports, web_compose, web_jaco};
+use jaco_e2e::{Project, WEB_IMAGE, eventually, web_compose, web_jaco};
 
-fn ask_tcp(port: u16) -> Result<String, String> {
-    let ask = || -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), Duration::from_secs(5))?;
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-        stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-        let mut text = String::new();
-        stream.read_to_string(&mut text)?;
-        Ok(text)
-    };
-    ask().map_err(|error| error.to_string())
+use crate::support::hosts::within;
+use crate::support::node::Node;
+
+fn connect(node: &Node, port: u16) -> anyhow::Result<std::io::Result<TcpStream>> {
+    node.host().inside(|| TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), Duration::from_secs(5)))
 }
 
-fn ask_udp(port: u16, text: &str) -> Result<String, String> {
-    let ask = || -> std::io::Result<String> {
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-        socket.set_read_timeout(Some(Duration::from_millis(500)))?;
-        socket.send_to(text.as_bytes(), (Ipv4Addr::LOCALHOST, port))?;
+fn ask_tcp(node: &Node, port: u16) -> anyhow::Result<String> {
+    let mut stream = connect(node, port)??;
+    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+    let mut text = String::new();
+    stream.read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// Sends a datagram to a published port, and echoes it from port 9000 of the container, whose image has no UDP server.
+fn ask_udp(node: &Node, container: &str, port: u16, text: &str) -> anyhow::Result<String> {
+    let receive = |socket: &UdpSocket| {
         let mut bytes = [0_u8; 2048];
-        let (length, _) = socket.recv_from(&mut bytes)?;
-        Ok(String::from_utf8_lossy(bytes.get(..length).unwrap_or_default()).into_owned())
+        socket.set_read_timeout(Some(Duration::from_millis(500)))?;
+        let (length, peer) = socket.recv_from(&mut bytes)?;
+        anyhow::Ok((String::from_utf8_lossy(&bytes[..length]).into_owned(), peer))
     };
-    ask().map_err(|error| error.to_string())
+    let namespace = node.inspect(container, "{{.NetworkSettings.SandboxKey}}")?;
+    let server = node.host().inside_container(&namespace, || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 9000)))??;
+    let client = node.host().inside(|| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)))??;
+    client.send_to(text.as_bytes(), (Ipv4Addr::LOCALHOST, port))?;
+    let (request, peer) = receive(&server)?;
+    server.send_to(format!("echo {request}").as_bytes(), peer)?;
+    Ok(receive(&client)?.0)
 }
 
 pub(crate) fn published_ports_carry_tcp_and_udp(node: &mut Node) -> anyhow::Result<()> {
-    let ports = free_ports(2)?;
-    let (tcp, udp) = (ports[0], ports[1]);
+    let (tcp, udp) = (20_080, 20_090);
     let with_ports = web_compose("one") + &format!("    ports:\n      - \"{tcp}:8080\"\n      - \"{udp}:9000/udp\"\n");
     let project = Project::new(&web_jaco("ports", 1), &with_ports)?;
     node.apply(&project)?;
-    let answer = eventually(Duration::from_secs(10), "the published TCP port answers", || ask_tcp(tcp))?;
+    let answer = within(10, "the published TCP port answers", || ask_tcp(node, tcp))?;
     ensure!(answer.contains("hello from jaco"), "{answer}");
-    let process = node.engine.inspect("ports-web-0", "{{.State.Pid}}")?.parse()?;
-    let echo = UdpEcho::start(process, 9000, "echo ")?;
-    let answer = eventually(Duration::from_secs(10), "the published UDP port answers", || ask_udp(udp, "hello"))?;
+    let answer = within(10, "the published UDP port answers", || ask_udp(node, "ports-web-0", udp, "hello"))?;
     ensure!(answer == "echo hello", "{answer}");
-    drop(echo);
-    let bindings = node.engine.inspect("ports-web-0", "{{json .HostConfig.PortBindings}}")?;
+    let bindings = node.inspect("ports-web-0", "{{json .HostConfig.PortBindings}}")?;
     ensure!(matches!(bindings.as_str(), "{}" | "null"), "the engine publishes the port itself: {bindings}");
 
     let other = Project::new(&web_jaco("thief", 1), &with_ports)?;
-    let cli = node.daemon.cli();
-    let error = cli.refused(&["apply", &other.jaco()], 7, "port_conflict")?;
+    let error = node.refused(&["apply", &other.jaco()], 7, "port_conflict")?;
     ensure!(error.to_string().contains(&tcp.to_string()), "{error}");
     ensure!(node.deployments()? == ["ports"], "a refused apply left something behind");
 
     project.write("compose.yml", &web_compose("one"))?;
     node.apply(&project)?;
-    eventually(Duration::from_secs(5), "the listener is gone", || {
-        match TcpStream::connect((Ipv4Addr::LOCALHOST, tcp)) {
-            Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
+    eventually(Duration::from_secs(5), "the listener is gone", || match connect(node, tcp) {
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => Ok(()),
+        other => Err(format!("{other:?}")),
     })?;
     Ok(())
 }
 
 pub(crate) fn a_port_that_another_program_has_is_named(node: &mut Node) -> anyhow::Result<()> {
-    let other = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+    let other = node.host().inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)))??;
     let port = other.local_addr()?.port();
     let compose = web_compose("one") + &format!("    ports: [\"{port}:8080\"]\n");
     let project = Project::new(&web_jaco("taken", 1), &compose)?;
-    let cli = node.daemon.cli();
-    let error = cli.refused(&["apply", &project.jaco(), "--wait", "--timeout", "60s"], 9, "rollout_aborted")?;
+    let error = node.refused(&["apply", &project.jaco(), "--wait", "--timeout", "60s"], 9, "rollout_aborted")?;
     ensure!(error["details"]["cause"] == "port_conflict", "{error}");
     ensure!(
         error["message"].as_str().is_some_and(|text| text.contains(&format!("tcp/{port} is not open on "))),
         "{error}"
     );
     drop(other);
-    let answer = eventually(Duration::from_secs(10), "the port is opened once it is free", || ask_tcp(port))?;
+    let answer = within(10, "the port is opened once it is free", || ask_tcp(node, port))?;
     ensure!(answer.contains("hello from jaco"), "{answer}");
     eventually(Duration::from_secs(10), "the deployment has no complaint", || {
-        let status = node.daemon.cli().json(&["status", "taken"]).map_err(|error| format!("{error:#}"))?;
+        let status = node.json(&["status", "taken"]).map_err(|error| format!("{error:#}"))?;
         let deployment = &status["deployments"][0];
         let is_well = deployment["status"] == "active" && deployment["status_details"].is_null();
         if is_well { Ok(()) } else { Err(status.to_string()) }
     })
 }
 
-/// Looks a name up in a container. The test checks names and not connections, as the engine of these tests does not change the machine's
-/// packet filter, which may drop packets between containers.
-fn resolve(node: &Node, from: &str, name: &str) -> Result<String, String> {
-    node.engine.exec(from, &["timeout", "2", "nslookup", name])
+/// Looks a name up in a container.
+fn resolve(node: &Node, from: &str, name: &str) -> anyhow::Result<String> {
+    node.exec(from, &["timeout", "2", "nslookup", name])
 }
 
 pub(crate) fn networks_isolate_names(node: &mut Node) -> anyhow::Result<()> {
@@ -107,8 +107,7 @@ pub(crate) fn networks_isolate_names(node: &mut Node) -> anyhow::Result<()> {
     node.apply(&project)?;
     let other = Project::new(&web_jaco("apart", 1), &web_compose("one"))?;
     node.apply(&other)?;
-    let mut networks = node.engine.networks(&node.label()?)?;
-    networks.sort();
+    let networks = node.networks()?;
     ensure!(networks == ["jaco_apart__default", "jaco_nets_back", "jaco_nets_front"], "{networks:?}");
     for (from, name) in [
         ("nets-web-0", "middle"),
@@ -144,7 +143,7 @@ pub(crate) fn routes_choose_by_host_and_path(node: &mut Node) -> anyhow::Result<
     let beside = node.get("paths.test", "/apix/cgi-bin/show")?;
     ensure!(beside.status == 404 && !beside.head.to_lowercase().contains("server: jaco"), "{beside:?}");
     let thief = Project::new(&web_jaco("thief", 1).replace("thief.test", "PATHS.test"), &web_compose("one"))?;
-    node.daemon.cli().refused(&["apply", &thief.jaco()], 7, "route_conflict")?;
+    node.refused(&["apply", &thief.jaco()], 7, "route_conflict")?;
     ensure!(node.deployments()? == ["paths"], "a refused apply left something behind");
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use jaco_e2e::{Project, eventually, web_compose, web_jaco};
 
-use super::Lab;
+use crate::support::node::{INGRESS, NodeWithoutDocker};
 
 /// A wrong manifest: the fault, the two texts, the error code, the exit code, and words that the error must have.
 struct Wrong {
@@ -27,10 +27,10 @@ fn web_with(keys: &str) -> String {
     web_compose("one") + keys
 }
 
-fn list(lab: &Lab) -> Vec<Wrong> {
+fn list() -> Vec<Wrong> {
     let jaco = web_jaco("wrong", 1);
     let compose = web_compose("one");
-    let own_port = web_with(&format!("    ports: [\"{}:8080\"]\n", lab.daemon.http().port()));
+    let own_port = web_with(&format!("    ports: [\"{}:8080\"]\n", INGRESS.port()));
     let unknown_service = jaco.replace("- name: web", "- name: nobody");
     let unknown_host = jaco.replace("replicas: 1", "replicas: 1\n    placement: hosts\n    hosts: [nowhere]");
     let unknown_network = web_with("    networks: [missing]\n");
@@ -109,26 +109,24 @@ fn list(lab: &Lab) -> Vec<Wrong> {
     ]
 }
 
-pub(crate) fn every_wrong_manifest_is_refused_with_its_place(lab: &mut Lab) -> anyhow::Result<()> {
-    let cli = lab.daemon.cli();
-    let index = |cli: &jaco_e2e::Cli| -> anyhow::Result<u64> {
-        cli.json(&["cluster", "status"])?["raft_index"].as_u64().context("no index")
-    };
+pub(crate) fn every_wrong_manifest_is_refused_with_its_place(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+    let index =
+        || -> anyhow::Result<u64> { node.json(&["cluster", "status"])?["raft_index"].as_u64().context("no index") };
     // The node writes the status of its missing engine once. After that an idle cluster writes nothing.
     eventually(Duration::from_secs(20), "the node tells of its engine", || {
-        let status = cli.json(&["node", "status"]).map_err(|error| error.to_string())?;
+        let status = node.json(&["node", "status"]).map_err(|error| error.to_string())?;
         if status["status_details"]["docker"].is_string() { Ok(()) } else { Err(status.to_string()) }
     })?;
     let mut misses = Vec::new();
-    for wrong in list(lab) {
+    for wrong in list() {
         let project = Project::new(&wrong.jaco, &wrong.compose)?;
         for more in [&[][..], &["--dry-run"]] {
             let path = project.jaco();
             let mut arguments = vec!["apply", path.as_str()];
             arguments.extend(more);
-            let before = index(&cli)?;
-            let refused = cli.refused(&arguments, wrong.exit, wrong.code);
-            if index(&cli)? != before {
+            let before = index()?;
+            let refused = node.refused(&arguments, wrong.exit, wrong.code);
+            if index()? != before {
                 misses.push(format!("{}: the refusal wrote to the log", wrong.what));
             }
             match refused {
@@ -144,15 +142,14 @@ pub(crate) fn every_wrong_manifest_is_refused_with_its_place(lab: &mut Lab) -> a
         }
     }
     ensure!(misses.is_empty(), "{}", misses.join("\n"));
-    ensure!(cli.json(&["get", "deployments"])? == serde_json::json!([]), "a refused manifest was applied");
+    ensure!(node.json(&["get", "deployments"])? == serde_json::json!([]), "a refused manifest was applied");
     Ok(())
 }
 
-pub(crate) fn missing_and_unreadable_files_are_named(lab: &mut Lab) -> anyhow::Result<()> {
-    let cli = lab.daemon.cli();
+pub(crate) fn missing_and_unreadable_files_are_named(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let named = |arguments: &[&str], word: &str| -> anyhow::Result<()> {
-        let answer = cli.try_run(arguments);
-        ensure!(answer.code == 3 && answer.stderr.contains(word), "{word} in {answer:?}");
+        let answer = node.host().jaco(arguments)?;
+        ensure!(answer.status == 3 && answer.stderr.contains(word), "{word} in {answer:?}");
         Ok(())
     };
     named(&["apply", "/nonexistent/jaco.yaml"], "/nonexistent/jaco.yaml")?;
@@ -171,12 +168,11 @@ pub(crate) fn missing_and_unreadable_files_are_named(lab: &mut Lab) -> anyhow::R
     project.write("compose.yml", &web_compose("one"))?;
     project.write("jaco.yaml", &(web_jaco("files", 1) + "environment: absent.env\n"))?;
     named(&["apply", &path], "absent.env")?;
-    ensure!(cli.json(&["get", "deployments"])? == serde_json::json!([]));
+    ensure!(node.json(&["get", "deployments"])? == serde_json::json!([]));
     Ok(())
 }
 
-pub(crate) fn too_large_a_manifest_is_refused_quickly(lab: &mut Lab) -> anyhow::Result<()> {
-    let cli = lab.daemon.cli();
+pub(crate) fn too_large_a_manifest_is_refused_quickly(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let mut aliases = "x-a0: &a0 [1, 1]\n".to_owned();
     for level in 1..40 {
         let before = level - 1;
@@ -188,18 +184,18 @@ pub(crate) fn too_large_a_manifest_is_refused_quickly(lab: &mut Lab) -> anyhow::
     for (what, compose) in [("aliases", aliases), ("size", large), ("huge", "#".repeat(20 << 20))] {
         let project = Project::new(&web_jaco("large", 1), &compose)?;
         let begin = Instant::now();
-        let answer = cli.try_run(&["apply", &project.jaco()]);
+        let answer = node.host().jaco(&["apply", &project.jaco()])?;
         ensure!(
-            answer.code == 3,
+            answer.status == 3,
             "{what}: code {} {}",
-            answer.code,
+            answer.status,
             answer.stderr.chars().take(400).collect::<String>()
         );
         ensure!(begin.elapsed() < Duration::from_secs(10), "{what} took {:?}", begin.elapsed());
     }
     let many = Project::new(&web_jaco("many", 1).replace("replicas: 1", "replicas: 100000"), &web_compose("one"))?;
-    let error = cli.refused(&["apply", &many.jaco()], 3, "request_too_large")?;
+    let error = node.refused(&["apply", &many.jaco()], 3, "request_too_large")?;
     ensure!(error["details"]["limit"].is_string(), "{error}");
-    ensure!(cli.json(&["get", "deployments"])? == serde_json::json!([]));
+    ensure!(node.json(&["get", "deployments"])? == serde_json::json!([]));
     Ok(())
 }

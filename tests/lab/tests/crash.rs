@@ -6,27 +6,9 @@ mod book;
 mod rollout;
 mod writers;
 
-use jaco_e2e::{Case, Shared, cases, need_engine, seed};
+use jaco_e2e::{Case, cases, seed};
 
-/// The cases share nothing: each has a daemon of its own.
-pub(crate) struct Lab {
-    pub(crate) evidence: String,
-}
-
-impl Shared for Lab {
-    fn start() -> anyhow::Result<Lab> {
-        need_engine()?;
-        Ok(Lab { evidence: String::new() })
-    }
-
-    fn evidence(&self) -> String {
-        self.evidence.clone()
-    }
-
-    fn clear(&mut self) -> anyhow::Result<()> {
-        Ok(())
-    }
-}
+use crate::support::node::NodeWithoutDocker;
 
 /// Random moments: xorshift64 (Marsaglia 2003), enough to spread kills and small enough to have no dependency.
 pub(crate) struct Moments(u64);
@@ -46,7 +28,7 @@ impl Moments {
     }
 }
 
-pub(crate) const CASES: &[Case<Lab>] = cases![
+pub(crate) const CASES: &[Case<NodeWithoutDocker>] = cases![
     writers::acknowledged_changes_survive_kills,
     rollout::a_kill_during_an_apply_leaves_the_old_or_the_new_revision,
 ];

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use jaco_e2e::{Project, eventually, get, web_compose, web_jaco};
 
-use super::Lab;
+use crate::support::node::{INGRESS, METRICS_ADDRESS, NodeWithoutDocker};
 
 /// Pseudo-random bytes, the same in every run.
 fn noise(length: usize) -> Vec<u8> {
@@ -44,24 +44,26 @@ fn openings() -> Vec<Vec<u8>> {
     ]
 }
 
-fn descriptors(lab: &Lab) -> anyhow::Result<usize> {
-    Ok(std::fs::read_dir(format!("/proc/{}/fd", lab.daemon.pid()?))?.count())
+fn descriptors(node: &NodeWithoutDocker) -> anyhow::Result<usize> {
+    Ok(std::fs::read_dir(format!("/proc/{}/fd", node.host().jacod().pid()?))?.count())
 }
 
 /// Waits until the daemon has closed the descriptors of disconnected clients.
-fn until_descriptors_are_closed(lab: &Lab, before: usize) -> anyhow::Result<()> {
+fn until_descriptors_are_closed(node: &NodeWithoutDocker, before: usize) -> anyhow::Result<()> {
     eventually(Duration::from_secs(20), "descriptors are given back", || {
-        let now = descriptors(lab).map_err(|error| error.to_string())?;
+        let now = descriptors(node).map_err(|error| error.to_string())?;
         // The daemon's own work may have opened a few.
         if now <= before + 5 { Ok(()) } else { Err(format!("{now} are open, {before} were")) }
     })
 }
 
-pub(crate) fn garbage_on_the_control_socket_disturbs_no_other_client(lab: &mut Lab) -> anyhow::Result<()> {
-    let before = descriptors(lab)?;
+pub(crate) fn garbage_on_the_control_socket_disturbs_no_other_client(
+    node: &mut NodeWithoutDocker,
+) -> anyhow::Result<()> {
+    let before = descriptors(node)?;
     for round in 0..20 {
         for opening in openings() {
-            let mut stream = UnixStream::connect(lab.daemon.socket())?;
+            let mut stream = UnixStream::connect(node.host().path("/run/jaco/jaco.sock")?)?;
             stream.set_write_timeout(Some(Duration::from_secs(5)))?;
             stream.set_read_timeout(Some(Duration::from_millis(20)))?;
             // The daemon may close the connection before everything is written.
@@ -71,15 +73,14 @@ pub(crate) fn garbage_on_the_control_socket_disturbs_no_other_client(lab: &mut L
             }
         }
     }
-    ensure!(lab.daemon.cli().json(&["cluster", "status"])?["initialized"] == true);
-    until_descriptors_are_closed(lab, before)
+    ensure!(node.json(&["cluster", "status"])?["initialized"] == true);
+    until_descriptors_are_closed(node, before)
 }
 
-pub(crate) fn disconnected_clients_leave_no_descriptors_open(lab: &mut Lab) -> anyhow::Result<()> {
-    let cli = lab.daemon.cli();
+pub(crate) fn disconnected_clients_leave_no_descriptors_open(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let project = Project::new(&web_jaco("hangup", 1), &web_compose("one"))?;
-    cli.run(&["apply", &project.jaco()])?;
-    let before = descriptors(lab)?;
+    node.run(&["apply", &project.jaco()])?;
+    let before = descriptors(node)?;
     let path = project.jaco();
     let commands: &[&[&str]] = &[
         &["status", "-w"],
@@ -91,7 +92,7 @@ pub(crate) fn disconnected_clients_leave_no_descriptors_open(lab: &mut Lab) -> a
     for round in 0..8 {
         let mut clients = Vec::new();
         for arguments in commands.iter().cycle().take(10) {
-            clients.push(cli.command(arguments).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
+            clients.push(node.host().jaco_command(arguments)?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
         }
         for _ in 0..round {
             jaco_e2e::pause();
@@ -101,39 +102,41 @@ pub(crate) fn disconnected_clients_leave_no_descriptors_open(lab: &mut Lab) -> a
             client.wait()?;
         }
     }
-    let deployment = cli.json(&["get", "deployment", "hangup"])?;
-    let history = cli.json(&["history", "hangup"])?;
+    let deployment = node.json(&["get", "deployment", "hangup"])?;
+    let history = node.json(&["history", "hangup"])?;
     ensure!(history["revisions"][0]["revision"] == deployment["applied_revision"], "{history} {deployment}");
-    until_descriptors_are_closed(lab, before)
+    until_descriptors_are_closed(node, before)
 }
 
-pub(crate) fn garbage_at_the_ingress_disturbs_no_other_client(lab: &mut Lab) -> anyhow::Result<()> {
-    let address = lab.daemon.http();
+pub(crate) fn garbage_at_the_ingress_disturbs_no_other_client(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+    node.host().inside(send_garbage)?
+}
+
+fn send_garbage() -> anyhow::Result<()> {
     for opening in openings() {
-        let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
+        let mut stream = TcpStream::connect_timeout(&INGRESS, Duration::from_secs(5))?;
         stream.set_write_timeout(Some(Duration::from_secs(5)))?;
         stream.set_read_timeout(Some(Duration::from_millis(100)))?;
         let _ = stream.write_all(&opening);
         let _ = stream.read(&mut [0; 4096]);
     }
     let long = "x".repeat(200_000);
-    let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(5))?;
+    let mut stream = TcpStream::connect_timeout(&INGRESS, Duration::from_secs(5))?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     let _ = write!(stream, "GET / HTTP/1.1\r\nHost: a.test\r\nX-Long: {long}\r\n\r\n");
     let mut answer = [0; 64];
     let length = stream.read(&mut answer).unwrap_or(0);
     let status = String::from_utf8_lossy(answer.get(..length).unwrap_or_default()).into_owned();
     ensure!(length == 0 || status.starts_with("HTTP/1.1 4"), "a header of 200 kB was answered with {status:?}");
-    ensure!(get(address, "nobody.test", "/")?.status == 404);
-    let mut metrics = TcpStream::connect_timeout(&lab.daemon.metrics(), Duration::from_secs(5))?;
+    ensure!(get(INGRESS, "nobody.test", "/")?.status == 404);
+    let mut metrics = TcpStream::connect_timeout(&METRICS_ADDRESS, Duration::from_secs(5))?;
     let _ = metrics.write_all(&noise(10_000));
     drop(metrics);
-    ensure!(get(lab.daemon.metrics(), "localhost", "/ready")?.status == 200);
+    ensure!(get(METRICS_ADDRESS, "localhost", "/ready")?.status == 200);
     Ok(())
 }
 
-pub(crate) fn wrong_command_lines_are_usage_errors(lab: &mut Lab) -> anyhow::Result<()> {
-    let cli = lab.daemon.cli();
+pub(crate) fn wrong_command_lines_are_usage_errors(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     for arguments in [
         &["aply"][..],
         &["apply", "--wiat"],
@@ -143,20 +146,26 @@ pub(crate) fn wrong_command_lines_are_usage_errors(lab: &mut Lab) -> anyhow::Res
         &["apply", "x", "--exit-code"],
         &["status", "--timeout", "soon"],
     ] {
-        cli.refused(arguments, 2, "usage")?;
+        node.refused(arguments, 2, "usage")?;
     }
-    let format = cli.try_run(&["-o", "xml", "status"]);
-    ensure!(format.code == 2 && format.stderr.contains("xml"), "{format:?}");
-    let unreachable = jaco_e2e::Cli::new("/nonexistent/jaco.sock".into());
-    let answer = unreachable.refused(&["status"], 6, "unreachable")?;
+    let format = node.host().jaco(&["-o", "xml", "status"])?;
+    ensure!(format.status == 2 && format.stderr.contains("xml"), "{format:?}");
+    let answer = node.refused(&["--socket", "/nonexistent/jaco.sock", "status"], 6, "unreachable")?;
     ensure!(answer["message"].as_str().is_some_and(|text| text.contains("/nonexistent/jaco.sock")), "{answer}");
-    let without = cli.try_run(&["--server", "127.0.0.1:1", "status"]);
-    ensure!(without.code == 5 && without.stderr.contains("token_invalid"), "{without:?}");
+    let without = node.host().jaco(&["--server", "127.0.0.1:1", "status"])?;
+    ensure!(without.status == 5 && without.stderr.contains("token_invalid"), "{without:?}");
     let token = "0".repeat(64);
-    let unverified = cli.try_run(&["--server", "127.0.0.1:1", "--token", &token, "--ca-cert", "", "status"]);
-    ensure!(unverified.code != 0 && unverified.stderr.contains("JACO_CA_CERT"), "{unverified:?}");
-    let remote =
-        cli.try_run(&["--server", "127.0.0.1:1", "--token", &token, "--ca-fingerprint", &"ab".repeat(32), "status"]);
-    ensure!(remote.code == 6 && remote.stderr.contains("unreachable"), "{remote:?}");
+    let unverified = node.host().jaco(&["--server", "127.0.0.1:1", "--token", &token, "--ca-cert", "", "status"])?;
+    ensure!(unverified.status != 0 && unverified.stderr.contains("JACO_CA_CERT"), "{unverified:?}");
+    let remote = node.host().jaco(&[
+        "--server",
+        "127.0.0.1:1",
+        "--token",
+        &token,
+        "--ca-fingerprint",
+        &"ab".repeat(32),
+        "status",
+    ])?;
+    ensure!(remote.status == 6 && remote.stderr.contains("unreachable"), "{remote:?}");
     Ok(())
 }

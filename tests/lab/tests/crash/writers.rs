@@ -5,46 +5,39 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Cli, Daemon, announce, repeats, setting};
+use jaco_e2e::{announce, repeats, setting};
 
+use super::Moments;
 use super::book::Book;
-use super::{Lab, Moments};
+use crate::support::node::{NodeWithoutDocker, daemon_options};
 
 /// Deployments, each with a writer of its own.
 const WRITERS: usize = 3;
 
-pub(crate) fn acknowledged_changes_survive_kills(lab: &mut Lab) -> anyhow::Result<()> {
+pub(crate) fn acknowledged_changes_survive_kills(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
     let rounds: u64 = setting("JACO_CRASH_ROUNDS", repeats(40, 300))?;
-    // The deployments have no replicas, so no engine is needed.
-    let mut daemon = Daemon::start_cluster(std::path::Path::new("/nonexistent/docker.sock"))?;
     let mut books: Vec<Book> =
         (0..WRITERS).map(|number| Book::new(&format!("crash{number}"))).collect::<Result<_, _>>()?;
     let mut moments = Moments::new();
     let begin = Instant::now();
     for round in 1..=rounds {
-        let result = one_round(&mut daemon, &mut books, &mut moments);
-        if let Err(error) = result {
-            lab.evidence = daemon.log_tail(30);
-            return Err(error.context(format!("round {round}")));
-        }
+        one_round(node, &mut books, &mut moments).with_context(|| format!("round {round}"))?;
     }
     let acknowledged: usize = books.iter().map(|book| book.acknowledged).sum();
     ensure!(acknowledged > 0, "nothing was ever acknowledged: the test tested nothing");
-    ensure!(!daemon.log().contains("panicked"), "{}", daemon.log_tail(50));
     let took = begin.elapsed().as_secs_f64();
     announce(&format!("{rounds} kills, {acknowledged} acknowledged changes, none lost, in {took:.0} s"));
     Ok(())
 }
 
 #[allow(clippy::disallowed_methods)] // The random moment of a kill, no waiting for anything.
-fn one_round(daemon: &mut Daemon, books: &mut [Book], moments: &mut Moments) -> anyhow::Result<()> {
+fn one_round(node: &NodeWithoutDocker, books: &mut [Book], moments: &mut Moments) -> anyhow::Result<()> {
     let stop = AtomicBool::new(false);
-    let cli = daemon.cli();
     let uptime = Duration::from_millis(moments.below(250));
     let written = std::thread::scope(|scope| {
-        let writers: Vec<_> = books.iter_mut().map(|book| scope.spawn(|| write(&cli, book, &stop))).collect();
+        let writers: Vec<_> = books.iter_mut().map(|book| scope.spawn(|| write(node, book, &stop))).collect();
         std::thread::sleep(uptime);
-        let killed = daemon.kill();
+        let killed = node.host().jacod().kill9();
         stop.store(true, Ordering::Release);
         let mut results = vec![killed];
         for writer in writers {
@@ -55,25 +48,30 @@ fn one_round(daemon: &mut Daemon, books: &mut [Book], moments: &mut Moments) -> 
     written?;
     // Sometimes the daemon is killed again while it starts.
     for _ in 0..moments.below(3) {
-        daemon.spawn()?;
+        node.host().spawn_jacod(&daemon_options())?;
         std::thread::sleep(Duration::from_millis(moments.below(120)));
-        daemon.kill()?;
+        node.host().jacod().kill9()?;
     }
-    daemon.boot().context("it does not start after a kill")?;
-    let routes = cli.json(&["get", "routes"])?;
+    node.start_daemon().context("it does not start after a kill")?;
+    let routes = node.json(&["get", "routes"])?;
     for book in books {
-        book.check(&cli, &routes)?;
+        book.check(node, &routes)?;
     }
     Ok(())
 }
 
 /// Changes one deployment until `stop`. A client without an answer by then is killed, and the outcome of its change stays open.
-fn write(cli: &Cli, book: &mut Book, stop: &AtomicBool) -> anyhow::Result<()> {
+fn write(node: &NodeWithoutDocker, book: &mut Book, stop: &AtomicBool) -> anyhow::Result<()> {
     while !stop.load(Ordering::Acquire) {
         let arguments = book.begin()?;
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let mut client =
-            cli.command(&arguments).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().context("the client")?;
+        let mut client = node
+            .host()
+            .jaco_command(&arguments)?
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .context("the client")?;
         loop {
             if client.try_wait()?.is_some() {
                 break;

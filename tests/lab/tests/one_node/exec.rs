@@ -6,35 +6,32 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Node, Project, eventually, web_compose, web_jaco};
+use jaco_e2e::{Project, eventually, web_compose, web_jaco};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
+
+use crate::support::node::Node;
 
 const MIB: usize = 1 << 20;
 
 pub(crate) fn commands_run_in_containers(node: &mut Node) -> anyhow::Result<()> {
-    let cli = node.daemon.cli();
     let project = Project::new(&web_jaco("inside", 2), &web_compose("one"))?;
     node.apply(&project)?;
-    let command = |arguments: &[&str]| {
-        let mut command = cli.command(&["exec"]);
-        command.args(arguments);
-        command
-    };
+    let command = |arguments: &[&str]| node.host().jaco_command(&[&["exec"], arguments].concat());
     exit_codes(&command)?;
     input_and_output(&command)?;
     terminal(&command)?;
     a_killed_client_ends_its_command(&command)?;
-    cli.refused(&["exec", "inside-web-9", "true"], 4, "replica_not_found")?;
-    let events = cli.json(&["audit", "--type", "exec"])?;
+    node.refused(&["exec", "inside-web-9", "true"], 4, "replica_not_found")?;
+    let events = node.json(&["audit", "--type", "exec"])?;
     let payload = &events[0]["payload"];
     ensure!(payload["program"] == "sh" && payload["replica_id"] == "inside-web-0", "{events}");
     ensure!(!events.to_string().contains("secret"), "arguments are in the audit log: {events}");
-    cli.run(&["delete", "inside", "--wait", "--timeout", "60s"])?;
+    node.run(&["delete", "inside", "--wait", "--timeout", "60s"])?;
     Ok(())
 }
 
-type Exec<'a> = &'a dyn Fn(&[&str]) -> Command;
+type Exec<'a> = &'a dyn Fn(&[&str]) -> anyhow::Result<Command>;
 
 fn text(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -42,13 +39,13 @@ fn text(output: &Output) -> (Option<i32>, String, String) {
 }
 
 fn exit_codes(exec: Exec<'_>) -> anyhow::Result<()> {
-    let output = text(&exec(&["inside", "sh", "-c", "echo $VALUE; echo secret >&2; exit 3"]).output()?);
+    let output = text(&exec(&["inside", "sh", "-c", "echo $VALUE; echo secret >&2; exit 3"])?.output()?);
     ensure!(output == (Some(3), "one\n".to_owned(), "secret\n".to_owned()), "{output:?}");
     let settings = ["-e", "VALUE=two", "-w", "/www", "-u", "7:8", "inside-web-1", "sh", "-c"];
-    let output = exec(&[&settings[..], &["echo $VALUE $PWD $(busybox id -u) $(hostname)"]].concat()).output()?;
+    let output = exec(&[&settings[..], &["echo $VALUE $PWD $(busybox id -u) $(hostname)"]].concat())?.output()?;
     let (code, stdout, stderr) = text(&output);
     ensure!(code == Some(0) && stdout.starts_with("two /www 7 "), "{stdout}{stderr}");
-    let (code, stdout, stderr) = text(&exec(&["inside/web", "no-such-program"]).output()?);
+    let (code, stdout, stderr) = text(&exec(&["inside/web", "no-such-program"])?.output()?);
     ensure!(matches!(code, Some(126 | 127)), "{code:?} {stdout}{stderr}");
     ensure!(format!("{stdout}{stderr}").contains("no-such-program"), "{stdout}{stderr}");
     Ok(())
@@ -56,7 +53,7 @@ fn exit_codes(exec: Exec<'_>) -> anyhow::Result<()> {
 
 fn input_and_output(exec: Exec<'_>) -> anyhow::Result<()> {
     let sent: Vec<u8> = (0..MIB).map(|place| (place * 7 / 3) as u8).collect();
-    let mut child = exec(&["-i", "inside/web", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut child = exec(&["-i", "inside/web", "cat"])?.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut input = child.stdin.take().context("no input")?;
     let writer = std::thread::spawn({
         let sent = sent.clone();
@@ -74,7 +71,7 @@ fn terminal(exec: Exec<'_>) -> anyhow::Result<()> {
     unlockpt(&ours)?;
     let theirs = File::options().read(true).write(true).open(ptsname(&ours, Vec::new())?.to_str()?)?;
     tcsetwinsize(&theirs, Winsize { ws_row: 31, ws_col: 71, ws_xpixel: 0, ws_ypixel: 0 })?;
-    let mut command = exec(&["-it", "inside/web", "sh"]);
+    let mut command = exec(&["-it", "inside/web", "sh"])?;
     command.stdin(theirs.try_clone()?).stdout(theirs.try_clone()?).stderr(theirs.try_clone()?);
     let mut child = command.spawn()?;
     let mut ours = File::from(ours);
@@ -103,8 +100,8 @@ fn terminal(exec: Exec<'_>) -> anyhow::Result<()> {
 }
 
 fn a_killed_client_ends_its_command(exec: Exec<'_>) -> anyhow::Result<()> {
-    let processes = || -> anyhow::Result<String> { Ok(text(&exec(&["inside-web-0", "busybox", "ps"]).output()?).1) };
-    let mut child = exec(&["-i", "inside-web-0", "sh", "-c", "sleep 7654; true"]).stdin(Stdio::piped()).spawn()?;
+    let processes = || -> anyhow::Result<String> { Ok(text(&exec(&["inside-web-0", "busybox", "ps"])?.output()?).1) };
+    let mut child = exec(&["-i", "inside-web-0", "sh", "-c", "sleep 7654; true"])?.stdin(Stdio::piped()).spawn()?;
     eventually(Duration::from_secs(10), "the command runs", || match processes() {
         Ok(list) if list.contains("sleep 7654") => Ok(()),
         other => Err(format!("{other:?}")),

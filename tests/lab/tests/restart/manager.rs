@@ -7,41 +7,41 @@ use std::io::IoSliceMut;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::{UnixDatagram, UnixListener};
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
-use anyhow::Context;
+use jaco_e2e::eventually;
+use jaco_lab::{Host, JacodOptions};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
-use crate::wait::eventually;
+use crate::support::hosts::bind_socket;
+
+const NOTIFY_SOCKET: &str = "/run/notify.sock";
 
 /// The lowest number for copies of descriptors, so that they do not collide with the numbers that the child uses.
 const SPARE: i32 = 100;
 
 /// The stand-in for systemd.
-pub struct Manager {
+pub(super) struct Manager {
     notify: UnixDatagram,
-    path: PathBuf,
     control: UnixListener,
     kept: Vec<(String, OwnedFd)>,
     notifications: Vec<String>,
 }
 
 impl Manager {
-    /// Binds the control socket and a notification socket in this folder.
-    pub fn new(folder: &Path, control: &Path) -> anyhow::Result<Manager> {
-        let path = folder.join("notify.sock");
-        let notify = UnixDatagram::bind(&path).context("the notification socket")?;
+    /// Binds the control socket and a notification socket in the host.
+    pub(super) fn new(host: &Host) -> anyhow::Result<Manager> {
+        let notify = bind_socket(host, NOTIFY_SOCKET, UnixDatagram::bind)?;
+        let control = bind_socket(host, "/run/jaco/jaco.sock", UnixListener::bind)?;
         notify.set_nonblocking(true)?;
-        Ok(Manager { notify, path, control: UnixListener::bind(control)?, kept: Vec::new(), notifications: Vec::new() })
+        Ok(Manager { notify, control, kept: Vec::new(), notifications: Vec::new() })
     }
 
-    /// A command that starts a program with the control socket and all kept descriptors, as systemd would.
+    /// Options that start the daemon with the control socket and all kept descriptors, as systemd would.
     ///
     /// A shell moves the descriptors to their numbers, puts its own process id into LISTEN_PID, and then becomes the program, so that no
-    /// code of this process has to run between fork and exec. The copies that come with the command must be kept until it was started.
-    pub fn command(&self, program: &Path, arguments: &[&str]) -> anyhow::Result<(Command, Vec<OwnedFd>)> {
+    /// code of this process has to run between fork and exec. The copies that come with the options must be kept until it has started.
+    pub(super) fn pass_sockets(&self, options: JacodOptions) -> anyhow::Result<(JacodOptions, Vec<OwnedFd>)> {
         let mut spare = Vec::new();
         let mut names = Vec::new();
         let control = [("jaco.socket", self.control.as_fd())];
@@ -57,20 +57,16 @@ impl Manager {
             .enumerate()
             .map(|(index, descriptor)| format!("{}<&{1} {1}<&- ", index + 3, descriptor.as_raw_fd()))
             .collect();
-        let script = format!("exec {moves}; LISTEN_PID=$$ exec \"$@\"");
-        let mut command = Command::new("bash");
-        command
-            .args(["-c", &script, "bash"])
-            .arg(program)
-            .args(arguments)
-            .env("LISTEN_FDS", names.len().to_string())
-            .env("LISTEN_FDNAMES", names.join(":"))
-            .env("NOTIFY_SOCKET", &self.path);
-        Ok((command, spare))
+        let options = options
+            .before_exec(&format!("exec {moves}; export LISTEN_PID=$$"))
+            .env("LISTEN_FDS", &names.len().to_string())
+            .env("LISTEN_FDNAMES", &names.join(":"))
+            .env("NOTIFY_SOCKET", NOTIFY_SOCKET);
+        Ok((options, spare))
     }
 
     /// Waits until the unit has sent this line, such as `READY=1`. Keeps the descriptors that it hands over meanwhile.
-    pub fn wait_for(&mut self, line: &str, deadline: Duration) -> anyhow::Result<()> {
+    pub(super) fn wait_for(&mut self, line: &str, deadline: Duration) -> anyhow::Result<()> {
         eventually(deadline, &format!("the unit says {line}"), || {
             self.take().map_err(|error| error.to_string())?;
             match self.notifications.iter().any(|notification| notification == line) {
@@ -81,12 +77,12 @@ impl Manager {
     }
 
     /// Forgets all notifications, before the next start.
-    pub fn forget(&mut self) {
+    pub(super) fn forget(&mut self) {
         self.notifications.clear();
     }
 
     /// Names of the kept descriptors.
-    pub fn kept(&self) -> Vec<&str> {
+    pub(super) fn kept(&self) -> Vec<&str> {
         self.kept.iter().map(|(name, _)| name.as_str()).collect()
     }
 

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Node, Project, Traffic, eventually, web_compose, web_jaco};
+use jaco_e2e::{Project, eventually, web_compose, web_jaco};
+
+use crate::support::node::Node;
 
 pub(crate) fn apply_becomes_healthy_containers_behind_the_ingress(node: &mut Node) -> anyhow::Result<()> {
     let project = Project::new(&web_jaco("hello", 2), &web_compose("one"))?;
@@ -15,17 +17,13 @@ pub(crate) fn apply_becomes_healthy_containers_behind_the_ingress(node: &mut Nod
     ensure!(node.get("HELLO.test", "/")?.status == 200, "hosts are compared without case");
     let unknown = node.get("nobody.test", "/")?;
     ensure!(unknown.status == 404 && unknown.head.to_lowercase().contains("server: jaco"), "{unknown:?}");
-    let labels = node.engine.inspect("hello-web-0", "{{json .Config.Labels}}")?;
+    let labels = node.inspect("hello-web-0", "{{json .Config.Labels}}")?;
     for label in ["cluster_id", "deployment", "service", "replica_id", "replica_index", "raft_index", "spec_hash"] {
         ensure!(labels.contains(&format!("\"jaco.{label}\"")), "no label jaco.{label}: {labels}");
     }
-    let rotation = node.engine.inspect("hello-web-0", "{{json .HostConfig.LogConfig}}")?;
+    let rotation = node.inspect("hello-web-0", "{{json .HostConfig.LogConfig}}")?;
     ensure!(rotation.contains("max-size"), "container logs are not rotated: {rotation}");
-    ensure!(
-        node.engine.networks(&node.label()?)? == ["jaco_hello__default"],
-        "{:?}",
-        node.engine.networks(&node.label()?)?
-    );
+    ensure!(node.networks()? == ["jaco_hello__default"], "{:?}", node.networks()?);
     let plain = Project::new(&web_jaco("plain", 1).replace("    tls: off\n", ""), &web_compose("one"))?;
     let applied = node.apply(&plain)?;
     ensure!(
@@ -41,12 +39,12 @@ pub(crate) fn values_of_the_environment_are_not_readable_on_disk(node: &mut Node
     const PLANTED: &str = "planted-hunter2";
     let project = Project::new(&web_jaco("sealed", 1), &web_compose(PLANTED))?;
     node.apply(&project)?;
-    let environment = node.engine.inspect("sealed-web-0", "{{json .Config.Env}}")?;
+    let environment = node.inspect("sealed-web-0", "{{json .Config.Env}}")?;
     ensure!(environment.contains(PLANTED), "the container did not get its environment: {environment}");
-    let shown = node.daemon.cli().json(&["get", "deployment", "sealed"])?;
+    let shown = node.json(&["get", "deployment", "sealed"])?;
     ensure!(shown["compose_yaml"].to_string().contains(PLANTED), "{shown}");
 
-    let files = files_below(&node.daemon.data_dir())?;
+    let files = files_below(&node.host().path("/var/lib/jaco")?)?;
     let mut has_name = false;
     for file in &files {
         let bytes = std::fs::read(file)?;
@@ -61,21 +59,21 @@ pub(crate) fn values_of_the_environment_are_not_readable_on_disk(node: &mut Node
 pub(crate) fn services_are_restarted_stopped_and_started(node: &mut Node) -> anyhow::Result<()> {
     let project = Project::new(&web_jaco("everyday", 2), &web_compose("one"))?;
     node.apply(&project)?;
-    let before = node.engine.container_id("everyday-web-0")?;
-    let traffic = Traffic::start(1, node.daemon.http(), "everyday.test", "/");
-    node.daemon.cli().run(&["restart", "everyday/web", "--wait"])?;
+    let before = node.container_id("everyday-web-0")?;
+    let traffic = node.traffic(1, "everyday.test", "/")?;
+    node.run(&["restart", "everyday/web", "--wait"])?;
     traffic.end_without_failure()?;
-    let after = node.engine.container_id("everyday-web-0")?;
+    let after = node.container_id("everyday-web-0")?;
     ensure!(after != before, "the container is the same");
 
     node.apply(&project)?;
-    ensure!(node.engine.container_id("everyday-web-0")? == after, "an equal apply took the restart back");
-    node.daemon.cli().run(&["stop", "everyday", "--wait"])?;
+    ensure!(node.container_id("everyday-web-0")? == after, "an equal apply took the restart back");
+    node.run(&["stop", "everyday", "--wait"])?;
     eventually(Duration::from_secs(20), "no container is left", || match node.containers() {
         Ok(names) if names.is_empty() => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
-    node.daemon.cli().run(&["start", "everyday", "--wait"])?;
+    node.run(&["start", "everyday", "--wait"])?;
     ensure!(node.containers()? == ["everyday-web-0", "everyday-web-1"], "{:?}", node.containers()?);
     Ok(())
 }
@@ -104,12 +102,12 @@ pub(crate) fn scale_to_zero_three_and_one(node: &mut Node) -> anyhow::Result<()>
     node.apply(&project)?;
     ensure!(node.containers()? == ["scale-web-0", "scale-web-1", "scale-web-2"], "{:?}", node.containers()?);
     ensure!(node.get("scale.test", "/")?.status == 200);
-    let first = node.engine.container_id("scale-web-0")?;
+    let first = node.container_id("scale-web-0")?;
     project.write("jaco.yaml", &web_jaco("scale", 1))?;
     node.apply(&project)?;
     ensure!(node.containers()? == ["scale-web-0"], "--wait did not wait for the others: {:?}", node.containers()?);
-    ensure!(node.engine.container_id("scale-web-0")? == first, "scaling replaced a container");
-    let status = node.daemon.cli().json(&["status", "scale"])?;
+    ensure!(node.container_id("scale-web-0")? == first, "scaling replaced a container");
+    let status = node.json(&["status", "scale"])?;
     ensure!(status["replicas"].as_array().is_some_and(|list| list.len() == 1), "{status}");
     project.write("jaco.yaml", &web_jaco("scale", 0))?;
     node.apply(&project)?;
@@ -121,9 +119,9 @@ pub(crate) fn a_change_replaces_containers_without_failed_requests(node: &mut No
     let project = Project::new(&web_jaco("change", 2), &web_compose("one"))?;
     node.apply(&project)?;
     let names = ["change-web-0", "change-web-1"];
-    let before = node.engine.container_ids(&names)?;
+    let before = node.container_ids(&names)?;
     ensure!(node.get("change.test", "/cgi-bin/show")?.body.ends_with("one\n"));
-    let traffic = Traffic::start(3, node.daemon.http(), "change.test", "/cgi-bin/show");
+    let traffic = node.traffic(3, "change.test", "/cgi-bin/show")?;
     project.write("compose.yml", &web_compose("two"))?;
     let applied = node.apply(&project)?;
     ensure!(applied["changed"] == true && applied["diff"]["restarts"] == serde_json::json!(names), "{applied}");
@@ -132,7 +130,7 @@ pub(crate) fn a_change_replaces_containers_without_failed_requests(node: &mut No
         other => Err(format!("{other:?}")),
     })?;
     let requests = traffic.end_without_failure()?;
-    let after = node.engine.container_ids(&names)?;
+    let after = node.container_ids(&names)?;
     ensure!(before.iter().all(|id| !after.contains(id)), "not every container was replaced: {before:?} {after:?}");
     for _ in 0..6 {
         let body = node.get("change.test", "/cgi-bin/show")?.body;
@@ -146,7 +144,7 @@ pub(crate) fn an_equal_apply_restarts_nothing(node: &mut Node) -> anyhow::Result
     let project = Project::new(&web_jaco("equal", 2), &web_compose("one"))?;
     node.apply(&project)?;
     let names = ["equal-web-0", "equal-web-1"];
-    let before = node.engine.container_ids(&names)?;
+    let before = node.container_ids(&names)?;
     let again = node.apply(&project)?;
     ensure!(again["applied_revision"] == 2 && again["changed"] == false, "{again}");
     // A route and the number of replicas change no container.
@@ -155,50 +153,48 @@ pub(crate) fn an_equal_apply_restarts_nothing(node: &mut Node) -> anyhow::Result
     let changed = node.apply(&project)?;
     ensure!(changed["changed"] == true && changed["diff"]["restarts"] == serde_json::json!([]), "{changed}");
     ensure!(node.get_when("other.test", "/", 200)?.status == 200);
-    ensure!(node.engine.container_ids(&names)? == before, "a container was replaced without need");
+    ensure!(node.container_ids(&names)? == before, "a container was replaced without need");
     let replica = node.replica("equal-web-0")?;
     ensure!(replica["restart_count"] == 0, "{replica}");
     Ok(())
 }
 
 pub(crate) fn a_dry_run_shows_changes_and_makes_none(node: &mut Node) -> anyhow::Result<()> {
-    let cli = node.daemon.cli();
     let project = Project::new(&web_jaco("dry", 1), &web_compose("one"))?;
     let path = project.jaco();
-    let dry = cli.try_run(&["apply", &path, "--dry-run", "--exit-code"]);
-    ensure!(dry.code == 10 && dry.stdout.contains("+ service/web"), "{dry:?}");
+    let dry = node.host().jaco(&["apply", &path, "--dry-run", "--exit-code"])?;
+    ensure!(dry.status == 10 && dry.stdout.contains("+ service/web"), "{dry:?}");
     ensure!(node.deployments()?.is_empty() && node.containers()?.is_empty(), "a dry run did something");
     node.apply(&project)?;
-    let same = cli.try_run(&["apply", &path, "--dry-run", "--exit-code"]);
-    ensure!(same.code == 0 && same.stdout == "No changes\n", "{same:?}");
+    let same = node.host().jaco(&["apply", &path, "--dry-run", "--exit-code"])?;
+    ensure!(same.status == 0 && same.stdout == "No changes\n", "{same:?}");
     project.write("compose.yml", &web_compose("two"))?;
-    let without = cli.try_run(&["apply", &path, "--dry-run"]);
+    let without = node.host().jaco(&["apply", &path, "--dry-run"])?;
     ensure!(
-        without.code == 0 && without.stdout.contains("~ service/web") && without.stdout.contains("dry-web-0"),
+        without.status == 0 && without.stdout.contains("~ service/web") && without.stdout.contains("dry-web-0"),
         "{without:?}"
     );
-    let json = cli.json(&["apply", &path, "--dry-run"])?;
+    let json = node.json(&["apply", &path, "--dry-run"])?;
     ensure!(json["current_revision"] == 1 && json["changed"] == true, "{json}");
     ensure!(json["diff"]["restarts"] == serde_json::json!(["dry-web-0"]), "{json}");
-    ensure!(cli.json(&["get", "deployment", "dry"])?["applied_revision"] == 1, "a dry run was committed");
+    ensure!(node.json(&["get", "deployment", "dry"])?["applied_revision"] == 1, "a dry run was committed");
     Ok(())
 }
 
 pub(crate) fn rollback_restores_a_stored_revision(node: &mut Node) -> anyhow::Result<()> {
-    let cli = node.daemon.cli();
     let project = Project::new(&web_jaco("back", 1), &web_compose("one"))?;
     node.apply(&project)?;
     project.write("compose.yml", &web_compose("two"))?;
     node.apply(&project)?;
-    let dry = cli.json(&["rollback", "back", "--dry-run"])?;
+    let dry = node.json(&["rollback", "back", "--dry-run"])?;
     ensure!(dry["changed"] == true && dry["diff"]["restarts"] == serde_json::json!(["back-web-0"]), "{dry}");
-    let rolled = cli.json(&["rollback", "back", "--wait", "--timeout", "60s"])?;
+    let rolled = node.json(&["rollback", "back", "--wait", "--timeout", "60s"])?;
     ensure!(rolled["revision"] == 1 && rolled["previous_revision"] == 2, "{rolled}");
-    let deployment = cli.json(&["get", "deployment", "back"])?;
+    let deployment = node.json(&["get", "deployment", "back"])?;
     ensure!(deployment["applied_revision"] == 1 && deployment["previous_revision"] == 2, "{deployment}");
     ensure!(deployment["compose_yaml"].as_str().is_some_and(|text| text.contains("VALUE: one")), "{deployment}");
     ensure!(node.get("back.test", "/cgi-bin/show")?.body.ends_with("one\n"));
-    let to = cli.json(&["rollback", "back", "--to", "2", "--wait", "--timeout", "60s"])?;
+    let to = node.json(&["rollback", "back", "--to", "2", "--wait", "--timeout", "60s"])?;
     ensure!(to["revision"] == 2, "{to}");
     ensure!(node.get("back.test", "/cgi-bin/show")?.body.ends_with("two\n"));
     ensure!(node.apply(&project)?["applied_revision"] == 3, "the next apply takes the highest number and one");
@@ -211,7 +207,7 @@ pub(crate) fn a_service_removed_from_the_manifest_is_torn_down(node: &mut Node) 
     let project = Project::new(&jaco, &(web_compose("one") + extra))?;
     node.apply(&project)?;
     ensure!(node.get_when("extra.test", "/", 200)?.status == 200);
-    let kept = node.engine.container_id("fewer-web-0")?;
+    let kept = node.container_id("fewer-web-0")?;
     project.write("jaco.yaml", &web_jaco("fewer", 1))?;
     project.write("compose.yml", &web_compose("one"))?;
     node.apply(&project)?;
@@ -220,7 +216,7 @@ pub(crate) fn a_service_removed_from_the_manifest_is_torn_down(node: &mut Node) 
         Ok(names) if names == ["fewer-web-0"] => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
-    ensure!(node.engine.container_id("fewer-web-0")? == kept);
+    ensure!(node.container_id("fewer-web-0")? == kept);
     Ok(())
 }
 
@@ -228,19 +224,18 @@ pub(crate) fn delete_leaves_nothing_but_volumes(node: &mut Node) -> anyhow::Resu
     let compose = web_compose("one") + "    volumes:\n      - data:/data\nvolumes:\n  data:\n";
     let project = Project::new(&web_jaco("gone", 2), &compose)?;
     node.apply(&project)?;
-    let label = node.label()?;
-    ensure!(!node.engine.containers(&label)?.is_empty() && !node.engine.networks(&label)?.is_empty());
-    let deleted = node.daemon.cli().json(&["delete", "gone", "--wait", "--timeout", "60s"])?;
+    ensure!(!node.containers()?.is_empty() && !node.networks()?.is_empty());
+    let deleted = node.json(&["delete", "gone", "--wait", "--timeout", "60s"])?;
     ensure!(deleted["deployment"] == "gone" && deleted["deleted"] == true, "{deleted}");
-    ensure!(node.engine.containers(&label)?.is_empty(), "delete --wait came back too early: {:?}", node.containers()?);
-    eventually(Duration::from_secs(20), "the network is gone", || match node.engine.networks(&label) {
+    ensure!(node.containers()?.is_empty(), "delete --wait came back too early: {:?}", node.containers()?);
+    eventually(Duration::from_secs(20), "the network is gone", || match node.networks() {
         Ok(names) if names.is_empty() => Ok(()),
         other => Err(format!("{other:?}")),
     })?;
-    let volumes = node.engine.docker(&["volume", "ls", "--quiet"])?;
+    let volumes = node.host().docker(&["volume", "ls", "--quiet"])?;
     ensure!(volumes.lines().any(|name| name == "jaco_gone_data"), "the volume was removed: {volumes:?}");
     ensure!(node.get("gone.test", "/")?.status == 404);
-    let status = node.daemon.cli().json(&["status"])?;
+    let status = node.json(&["status"])?;
     ensure!(status["replicas"] == serde_json::json!([]) && status["routes"] == serde_json::json!([]), "{status}");
     ensure!(node.apply(&project)?["applied_revision"] == 2, "numbers go on after a delete");
     Ok(())

@@ -1,10 +1,35 @@
 //! Tests the commands that do not end by themselves: `logs -f` and `status -w`.
 
-use std::time::Duration;
-
 use anyhow::ensure;
-use jaco_e2e::{Node, Project, Stream, WEB_IMAGE, web_compose, web_jaco};
+use jaco_e2e::{Project, WEB_IMAGE, web_compose, web_jaco};
+use jaco_lab::Process;
 use serde_json::Value;
+
+use crate::support::hosts::within;
+use crate::support::node::Node;
+
+/// The file in the host that collects the standard error of streaming commands.
+const STDERR_FILE: &str = "/run/streams.log";
+
+/// Starts `jaco` in the background. The output of the returned process is its standard output alone.
+fn stream(node: &Node, arguments: &str) -> anyhow::Result<Process> {
+    node.host().spawn(&["sh", "-c", &format!("exec jaco {arguments} 2>>{STDERR_FILE}")])
+}
+
+/// Waits until the output fulfils the condition, and returns it.
+fn wait_for(
+    node: &Node,
+    stream: &Process,
+    seconds: u64,
+    what: &str,
+    wanted: impl Fn(&str) -> bool,
+) -> anyhow::Result<String> {
+    within(seconds, what, || {
+        let (text, errors) = (stream.output(), std::fs::read_to_string(node.host().path(STDERR_FILE)?)?);
+        ensure!(wanted(&text), "it printed:\n{text}\nand on stderr:\n{errors}");
+        Ok(text)
+    })
+}
 
 fn talker(value: &str) -> String {
     format!(
@@ -14,28 +39,26 @@ fn talker(value: &str) -> String {
 }
 
 pub(crate) fn logs_are_read_and_followed_over_a_replacement(node: &mut Node) -> anyhow::Result<()> {
-    let cli = node.daemon.cli();
     let project = Project::new("deployment: talk\n", &talker("one"))?;
     node.apply(&project)?;
-    let text = cli.run(&["logs", "talk/web"])?;
+    let text = node.run(&["logs", "talk/web"])?;
     ensure!(text.lines().any(|line| line == "[talk-web-0@node-a] begin one"), "{text}");
     for target in ["talk", "talk-web-0"] {
-        ensure!(cli.run(&["logs", target, "--tail", "100"])? == text, "{target}: not the lines of {text}");
+        ensure!(node.run(&["logs", target, "--tail", "100"])? == text, "{target}: not the lines of {text}");
     }
-    let json = cli.run(&["-o", "json", "logs", "talk/web"])?;
+    let json = node.run(&["-o", "json", "logs", "talk/web"])?;
     let lines: Vec<Value> = json.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let error =
         lines.iter().find(|line| line["line"] == "oops").ok_or_else(|| anyhow::anyhow!("no stderr in {json}"))?;
     ensure!(error["stream"] == "stderr" && error["replica_id"] == "talk-web-0" && error["host"] == "node-a", "{error}");
     ensure!(error["ts"].as_str().is_some_and(|ts| ts.ends_with('Z')), "{error}");
-    ensure!(cli.run(&["logs", "talk/web", "--tail", "0"])?.is_empty());
+    ensure!(node.run(&["logs", "talk/web", "--tail", "0"])?.is_empty());
 
-    let follow = Stream::start(&cli, &["logs", "-f", "talk/web"])?;
-    follow.wait_for(Duration::from_secs(10), "logs -f shows what was there", |text| text.contains("begin one"))?;
+    let follow = stream(node, "logs -f talk/web")?;
+    wait_for(node, &follow, 10, "logs -f shows what was there", |text| text.contains("begin one"))?;
     project.write("compose.yml", &talker("two"))?;
     node.apply(&project)?;
-    let text =
-        follow.wait_for(Duration::from_secs(15), "logs -f shows the replacement", |text| text.contains("begin two"))?;
+    let text = wait_for(node, &follow, 15, "logs -f shows the replacement", |text| text.contains("begin two"))?;
     ensure!(
         text.matches("begin one").count() == 1 && text.matches("begin two").count() == 1,
         "lines came twice:\n{text}"
@@ -44,23 +67,22 @@ pub(crate) fn logs_are_read_and_followed_over_a_replacement(node: &mut Node) -> 
 }
 
 pub(crate) fn a_watch_shows_every_change(node: &mut Node) -> anyhow::Result<()> {
-    let cli = node.daemon.cli();
-    let json = Stream::start(&cli, &["-o", "json", "status", "-w"])?;
-    let table = Stream::start(&cli, &["status", "-w"])?;
+    let json = stream(node, "-o json status -w")?;
+    let table = stream(node, "status -w")?;
     let project = Project::new(&web_jaco("watched", 1), &web_compose("one"))?;
     node.apply(&project)?;
-    node.daemon.cli().run(&["delete", "watched", "--wait", "--timeout", "60s"])?;
+    node.run(&["delete", "watched", "--wait", "--timeout", "60s"])?;
     let snapshots = |text: &str| -> Vec<Value> {
         serde_json::Deserializer::from_str(text).into_iter::<Value>().map_while(Result::ok).collect()
     };
     let running =
         |value: &Value| value["replicas"][0]["state"] == "running" && value["deployments"][0]["status"] == "active";
-    json.wait_for(Duration::from_secs(15), "the watch saw it come, run and go", |text| {
+    wait_for(node, &json, 15, "the watch saw it come, run and go", |text| {
         let seen = snapshots(text);
         let ran = seen.iter().position(running);
         ran.is_some_and(|at| seen.iter().skip(at).any(|value| value["deployments"] == serde_json::json!([])))
     })?;
-    let text = table.wait_for(Duration::from_secs(15), "the table was printed again and again", |text| {
+    let text = wait_for(node, &table, 15, "the table was printed again and again", |text| {
         text.contains("RUNNING") && text.lines().filter(|line| *line == "---").count() > 2
     })?;
     ensure!(!text.contains('\u{1b}'), "a piped watch moves the cursor: {text:?}");

@@ -2,16 +2,17 @@
 
 use std::io::{Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::ensure;
-use jaco_e2e::{Daemon, Project, announce, eventually, web_compose, web_jaco};
+use anyhow::{Context, ensure};
+use jaco_e2e::{Project, announce, eventually, web_compose, web_jaco};
+use jaco_lab::{Host, Lab};
 
-use super::Lab;
+use crate::support::hosts::bind_socket;
+use crate::support::node::{NodeWithoutDocker, extra_lab, start_cluster};
 
 const VERSION: &str = r#"{"Version":"20.10.24","ApiVersion":"1.41","MinAPIVersion":"1.12"}"#;
 
@@ -69,8 +70,8 @@ struct FakeEngine {
 }
 
 impl FakeEngine {
-    fn start(path: &Path, behaviour: Behaviour) -> anyhow::Result<FakeEngine> {
-        let listener = UnixListener::bind(path)?;
+    fn start(host: &Host, behaviour: Behaviour) -> anyhow::Result<FakeEngine> {
+        let listener = bind_socket(host, "/run/docker.sock", UnixListener::bind)?;
         listener.set_nonblocking(true)?;
         let count = || Arc::new(AtomicUsize::new(0));
         let (silent, requests, stop) = (count(), count(), Arc::new(AtomicBool::new(false)));
@@ -115,40 +116,25 @@ impl Drop for FakeEngine {
 }
 
 /// Runs one daemon for each behaviour, all at once, as each waits for some time between its attempts.
-pub(crate) fn an_engine_that_answers_nonsense_is_reported_and_survived(lab: &mut Lab) -> anyhow::Result<()> {
-    let results: Vec<(&str, anyhow::Result<String>)> = std::thread::scope(|scope| {
-        let threads: Vec<_> =
-            BEHAVIOURS.iter().map(|(name, behaviour)| (*name, scope.spawn(move || try_engine(*behaviour)))).collect();
-        let panicked = |_| Err(anyhow::anyhow!("it panicked"));
-        threads.into_iter().map(|(name, thread)| (name, thread.join().unwrap_or_else(panicked))).collect()
-    });
-    let mut failed = Vec::new();
-    for (name, result) in results {
-        match result {
-            Ok(reported) => announce(&format!("  {name}: {reported}")),
-            Err(error) => {
-                failed.push(name);
-                lab.evidence += &format!("an engine that says {name}: {error:#}\n");
-            }
-        }
-    }
-    ensure!(failed.is_empty(), "engines that say {failed:?}");
-    Ok(())
-}
-
-fn try_engine(behaviour: Behaviour) -> anyhow::Result<String> {
-    let folder = tempfile::tempdir()?;
-    let socket = folder.path().join("docker.sock");
-    let engine = FakeEngine::start(&socket, behaviour)?;
-    let mut daemon = Daemon::start_cluster(&socket)?;
-    survive(&engine, &mut daemon).map_err(|error| error.context(daemon.log_tail(30)))
+pub(crate) fn an_engine_that_answers_nonsense_is_reported_and_survived(
+    _node: &mut NodeWithoutDocker,
+) -> anyhow::Result<()> {
+    Lab::start(extra_lab(BEHAVIOURS.len()))?.each(|host| {
+        let (name, behaviour) = BEHAVIOURS[host.number() - 1];
+        let engine = FakeEngine::start(host, behaviour)?;
+        let reported = survive(&engine, host)
+            .with_context(|| format!("an engine that says {name}: {}", host.jacod().log_tail(30)))?;
+        announce(&format!("  {name}: {reported}"));
+        Ok(())
+    })
 }
 
 /// Checks that the daemon survives this engine. Returns what the node's status reports about it.
-fn survive(engine: &FakeEngine, daemon: &mut Daemon) -> anyhow::Result<String> {
-    let cli = daemon.cli();
+fn survive(engine: &FakeEngine, host: &Host) -> anyhow::Result<String> {
+    start_cluster(host)?;
+    let daemon = host.jacod();
     let project = Project::new(&web_jaco("nonsense", 2), &web_compose("one"))?;
-    cli.run(&["apply", &project.jaco()])?;
+    host.jaco(&["apply", &project.jaco()])?.ok()?;
     // The daemon has made a few attempts, or is still waiting for a silent engine.
     eventually(Duration::from_secs(60), "the daemon tries the engine", || {
         let requests = engine.requests.load(Ordering::Relaxed);
@@ -159,15 +145,15 @@ fn survive(engine: &FakeEngine, daemon: &mut Daemon) -> anyhow::Result<String> {
         }
     })?;
     ensure!(daemon.is_running(), "the daemon ended");
-    let status = cli.json(&["status", "nonsense"])?;
+    let status = host.jaco_json(&["status", "nonsense"])?;
     ensure!(status["deployments"][0]["status"] == "pending", "{status}");
     let reported = eventually(Duration::from_secs(40), "the node tells what is wrong with its engine", || {
-        let node = cli.json(&["node", "status"]).map_err(|error| error.to_string())?;
+        let node = host.jaco_json(&["node", "status"]).map_err(|error| error.to_string())?;
         node["status_details"]["docker"].as_str().map(str::to_owned).ok_or_else(|| node.to_string())
     })?;
-    cli.run(&["delete", "nonsense"])?;
+    host.jaco(&["delete", "nonsense"])?.ok()?;
     let took = daemon.stop()?;
     ensure!(took < Duration::from_secs(12), "a stop took {took:?}");
-    ensure!(!daemon.log().contains("panicked"), "a panic");
+    ensure!(!daemon.logs().contains("panicked"), "a panic");
     Ok(reported)
 }

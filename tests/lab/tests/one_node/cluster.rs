@@ -1,12 +1,14 @@
 //! Tests init, the fields of JSON answers, and lookups of missing objects.
 
 use anyhow::ensure;
-use jaco_e2e::{Node, Project, web_compose, web_jaco};
+use jaco_e2e::{Project, web_compose, web_jaco};
 use serde_json::Value;
+
+use crate::support::node::Node;
 
 pub(crate) fn init_twice_is_refused(node: &mut Node) -> anyhow::Result<()> {
     let before = node.cluster_id()?;
-    node.daemon.cli().refused(&["cluster", "init", "--no-systemd-enable"], 7, "cluster_already_initialized")?;
+    node.refused(&["cluster", "init", "--no-systemd-enable"], 7, "cluster_already_initialized")?;
     ensure!(node.cluster_id()? == before, "a refused init changed the cluster");
     Ok(())
 }
@@ -40,8 +42,7 @@ const REPLICA: &[&str] = &[
 const ROUTE: &[&str] = &["domain", "path", "deployment", "service", "port", "tls", "strip_path"];
 
 pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::Result<()> {
-    let cli = node.daemon.cli();
-    let status = cli.json(&["status"])?;
+    let status = node.json(&["status"])?;
     for name in ["deployments", "replicas", "routes", "rollouts"] {
         ensure!(
             status[name].as_array().is_some_and(Vec::is_empty),
@@ -57,7 +58,7 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
     );
     node.apply(&project)?;
 
-    let cluster = cli.json(&["cluster", "status"])?;
+    let cluster = node.json(&["cluster", "status"])?;
     has(
         &cluster,
         "cluster status",
@@ -67,7 +68,7 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
     has(member, "a node", &["hostname", "address", "grpc_address", "status", "suffrage", "version"])?;
     ensure!(member["hostname"] == "node-a" && member["status"] == "ready" && member["suffrage"] == "voter", "{member}");
 
-    let status = cli.json(&["status", "shapes/web"])?;
+    let status = node.json(&["status", "shapes/web"])?;
     has(
         first(&status["deployments"], "deployments")?,
         "a deployment",
@@ -85,25 +86,25 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
     );
     has(first(&status["routes"], "routes")?, "a route", ROUTE)?;
 
-    let deployment = cli.json(&["get", "deployment", "shapes"])?;
+    let deployment = node.json(&["get", "deployment", "shapes"])?;
     has(
         &deployment,
         "get deployment",
         &["name", "applied_revision", "previous_revision", "status", "services", "jaco_yaml", "compose_yaml"],
     )?;
     has(first(&deployment["services"], "services")?, "a service", &["name", "replicas", "placement"])?;
-    let list = cli.json(&["get", "deployments"])?;
+    let list = node.json(&["get", "deployments"])?;
     ensure!(first(&list, "get deployments")?["services"] == serde_json::json!(["web"]), "{list}");
-    has(first(&cli.json(&["get", "replicas", "--deployment", "shapes"])?, "get replicas")?, "a replica", REPLICA)?;
+    has(first(&node.json(&["get", "replicas", "--deployment", "shapes"])?, "get replicas")?, "a replica", REPLICA)?;
     has(&node.replica("shapes-web-0")?, "get replica", REPLICA)?;
-    has(first(&cli.json(&["get", "routes", "--domain", "shapes.test"])?, "get routes")?, "a route", ROUTE)?;
-    let route = cli.json(&["get", "route", "shapes.test"])?;
+    has(first(&node.json(&["get", "routes", "--domain", "shapes.test"])?, "get routes")?, "a route", ROUTE)?;
+    let route = node.json(&["get", "route", "shapes.test"])?;
     let row = first(&route["routes"], "get route")?;
     has(row, "a row", &["path", "catch_all", "deployment", "service", "port", "tls", "strip_path"])?;
     ensure!(row["ready_replicas"] == 1 && row["total_replicas"] == 1, "{row}");
     ensure!(row["hosts"].as_array().is_some_and(|hosts| hosts.len() == 1), "{row}");
 
-    let history = cli.json(&["history", "shapes"])?;
+    let history = node.json(&["history", "shapes"])?;
     has(
         first(&history["revisions"], "history")?,
         "a revision",
@@ -115,31 +116,30 @@ pub(crate) fn json_answers_have_the_promised_fields(node: &mut Node) -> anyhow::
     ensure!(history["revisions"][0]["active"] == true && history["revisions"][1]["active"] == false, "{history}");
     ensure!(history["revisions"][0]["identity"] == "local", "{history}");
 
-    let table = cli.run(&["status"])?;
+    let table = node.run(&["status"])?;
     for heading in ["Deployments:", "Replicas:", "Routes:", "DEPLOYMENT", "REPLICA_ID", "DOMAIN"] {
         ensure!(table.contains(heading), "{heading} is missing in\n{table}");
     }
-    let yaml = cli.run(&["-o", "yaml", "get", "deployments"])?;
+    let yaml = node.run(&["-o", "yaml", "get", "deployments"])?;
     ensure!(yaml.contains("name: shapes"), "{yaml}");
     Ok(())
 }
 
 pub(crate) fn lookups_of_missing_objects_are_refused(node: &mut Node) -> anyhow::Result<()> {
-    let cli = node.daemon.cli();
-    cli.refused(&["get", "deployment", "nobody"], 4, "deployment_not_found")?;
-    cli.refused(&["status", "nobody"], 4, "deployment_not_found")?;
-    cli.refused(&["history", "nobody"], 4, "deployment_not_found")?;
-    cli.refused(&["rollback", "nobody"], 4, "deployment_not_found")?;
-    cli.refused(&["delete", "nobody"], 4, "deployment_not_found")?;
-    cli.refused(&["logs", "nobody/web"], 4, "deployment_not_found")?;
-    cli.refused(&["get", "replica", "nobody-web-0"], 4, "replica_not_found")?;
-    cli.refused(&["get", "route", "nobody.test"], 4, "route_not_found")?;
-    cli.refused(&["node", "status", "nobody"], 4, "node_not_found")?;
+    node.refused(&["get", "deployment", "nobody"], 4, "deployment_not_found")?;
+    node.refused(&["status", "nobody"], 4, "deployment_not_found")?;
+    node.refused(&["history", "nobody"], 4, "deployment_not_found")?;
+    node.refused(&["rollback", "nobody"], 4, "deployment_not_found")?;
+    node.refused(&["delete", "nobody"], 4, "deployment_not_found")?;
+    node.refused(&["logs", "nobody/web"], 4, "deployment_not_found")?;
+    node.refused(&["get", "replica", "nobody-web-0"], 4, "replica_not_found")?;
+    node.refused(&["get", "route", "nobody.test"], 4, "route_not_found")?;
+    node.refused(&["node", "status", "nobody"], 4, "node_not_found")?;
     let project = Project::new(&web_jaco("lookups", 0), &web_compose("one"))?;
     node.apply(&project)?;
-    cli.refused(&["get", "deployment", "lookups", "--revision", "9"], 4, "revision_not_found")?;
-    cli.refused(&["rollback", "lookups", "--to", "9"], 4, "revision_not_found")?;
-    cli.refused(&["rollback", "lookups"], 7, "no_previous_revision")?;
-    cli.refused(&["logs", "lookups/nobody"], 3, "unknown_service")?;
+    node.refused(&["get", "deployment", "lookups", "--revision", "9"], 4, "revision_not_found")?;
+    node.refused(&["rollback", "lookups", "--to", "9"], 4, "revision_not_found")?;
+    node.refused(&["rollback", "lookups"], 7, "no_previous_revision")?;
+    node.refused(&["logs", "lookups/nobody"], 3, "unknown_service")?;
     Ok(())
 }

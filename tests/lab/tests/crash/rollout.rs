@@ -4,24 +4,26 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Node, Project, Shared, eventually, web_compose, web_jaco};
+use jaco_e2e::{Project, Shared, eventually, web_compose, web_jaco};
 
-use super::{Lab, Moments};
+use super::Moments;
+use crate::support::node::{Node, NodeWithoutDocker, extra_lab, start_cluster};
 
 const ROUNDS: u64 = 6;
 
-pub(crate) fn a_kill_during_an_apply_leaves_the_old_or_the_new_revision(lab: &mut Lab) -> anyhow::Result<()> {
-    let mut node = Node::start()?;
-    let mut moments = Moments::new();
-    let project = Project::new(&web_jaco("mid", 2), &web_compose("0"))?;
-    node.apply(&project)?;
-    for round in 1..=ROUNDS {
-        if let Err(error) = one_round(&mut node, &project, &mut moments, round) {
-            lab.evidence = node.evidence();
-            return Err(error.context(format!("round {round}")));
+pub(crate) fn a_kill_during_an_apply_leaves_the_old_or_the_new_revision(
+    _node: &mut NodeWithoutDocker,
+) -> anyhow::Result<()> {
+    Node::with_lab(extra_lab(1), |node: &mut Node| {
+        start_cluster(node.host())?;
+        let mut moments = Moments::new();
+        let project = Project::new(&web_jaco("mid", 2), &web_compose("0"))?;
+        node.apply(&project)?;
+        for round in 1..=ROUNDS {
+            one_round(node, &project, &mut moments, round).with_context(|| format!("round {round}"))?;
         }
-    }
-    node.clear()
+        node.clear()
+    })
 }
 
 #[allow(clippy::disallowed_methods)] // The random moment of a kill, no waiting for anything.
@@ -29,9 +31,8 @@ fn one_round(node: &mut Node, project: &Project, moments: &mut Moments, round: u
     let before = value_of(node)?;
     project.write("compose.yml", &web_compose(&round.to_string()))?;
     let mut client = node
-        .daemon
-        .cli()
-        .command(&["apply", &project.jaco(), "--wait"])
+        .host()
+        .jaco_command(&["apply", &project.jaco(), "--wait"])?
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
@@ -39,10 +40,10 @@ fn one_round(node: &mut Node, project: &Project, moments: &mut Moments, round: u
     // A replacement takes about two seconds. An early kill hits the commit, a later one the replacement of containers.
     let moment = if round.is_multiple_of(2) { moments.below(80) } else { moments.below(2500) };
     std::thread::sleep(Duration::from_millis(moment));
-    node.daemon.kill()?;
+    node.host().jacod().kill9()?;
     let _ = client.kill();
     client.wait()?;
-    node.daemon.boot()?;
+    node.start_daemon()?;
     let value = value_of(node)?;
     ensure!(value == before || value == round.to_string(), "{value} is neither {before} nor {round}");
     let names = ["mid-web-0", "mid-web-1"];
@@ -54,14 +55,14 @@ fn one_round(node: &mut Node, project: &Project, moments: &mut Moments, round: u
                 let containers = node.containers()?;
                 ensure!(containers == names, "{containers:?}");
                 for name in names {
-                    let environment = node.engine.inspect(name, "{{.Config.Env}}")?;
+                    let environment = node.inspect(name, "{{.Config.Env}}")?;
                     ensure!(
                         environment.contains(&format!("VALUE={value} "))
                             || environment.contains(&format!("VALUE={value}]")),
                         "{environment}"
                     );
                 }
-                let status = node.daemon.cli().json(&["status", "mid"])?;
+                let status = node.json(&["status", "mid"])?;
                 ensure!(status["deployments"][0]["status"] == "active", "{status}");
                 Ok(status.to_string())
             };
@@ -77,7 +78,7 @@ fn one_round(node: &mut Node, project: &Project, moments: &mut Moments, round: u
 
 /// VALUE in the manifest of the active revision.
 fn value_of(node: &Node) -> anyhow::Result<String> {
-    let deployment = node.daemon.cli().json(&["get", "deployment", "mid"])?;
+    let deployment = node.json(&["get", "deployment", "mid"])?;
     let text = deployment["compose_yaml"].as_str().context("no compose text")?;
     let value = text.lines().find_map(|line| line.trim().strip_prefix("VALUE: ")).context("no VALUE")?;
     Ok(value.trim_matches(['"', '\'']).to_owned())

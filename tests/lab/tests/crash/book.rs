@@ -1,8 +1,10 @@
 //! Records the acknowledged changes of one deployment, and compares them with the store after a crash.
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Cli, Project, WEB_IMAGE};
+use jaco_e2e::{Project, WEB_IMAGE};
 use serde_json::Value;
+
+use crate::support::node::NodeWithoutDocker;
 
 /// A requested change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,8 +93,8 @@ impl Book {
     }
 
     /// Compares the store with the record. Only the open change may have happened in addition. Then records the state that was found.
-    pub(crate) fn check(&mut self, cli: &Cli, routes: &Value) -> anyhow::Result<()> {
-        let found = self.found(cli, routes)?;
+    pub(crate) fn check(&mut self, node: &NodeWithoutDocker, routes: &Value) -> anyhow::Result<()> {
+        let found = self.found(node, routes)?;
         let (known, open) = (self.known, self.open.take());
         let happened = match (open, found) {
             (Some(Change::Apply(open)), Stored::Revision { number, mark }) => mark == open && number > self.highest,
@@ -112,7 +114,7 @@ impl Book {
     }
 
     /// The stored state. All its parts must have the same mark.
-    fn found(&self, cli: &Cli, routes: &Value) -> anyhow::Result<Stored> {
+    fn found(&self, node: &NodeWithoutDocker, routes: &Value) -> anyhow::Result<Stored> {
         let mut own: Vec<&str> = routes
             .as_array()
             .into_iter()
@@ -121,12 +123,12 @@ impl Book {
             .filter_map(|route| route["domain"].as_str())
             .collect();
         own.sort_unstable();
-        let answer = cli.try_run(&["-o", "json", "get", "deployment", &self.name]);
-        if answer.code == 4 {
+        let answer = node.host().jaco(&["-o", "json", "get", "deployment", &self.name])?;
+        if answer.status == 4 {
             ensure!(own.is_empty(), "{} is not there, but these routes are: {own:?}", self.name);
             return Ok(Stored::Nothing);
         }
-        ensure!(answer.code == 0, "{answer:?}");
+        ensure!(answer.status == 0, "{answer:?}");
         let deployment: Value = serde_json::from_str(&answer.stdout)?;
         let text = |key: &str| deployment[key].as_str().unwrap_or_default();
         let mark: u64 = text("compose_yaml")
@@ -141,7 +143,7 @@ impl Book {
         let wanted = [domain(&self.name, mark), format!("www.{}", domain(&self.name, mark))];
         ensure!(own == wanted, "{} has mark {mark} and these routes: {own:?}", self.name);
         let number = deployment["applied_revision"].as_u64().context("no applied revision")?;
-        let history = cli.json(&["history", &self.name])?;
+        let history = node.json(&["history", &self.name])?;
         let active: Vec<u64> = history["revisions"]
             .as_array()
             .into_iter()

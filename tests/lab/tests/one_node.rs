@@ -7,7 +7,9 @@ mod network;
 mod replicas;
 mod streams;
 
-use jaco_e2e::{Case, Node, cases};
+use jaco_e2e::{Case, cases};
+
+use crate::support::node::Node;
 
 pub(crate) const CASES: &[Case<Node>] = cases![
     cluster::init_twice_is_refused,

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use jaco_e2e::get;
 
-use super::Lab;
+use crate::support::node::{METRICS_ADDRESS, NodeWithoutDocker};
 
 /// Metrics that the documentation promises.
 const METRICS: &[&str] = &[
@@ -16,24 +16,23 @@ const METRICS: &[&str] = &[
     "jaco_runtime_container_starts_total",
 ];
 
-pub(crate) fn metrics_and_readiness_are_served(lab: &mut Lab) -> anyhow::Result<()> {
-    let address = lab.daemon.metrics();
-    ensure!(get(lab.daemon.http(), "nobody.test", "/")?.status == 404);
-    let reply = get(address, "localhost", "/metrics")?;
+pub(crate) fn metrics_and_readiness_are_served(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+    let request = |path| node.host().inside(|| get(METRICS_ADDRESS, "localhost", path))?;
+    ensure!(node.get("nobody.test", "/")?.status == 404);
+    let reply = request("/metrics")?;
     ensure!(reply.status == 200 && reply.head.to_lowercase().contains("openmetrics-text"), "{reply:?}");
     let missing: Vec<_> = METRICS.iter().filter(|name| !reply.body.contains(**name)).collect();
     ensure!(missing.is_empty(), "{missing:?} are missing in\n{}", reply.body);
     ensure!(reply.body.ends_with("# EOF\n"), "{}", reply.body);
     ensure!(reply.body.contains("jaco_ingress_requests_total{class=\"4xx\"}"), "{}", reply.body);
-    let ready = get(address, "localhost", "/ready")?;
+    let ready = request("/ready")?;
     ensure!(ready.status == 200, "{ready:?}");
-    ensure!(get(address, "localhost", "/else")?.status == 404);
+    ensure!(request("/else")?.status == 404);
     Ok(())
 }
 
-pub(crate) fn loops_are_shown_and_the_log_level_can_be_changed(lab: &mut Lab) -> anyhow::Result<()> {
-    let cli = lab.daemon.cli();
-    let status = cli.json(&["node", "status"])?;
+pub(crate) fn loops_are_shown_and_the_log_level_can_be_changed(node: &mut NodeWithoutDocker) -> anyhow::Result<()> {
+    let status = node.json(&["node", "status"])?;
     let names: Vec<&str> =
         status["loops"].as_array().into_iter().flatten().filter_map(|l| l["name"].as_str()).collect();
     for name in ["api", "ingress-routes", "metrics", "runtime", "scheduler"] {
@@ -45,16 +44,16 @@ pub(crate) fn loops_are_shown_and_the_log_level_can_be_changed(lab: &mut Lab) ->
         }
     }
     ensure!(status["hostname"] == "node-a" && status["log_level"] == "debug", "{status}");
-    ensure!(cli.run(&["node", "status"])?.contains("scheduler"));
+    ensure!(node.run(&["node", "status"])?.contains("scheduler"));
 
-    let changes = |lab: &Lab| lab.daemon.log().matches("log level changed").count();
-    let before = changes(lab);
-    cli.run(&["node", "log-level", "error"])?;
-    ensure!(cli.json(&["node", "status"])?["log_level"] == "error");
-    ensure!(changes(lab) == before, "an event below the new level was logged");
-    ensure!(cli.json(&["node", "log-level", "info"])?["level"] == "info");
-    ensure!(changes(lab) == before + 1, "an event of the new level was not logged");
-    let wrong = cli.try_run(&["node", "log-level", "loud"]);
-    ensure!(wrong.code == 2, "{wrong:?}");
+    let changes = || node.host().jacod().logs().matches("log level changed").count();
+    let before = changes();
+    node.run(&["node", "log-level", "error"])?;
+    ensure!(node.json(&["node", "status"])?["log_level"] == "error");
+    ensure!(changes() == before, "an event below the new level was logged");
+    ensure!(node.json(&["node", "log-level", "info"])?["level"] == "info");
+    ensure!(changes() == before + 1, "an event of the new level was not logged");
+    let wrong = node.host().jaco(&["node", "log-level", "loud"])?;
+    ensure!(wrong.status == 2, "{wrong:?}");
     Ok(())
 }

@@ -1,0 +1,31 @@
+//! Tests that faults of users, clients, engines and disks end in a typed error and leave the daemon running.
+//!
+//! The error names the place and the way out. Nothing is applied, and nothing is lost.
+
+mod clients;
+mod disk;
+mod engine;
+mod manifests;
+mod observe;
+mod start;
+
+use jaco_e2e::{Case, cases};
+
+use crate::support::node::NodeWithoutDocker;
+
+pub(crate) const CASES: &[Case<NodeWithoutDocker>] = cases![
+    start::calls_before_init_are_refused,
+    start::a_wrong_configuration_is_refused_by_key,
+    start::a_second_daemon_is_refused,
+    clients::garbage_on_the_control_socket_disturbs_no_other_client,
+    clients::disconnected_clients_leave_no_descriptors_open,
+    clients::garbage_at_the_ingress_disturbs_no_other_client,
+    clients::wrong_command_lines_are_usage_errors,
+    manifests::every_wrong_manifest_is_refused_with_its_place,
+    manifests::missing_and_unreadable_files_are_named,
+    manifests::too_large_a_manifest_is_refused_quickly,
+    engine::an_engine_that_answers_nonsense_is_reported_and_survived,
+    observe::metrics_and_readiness_are_served,
+    observe::loops_are_shown_and_the_log_level_can_be_changed,
+    disk::a_full_disk_refuses_changes_until_there_is_room,
+];

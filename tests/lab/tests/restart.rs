@@ -1,0 +1,33 @@
+//! Tests restarts of the daemon and the engine while replicas run, and that foreign containers are left alone.
+
+mod daemon;
+mod engine;
+mod manager;
+mod sockets;
+
+use std::time::Duration;
+
+use jaco_e2e::{Case, cases, eventually};
+
+use crate::support::node::Node;
+
+/// Waits until the node reports that it can run containers.
+pub(crate) fn until_ready(node: &Node) -> anyhow::Result<()> {
+    eventually(Duration::from_secs(40), "the node is ready", || {
+        let status = node.json(&["node", "status"]).map_err(|error| format!("{error:#}"))?;
+        if status["status"] == "ready" { Ok(()) } else { Err(status.to_string()) }
+    })
+}
+
+pub(crate) const CASES: &[Case<Node>] = cases![
+    daemon::the_daemon_restarts_under_running_replicas,
+    daemon::containers_lost_while_the_daemon_was_stopped_are_restored,
+    daemon::orphans_of_this_cluster_are_removed_and_foreign_containers_stay,
+    daemon::a_foreign_container_with_a_needed_name_is_reported_and_kept,
+    daemon::a_request_in_flight_ends_when_its_replica_is_replaced,
+    engine::the_engine_restarts_and_keeps_its_containers,
+    engine::the_engine_is_killed_and_comes_back,
+    engine::the_engine_restarts_without_live_restore,
+    engine::the_engine_is_absent_when_the_daemon_starts,
+    sockets::an_upgrade_refuses_no_connection,
+];
