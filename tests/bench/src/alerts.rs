@@ -5,8 +5,7 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use jaco_e2e::{Project, eventually, web_compose, web_jaco};
-use jaco_lab::{JacodOptions, Lab, Process};
+use jaco_lab::{JacodOptions, Lab, Process, Project, eventually, web_compose, web_jaco};
 use serde_json::Value;
 
 use crate::hosts::{form, start_lab};

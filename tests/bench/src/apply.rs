@@ -6,10 +6,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Engine, WEB_IMAGE, build_web_image};
+use jaco_lab::WEB_IMAGE;
 use jaco_runtime::DockerEngine;
 use jaco_runtime::engine::EngineContainers;
 
+use crate::engine::{Engine, build_web_image, need_engine};
 use crate::floor::Floor;
 use crate::node::Node;
 use crate::report::{Bar, Report, Row};
@@ -47,11 +48,11 @@ pub(crate) fn manifests(deployment: &str, replicas: u32) -> (String, String) {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if jaco_e2e::need_engine().is_err() {
+    if need_engine().is_err() {
         report.skip("(b) apply --wait of 30 replicas", "it needs root, dockerd and busybox");
         return Ok(());
     }
-    let engine = Engine::start(false)?;
+    let engine = Engine::start()?;
     build_web_image(&engine)?;
     let node = Node::start(&engine.socket())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -80,12 +81,12 @@ fn applied(node: &Node, engine: &Engine) -> anyhow::Result<Took> {
     let (jaco_yaml, compose_yaml) = manifests("bench", REPLICAS);
     let project = node.project(&jaco_yaml, &compose_yaml)?;
     let begun = clock::now();
-    let took = node.cli().run(&["apply", &project, "--wait", "--timeout", "5m"]).and_then(|_| {
+    let took = node.jaco(&["apply", &project, "--wait", "--timeout", "5m"]).and_then(|_| {
         let until_the_end = clock::now() - begun;
         say(&format!("    apply --wait: {until_the_end:.2} s"));
         Ok(Took { until_the_end, until_last_start: last_start(engine)? - begun })
     });
-    let deleted = node.cli().run(&["delete", "bench", "--wait", "--timeout", "5m"]);
+    let deleted = node.jaco(&["delete", "bench", "--wait", "--timeout", "5m"]);
     took.and_then(|took| deleted.map(|_| took))
 }
 

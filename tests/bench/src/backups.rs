@@ -4,8 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, eventually};
-use jaco_lab::{Host, JacodOptions, Lab};
+use jaco_lab::{Host, JacodOptions, Lab, Project, eventually};
 use serde_json::Value;
 
 use crate::hosts::{form_with, start_lab};

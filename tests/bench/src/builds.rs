@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use jaco_e2e::{Engine, program};
-use jaco_lab::{JacodOptions, Lab, LabOptions, lab_name};
+use jaco_lab::{JacodOptions, Lab, LabOptions, lab_name, program};
 
 use crate::cluster::Ours;
+use crate::engine::Engine;
 use crate::idle::wait;
 use crate::node::Node;
 use crate::process::processor_seconds;
@@ -39,7 +39,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 
 /// Two daemons cannot share a machine's firewall, so they take turns on one data directory.
 fn compare_ingress(settings: &Settings, other: &Path, report: &mut Report) -> anyhow::Result<()> {
-    let engine = Engine::start(false)?;
+    let engine = Engine::start()?;
     image::build(&engine)?;
     let mut node = Node::start(&engine.socket())?;
     ingress::publish(&node, &engine, "off")?;

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::Context;
-use jaco_e2e::program;
+use jaco_lab::program;
 use jaco_manifest::model::Options;
 use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Disk, ProjectRequest, check};

@@ -8,10 +8,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Engine, WEB_IMAGE, build_web_image, eventually, program};
+use jaco_lab::{WEB_IMAGE, eventually, program};
 
 use crate::Settings;
 use crate::apply::manifests;
+use crate::engine::{Engine, build_web_image, need_engine};
 use crate::idle::wait;
 use crate::node::Node;
 use crate::process::{Memory, memory, processor_seconds};
@@ -48,12 +49,12 @@ fn with_worst(values: &[f64]) -> Measure {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if jaco_e2e::need_engine().is_err() || ![NOMAD, NODE_MODULES].iter().all(|path| Path::new(path).exists()) {
+    if need_engine().is_err() || ![NOMAD, NODE_MODULES].iter().all(|path| Path::new(path).exists()) {
         report.skip("(x) the dashboard", "it needs root, dockerd, and for .ci/install npm and micromamba");
         return Ok(());
     }
     with_many_replicas(settings, report)?;
-    let engine = Engine::start(false)?;
+    let engine = Engine::start()?;
     build_web_image(&engine)?;
     let node = Node::start(&engine.socket())?;
     without_a_visitor(settings, report, &node)?;
@@ -62,14 +63,14 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 
 /// The engine lacks the image, and ends once the replicas are placed. So they wait, and no container is made.
 fn with_many_replicas(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    let engine = Engine::start(false)?;
+    let engine = Engine::start()?;
     let node = Node::start(&engine.socket())?;
     // A status says of each replica how its dependencies are.
     let (jaco_yaml, of_web) = manifests("large", MANY_REPLICAS - 1);
     let compose_yaml = format!("{of_web}    depends_on: [db]\n  db: {{image: {WEB_IMAGE}, pull_policy: never}}\n");
-    node.cli().run(&["apply", &node.project(&jaco_yaml, &compose_yaml)?])?;
+    node.jaco(&["apply", &node.project(&jaco_yaml, &compose_yaml)?])?;
     eventually(Duration::from_secs(120), "all replicas are placed", || {
-        let status = node.cli().json(&["status"]).map_err(|error| error.to_string())?;
+        let status = node.jaco_json(&["status"]).map_err(|error| error.to_string())?;
         let placed = status["replicas"].as_array().map_or(0, Vec::len);
         if placed == MANY_REPLICAS as usize { Ok(()) } else { Err(format!("{placed} are")) }
     })?;
@@ -114,7 +115,7 @@ fn beside_nomad(settings: &Settings, report: &mut Report, node: &Node, engine: &
     let nomad = Nomad::start(&engine.socket())?;
     for name in DEPLOYMENTS {
         let (jaco_yaml, compose_yaml) = manifests(name, REPLICAS_OF_EACH);
-        node.cli().run(&["apply", &node.project(&jaco_yaml, &compose_yaml)?, "--wait", "--timeout", "5m"])?;
+        node.jaco(&["apply", &node.project(&jaco_yaml, &compose_yaml)?, "--wait", "--timeout", "5m"])?;
         nomad.run_job(name, REPLICAS_OF_EACH)?;
     }
     let rounds = Rounds::in_browser(node, &["beside", &settings.rounds(5, 1).to_string(), &nomad.url()])?;
@@ -143,5 +144,5 @@ fn beside_nomad(settings: &Settings, report: &mut Report, node: &Node, engine: &
         Bar::AtMost(500.0),
     ));
     // The last change is still under way, and an engine cannot be cleared beside it.
-    DEPLOYMENTS.iter().try_for_each(|name| node.cli().run(&["delete", name, "--wait", "--timeout", "5m"]).map(drop))
+    DEPLOYMENTS.iter().try_for_each(|name| node.jaco(&["delete", name, "--wait", "--timeout", "5m"]).map(drop))
 }

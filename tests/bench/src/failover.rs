@@ -59,7 +59,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 
 /// Kills the leader once, and starts it again. Returns the gap in seconds.
 fn gap(runtime: &Runtime, cluster: &mut dyn Cluster) -> anyhow::Result<f64> {
-    let leader = jaco_e2e::eventually(STARTED, "a leader", || cluster.leader().map_err(|error| error.to_string()))?;
+    let leader = jaco_lab::eventually(STARTED, "a leader", || cluster.leader().map_err(|error| error.to_string()))?;
     let others: Vec<usize> = (0..MEMBERS).filter(|which| *which != leader).collect();
     let writers = others.iter().map(|which| cluster.writer(*which)).collect::<anyhow::Result<Vec<_>>>()?;
     // These writes open the connections, and show that the cluster works before the kill.

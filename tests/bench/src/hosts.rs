@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::eventually;
-use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, LockError, need};
+use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, LockError, eventually, need};
 
 use crate::report::Report;
 

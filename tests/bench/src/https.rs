@@ -8,8 +8,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Engine, program};
+use jaco_lab::program;
 
+use crate::engine::{Engine, need_engine};
 use crate::ingress::{publish, tail, wrk};
 use crate::network::when_ready;
 use crate::node::{Node, free_addresses};
@@ -59,18 +60,18 @@ struct Server {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if jaco_e2e::need_engine().is_err() || PEERS.iter().any(|peer| Command::new(peer).arg("-v").output().is_err()) {
+    if need_engine().is_err() || PEERS.iter().any(|peer| Command::new(peer).arg("-v").output().is_err()) {
         report.skip("(m) HTTPS", "it needs root, dockerd and the peers: run `make bench`");
         return Ok(());
     }
-    let engine = Engine::start(false)?;
+    let engine = Engine::start()?;
     image::build(&engine)?;
     let (node, folder) = (Node::start(&engine.socket())?, tempfile::tempdir()?);
     let pem = folder.path().join("tls.pem").display().to_string();
     let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost \
                    -addext subjectAltName=DNS:localhost -keyout -";
     std::fs::write(&pem, Command::new("openssl").args(request.split(' ')).output()?.stdout)?;
-    node.cli().run(&["certificate", "add", &pem])?;
+    node.jaco(&["certificate", "add", &pem])?;
     let upstream = publish(&node, &engine, "auto")?;
     let mut proxies = Proxies { peers: BTreeMap::new(), node, upstream, pem, folder };
     if settings.wants("requests") {

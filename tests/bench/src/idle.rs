@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use jaco_e2e::{Engine, build_web_image};
 use serde_json::json;
 
 use crate::apply::{REPLICAS, manifests};
+use crate::engine::{Engine, build_web_image, need_engine};
 use crate::node::Node;
 use crate::process::{Memory, memory, processor_seconds};
 use crate::report::{Bar, Figure, Measure, Report};
@@ -23,17 +23,17 @@ struct Idle {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if jaco_e2e::need_engine().is_err() {
+    if need_engine().is_err() {
         report.skip("(d) an idle daemon", "it needs root, dockerd and busybox");
         return Ok(());
     }
-    let engine = Engine::start(false)?;
+    let engine = Engine::start()?;
     build_web_image(&engine)?;
     let node = Node::start(&engine.socket())?;
     observe(settings, report, &node, &engine, 0)?;
     let (jaco_yaml, compose_yaml) = manifests("bench", REPLICAS);
     let project = node.project(&jaco_yaml, &compose_yaml)?;
-    node.cli().run(&["apply", &project, "--wait", "--timeout", "5m"])?;
+    node.jaco(&["apply", &project, "--wait", "--timeout", "5m"])?;
     observe(settings, report, &node, &engine, REPLICAS)
 }
 

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::Engine;
+
+use crate::engine::Engine;
 
 /// The reference of the image.
 pub(crate) const UPSTREAM_IMAGE: &str = "jaco.bench/upstream:1";

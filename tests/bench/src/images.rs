@@ -6,8 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::ensure;
-use jaco_e2e::{Project, WEB_IMAGE};
-use jaco_lab::{Host, Lab, LabOptions, NEWEST_PROGRAMS};
+use jaco_lab::{Host, Lab, LabOptions, NEWEST_PROGRAMS, Project, WEB_IMAGE};
 
 use crate::Settings;
 use crate::hosts::{form, start_lab_with};

@@ -5,9 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use jaco_e2e::{Engine, eventually, try_get};
+use jaco_lab::{eventually, try_get};
 use serde_json::{Value, json};
 
+use crate::engine::{Engine, need_engine};
 use crate::image::{ANSWER, UPSTREAM_IMAGE, UPSTREAM_PORT};
 use crate::node::{Node, free_addresses};
 use crate::report::{Bar, Measure, Report, Row};
@@ -23,7 +24,7 @@ const NOTE: &str = "ours is the ingress of a released jacod with a route to the 
                     load generator and the upstream share the cores with whoever is measured";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if jaco_e2e::need_engine().is_err() {
+    if need_engine().is_err() {
         report.skip("(c) ingress", "it needs root and dockerd");
         return Ok(());
     }
@@ -33,7 +34,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
             return Ok(());
         }
     }
-    let engine = Engine::start(false)?;
+    let engine = Engine::start()?;
     image::build(&engine)?;
     let node = Node::start(&engine.socket())?;
     let upstream = publish(&node, &engine, "off")?;
@@ -69,7 +70,7 @@ pub(crate) fn publish(node: &Node, engine: &Engine, tls: &str) -> anyhow::Result
     );
     let compose_yaml = format!("services:\n  upstream:\n    image: {UPSTREAM_IMAGE}\n    pull_policy: never\n");
     let project = node.project(&jaco_yaml, &compose_yaml)?;
-    node.cli().run(&["apply", &project, "--wait", "--timeout", "2m"])?;
+    node.jaco(&["apply", &project, "--wait", "--timeout", "2m"])?;
     let names = engine.containers("jaco.deployment=bench")?;
     let name = names.first().context("the upstream has no container")?;
     let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";

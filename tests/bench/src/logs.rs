@@ -9,8 +9,9 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Engine, WEB_IMAGE, build_web_image, eventually};
+use jaco_lab::{WEB_IMAGE, eventually};
 
+use crate::engine::{Engine, build_web_image, need_engine};
 use crate::idle::wait;
 use crate::node::{Node, free_addresses};
 use crate::process::{Process, peak_memory, reset_peak_memory};
@@ -32,18 +33,18 @@ const NEEDLE: &str = "zq7needle";
 const LONG: Duration = Duration::from_secs(900);
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if jaco_e2e::need_engine().is_err() || !Path::new(VICTORIA_LOGS).exists() {
+    if need_engine().is_err() || !Path::new(VICTORIA_LOGS).exists() {
         report.skip(TITLE, "it needs root, dockerd, busybox and VictoriaLogs");
         return Ok(());
     }
-    let (engine, folder) = (Engine::start(false)?, tempfile::tempdir()?);
+    let (engine, folder) = (Engine::start()?, tempfile::tempdir()?);
     build_web_image(&engine)?;
     let mut node = Node::start(&engine.socket())?;
     let lines = settings.rounds(1_000_000, 20_000);
     reset_peak_memory(node.pid())?;
     let mut figures = vec![store(&engine, &node, &folder.path().join("lines"), lines)?];
     let (stored, peak) =
-        (count_lines(node.cli().command(&["logs", "bench", "--since", "1d"]), usize::MAX)?, peak_memory(node.pid())?);
+        (count_lines(node.jaco_command(&["logs", "bench", "--since", "1d"]), usize::MAX)?, peak_memory(node.pid())?);
     figures.push(plain("lines that are lost or doubled", "lines", stored.abs_diff(ROUNDS * lines) as f64, 0.0));
 
     let peer = Peer::start(&folder.path().join("victoria"))?;
@@ -133,7 +134,7 @@ fn store(engine: &Engine, node: &Node, file: &Path, lines: usize) -> anyhow::Res
         "services: {{talk: {{image: '{WEB_IMAGE}', pull_policy: never, entrypoint: [sleep, '9999'], \
          logging: {{driver: json-file, options: {{max-size: 200m, max-file: 2}}}}}}}}"
     );
-    node.cli().run(&["apply", &node.project("deployment: bench", &compose)?, "--wait"])?;
+    node.jaco(&["apply", &node.project("deployment: bench", &compose)?, "--wait"])?;
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         write_lines(file, round, lines)?;
@@ -141,7 +142,7 @@ fn store(engine: &Engine, node: &Node, file: &Path, lines: usize) -> anyhow::Res
         let began = Instant::now();
         print(engine, OURS)?;
         eventually(LONG, "the last line is stored", || {
-            let last = node.cli().try_run(&["logs", "bench", "--tail", "1"]).stdout;
+            let last = node.jaco(&["logs", "bench", "--tail", "1"]).unwrap_or_default();
             if last.contains(&format!("end of round {round}")) { Ok(()) } else { Err(last) }
         })?;
         let rate = lines as f64 / began.elapsed().as_secs_f64();
@@ -190,9 +191,9 @@ fn search(node: &Node, peer: &Peer) -> anyhow::Result<[Figure; 2]> {
     };
     let (mut ours, mut theirs, mut tails) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..5 {
-        ours.push(timed(ROUNDS, &|| node.cli().run(&["logs", "bench", "--grep", NEEDLE]))?);
+        ours.push(timed(ROUNDS, &|| node.jaco(&["logs", "bench", "--grep", NEEDLE]))?);
         theirs.push(timed(ROUNDS, &|| peer.query(&format!("*{NEEDLE}*")))?);
-        tails.push(timed(100, &|| node.cli().run(&["logs", "bench", "--tail", "100"]))?);
+        tails.push(timed(100, &|| node.jaco(&["logs", "bench", "--tail", "100"]))?);
     }
     Ok([
         comparison("search for a part of a word", "ms", &ours, (PEER, &theirs), Some(Bar::RatioAtMost(1.5))),

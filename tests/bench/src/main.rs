@@ -19,6 +19,7 @@ mod cluster;
 mod commits;
 mod corpus;
 mod dashboard;
+mod engine;
 mod engine_api;
 mod failover;
 mod failures;

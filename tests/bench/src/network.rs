@@ -16,8 +16,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::{Project, WEB_IMAGE, eventually};
-use jaco_lab::{Host, Lab, Process};
+use jaco_lab::{Host, Lab, Process, Project, WEB_IMAGE, eventually};
 use jaco_types::label;
 use serde_json::Value;
 

@@ -2,12 +2,13 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use jaco_client::{Client, Endpoint};
-use jaco_e2e::{Cli, eventually, program};
+use jaco_lab::{eventually, program, run_command};
+use serde_json::Value;
 
 use crate::process::Process;
 
@@ -39,7 +40,7 @@ impl Node {
         let process = start_daemon(&program("jacod"), folder.path())?;
         let mut node = Node { process, http, https, folder };
         node.wait_until_up()?;
-        node.cli().run(&["cluster", "init", "--no-systemd-enable"])?;
+        node.jaco(&["cluster", "init", "--no-systemd-enable"])?;
         Ok(node)
     }
 
@@ -62,10 +63,8 @@ impl Node {
     }
 
     fn wait_until_up(&mut self) -> anyhow::Result<()> {
-        let cli = self.cli();
         let answered = eventually(Duration::from_secs(20), "jacod answers", || {
-            let answer = cli.try_run(&["cluster", "status"]);
-            if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
+            self.jaco(&["cluster", "status"]).map_err(|error| format!("{error:#}"))
         });
         if let Err(error) = answered {
             let ended = if self.process.has_ended() { "it has ended" } else { "it runs" };
@@ -79,9 +78,21 @@ impl Node {
         Node::start(Path::new("/nonexistent/docker.sock"))
     }
 
-    /// The command line client.
-    pub(crate) fn cli(&self) -> Cli {
-        Cli::new(self.socket())
+    /// A `jaco` command for this daemon, not started yet.
+    pub(crate) fn jaco_command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(program("jaco"));
+        command.arg("--socket").arg(self.socket()).args(arguments).stdin(Stdio::null());
+        command
+    }
+
+    /// Runs `jaco`, which must succeed within two minutes, and returns its standard output.
+    pub(crate) fn jaco(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        let what = format!("jaco {}", arguments.join(" "));
+        run_command(self.jaco_command(arguments), &what, Duration::from_secs(120))?.ok().context(what)
+    }
+
+    pub(crate) fn jaco_json(&self, arguments: &[&str]) -> anyhow::Result<Value> {
+        Ok(serde_json::from_str(&self.jaco(&[&["-o", "json"], arguments].concat())?)?)
     }
 
     /// A new connection to the daemon.
@@ -110,7 +121,7 @@ impl Node {
 
     /// Index of the last entry of the replicated log.
     pub(crate) fn raft_index(&self) -> anyhow::Result<u64> {
-        let status = self.cli().json(&["cluster", "status"])?;
+        let status = self.jaco_json(&["cluster", "status"])?;
         status["raft_index"].as_u64().with_context(|| format!("no raft_index in {status}"))
     }
 

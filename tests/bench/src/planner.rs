@@ -172,10 +172,10 @@ mod tests {
 
     #[test]
     fn a_large_cluster_converges_under_churn() {
-        let (nodes, replicas) = jaco_e2e::repeats(SIZES[1], SIZES[2]);
+        let (nodes, replicas) = jaco_lab::repeats(SIZES[1], SIZES[2]);
         let mut simulation = Simulation::new((nodes, replicas)).unwrap();
         simulation.settle().unwrap();
-        let (apart, at_once) = (nodes * 3 / 10, jaco_e2e::repeats(1, 3));
+        let (apart, at_once) = (nodes * 3 / 10, jaco_lab::repeats(1, 3));
         for round in 1..=3 {
             (0..at_once).for_each(|node| simulation.set_node(round * apart + node, NodeState::Down).unwrap());
             simulation.release(round as u32, 1).unwrap();

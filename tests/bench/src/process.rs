@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
+use jaco_lab::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

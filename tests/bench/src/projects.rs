@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use jaco_e2e::Project;
-use jaco_lab::{Host, Lab};
+use jaco_lab::{Host, Lab, Project};
 
 use crate::Settings;
 use crate::hosts::{form, start_lab};

@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use jaco_e2e::skip;
-
 use crate::cgroup::{Kind, hierarchies};
+use crate::skip;
 
 /// A feature of the machine that a lab, or one of its faults, needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::eventually;
 
+use crate::eventually;
 use crate::process::PidRecord;
 
 /// The group of one host, in every hierarchy.

@@ -179,7 +179,7 @@ fn up(options: &LabOptions, with_jacod: bool) -> anyhow::Result<()> {
         say(&format!("engines after {:.1} s\n", begin.elapsed().as_secs_f64()))?;
         if std::path::Path::new("/bin/busybox").exists() {
             lab.build_web_image()?;
-            say(&format!("image {} on every engine: busybox's web server on port 8080\n", jaco_e2e::WEB_IMAGE))?;
+            say(&format!("image {} on every engine: busybox's web server on port 8080\n", jaco_lab::WEB_IMAGE))?;
         }
     }
     if with_jacod {

@@ -5,7 +5,6 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use jaco_e2e::{WEB_IMAGE, WEB_IMAGE_CHANGES, announce, pack_web_image};
 
 use crate::agent::{Answer, Request, sweep};
 use crate::host::{Host, read_answer};
@@ -15,6 +14,7 @@ use crate::options::{LabOptions, lab_name};
 use crate::process::{PidRecord, wait_child};
 use crate::program::program;
 use crate::state::{HostFolder, Record, current};
+use crate::{WEB_IMAGE, WEB_IMAGE_CHANGES, announce, pack_web_image};
 
 /// How long the keeper may take to remove everything.
 const CLEARING: Duration = Duration::from_secs(90);

@@ -10,6 +10,7 @@
 //! - [`Network`] cuts links in one or both directions, isolates hosts, drops and delays frames, and undoes all of it.
 //! - A [`Victim`] suffers a [`Fault`] for some time, while the client of [`pooled`] records what an application's users see.
 //! - [`Capabilities`] reports what this machine supports, and what it lacks.
+//! - [`Run`] runs the suites in `tests/lab/tests`. Their cases deploy a [`Project`], and send requests with [`get`] or [`Traffic`].
 //!
 //! A lab consists of these processes, all of them this crate's program:
 //!
@@ -23,6 +24,8 @@ mod capabilities;
 mod cgroup;
 mod fault;
 mod host;
+mod http;
+mod image;
 mod lab;
 mod load;
 mod namespace;
@@ -31,17 +34,35 @@ mod options;
 pub mod pooled;
 mod process;
 mod program;
+mod project;
+mod settings;
 mod state;
+mod suite;
+mod traffic;
 mod unit;
+mod wait;
 
 pub use capabilities::{Capabilities, Capability, Cgroups, need};
 pub use fault::{Fault, Victim};
 pub use host::{Host, Jacod, NEWEST_PROGRAMS};
+pub use http::{Reply, get, try_get};
+pub use image::{WEB_IMAGE, WEB_IMAGE_CHANGES, pack_web_image};
 pub use lab::{Lab, Timings};
 pub use load::{Requests, change_under_load};
 pub use network::Network;
 pub use options::{DataDisk, JacodOptions, LabOptions, lab_name};
-pub use process::{Output, Process};
+pub use process::{Output, Process, run as run_command};
 pub use program::program;
+pub use project::{Project, web_compose, web_jaco};
+pub use settings::{repeats, seed, setting};
 pub use state::LockError;
+pub use suite::{Case, Run, Shared, skip};
+pub use traffic::Traffic;
 pub use unit::Unit;
+pub use wait::{eventually, pause};
+
+/// Prints a line for the user who runs the tests.
+#[allow(clippy::print_stderr)] // A test harness reports on the terminal.
+pub fn announce(text: &str) {
+    eprintln!("{text}");
+}

@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use futures_util::{StreamExt, stream};
-use jaco_e2e::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::{Host, Lab};
+use crate::{Host, Lab, eventually};
 
 /// The folder of the application.
 pub const PROJECT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs/pooled");

@@ -8,10 +8,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
+
+use crate::eventually;
 
 /// How long a killed process may take to be gone.
 const DYING: Duration = Duration::from_secs(20);
@@ -221,7 +222,7 @@ impl Drop for Process {
 }
 
 /// Runs a helper to its end or the deadline. The output goes to files, as processes that the program leaves behind could keep a pipe open.
-pub(crate) fn run(mut enter: Command, command: &str, deadline: Duration) -> anyhow::Result<Output> {
+pub fn run(mut enter: Command, command: &str, deadline: Duration) -> anyhow::Result<Output> {
     let mut stdout = tempfile::tempfile()?;
     let mut stderr = tempfile::tempfile()?;
     let mut helper = enter

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::cgroup::Group;
+use crate::eventually;
 use crate::options::{DataDisk, LabOptions};
 use crate::process::PidRecord;
 

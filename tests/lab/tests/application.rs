@@ -5,8 +5,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::{Case, Shared, announce, cases};
-use jaco_lab::{Capability, JacodOptions, Lab, LabOptions, need};
+use jaco_lab::{Capability, Case, JacodOptions, Lab, LabOptions, Shared, announce, cases, need};
 
 use crate::support::cluster::Cluster;
 

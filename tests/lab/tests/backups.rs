@@ -6,8 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::{Case, Shared, cases, skip};
-use jaco_lab::{Capability, Lab, LabOptions, Process, need};
+use jaco_lab::{Capability, Case, Lab, LabOptions, Process, Shared, cases, need, skip};
 
 use crate::support::cluster::{Cluster, options};
 use crate::support::hosts::{shell, upgrade_engine};

@@ -9,7 +9,7 @@ mod manifests;
 mod observe;
 mod start;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 use crate::support::node::NodeWithoutDocker;
 

@@ -22,8 +22,7 @@ mod recovery;
 mod snapshots;
 mod upgrade;
 
-use jaco_e2e::{Case, Shared, cases};
-use jaco_lab::{Capabilities, Capability, DataDisk, Host, Lab, LabOptions, need};
+use jaco_lab::{Capabilities, Capability, Case, DataDisk, Host, Lab, LabOptions, Shared, cases, need};
 
 use crate::support::cluster::{Cluster, erase};
 

@@ -6,7 +6,7 @@ mod follower;
 mod privileges;
 mod remote;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 pub(crate) const CASES: &[Case<fixture::Fixture>] = cases![
     follower::a_follower_serves_every_command,

@@ -6,7 +6,7 @@ mod book;
 mod rollout;
 mod writers;
 
-use jaco_e2e::{Case, cases, seed};
+use jaco_lab::{Case, cases, seed};
 
 use crate::support::node::NodeWithoutDocker;
 

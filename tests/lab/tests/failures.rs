@@ -5,9 +5,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Case, Shared, announce, cases, eventually, seed, setting};
 use jaco_lab::pooled::{self, Client};
-use jaco_lab::{Capability, DataDisk, Fault, Host, Lab, LabOptions, Victim, need};
+use jaco_lab::{
+    Capability, Case, DataDisk, Fault, Host, Lab, LabOptions, Shared, Victim, announce, cases, eventually, need, seed,
+    setting,
+};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::{Case, Shared, announce, cases, skip};
-use jaco_lab::{Capability, JacodOptions, Lab, LabOptions, need};
+use jaco_lab::{Capability, Case, JacodOptions, Lab, LabOptions, Shared, announce, cases, need, skip};
 
 use crate::support::cluster::{Cluster, options};
 use crate::support::hosts::{has_newest_engine, shell, upgrade_engine};

@@ -7,8 +7,7 @@ mod hosts;
 mod network;
 mod programs;
 
-use jaco_e2e::{Case, Shared, cases};
-use jaco_lab::{Capabilities, Capability, Lab, LabOptions, need};
+use jaco_lab::{Capabilities, Capability, Case, Lab, LabOptions, Shared, cases, need};
 
 pub(crate) use clear::own;
 
@@ -39,7 +38,7 @@ impl Rig {
 impl Shared for Rig {
     fn start() -> anyhow::Result<Rig> {
         need(&[Capability::Docker, Capability::Busybox])?;
-        jaco_e2e::announce(&Capabilities::detect().to_string());
+        jaco_lab::announce(&Capabilities::detect().to_string());
         let mut rig = Rig { lab: None };
         rig.lab()?;
         Ok(rig)

@@ -4,7 +4,7 @@ mod edge;
 mod fixture;
 mod orders;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 pub(crate) const CASES: &[Case<fixture::Fixture>] = cases![
     orders::every_node_serves_one_certificate_and_resumes_the_sessions_of_the_others,

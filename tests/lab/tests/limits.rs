@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jaco_e2e::{Case, Shared, cases};
+use jaco_lab::{Case, Shared, cases};
 
 use crate::projects::{self, builds::run};
 use crate::support::cluster::options;

@@ -24,7 +24,7 @@ mod support;
 
 use std::process::ExitCode;
 
-use jaco_e2e::Run;
+use jaco_lab::Run;
 
 fn main() -> ExitCode {
     if std::env::args().any(|argument| argument == harness::OWNER) {

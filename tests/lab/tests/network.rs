@@ -10,7 +10,7 @@ mod names;
 mod serving;
 mod wire;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 use fixture::Fixture;
 

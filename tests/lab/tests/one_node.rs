@@ -7,7 +7,7 @@ mod network;
 mod replicas;
 mod streams;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 use crate::support::node::Node;
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_e2e::{Case, Shared, cases, eventually, skip};
-use jaco_lab::JacodOptions;
+use jaco_lab::{Case, JacodOptions, Shared, cases, eventually, skip};
 
 use crate::projects;
 use crate::support::cluster::options;

@@ -7,7 +7,7 @@ mod fixture;
 mod folders;
 mod outside;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 pub(crate) use fixture::Fixture;
 

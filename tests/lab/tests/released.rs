@@ -4,7 +4,7 @@ mod fixtures;
 mod stage;
 mod upgrade;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 pub(crate) use fixtures::{MAKE_FIXTURE, make_fixture};
 

@@ -7,7 +7,7 @@ mod sockets;
 
 use std::time::Duration;
 
-use jaco_e2e::{Case, cases, eventually};
+use jaco_lab::{Case, cases, eventually};
 
 use crate::support::node::Node;
 

@@ -4,7 +4,7 @@ mod changes;
 mod engines;
 mod fixture;
 
-use jaco_e2e::{Case, cases};
+use jaco_lab::{Case, cases};
 
 pub(crate) const CASES: &[Case<fixture::Fixture>] = cases![
     changes::releases_jobs_autoscaling_and_placeholders,

@@ -5,8 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use jaco_e2e::{Case, Shared, cases, skip};
-use jaco_lab::{Capability, Lab, LabOptions, need};
+use jaco_lab::{Capability, Case, Lab, LabOptions, Shared, cases, need, skip};
 
 use crate::projects;
 use crate::support::cluster::Cluster;

@@ -8,8 +8,7 @@ mod exclusive;
 mod faults;
 mod load;
 
-use jaco_e2e::{Case, Shared, cases};
-use jaco_lab::{Capability, Lab, LabOptions, need};
+use jaco_lab::{Capability, Case, Lab, LabOptions, Shared, cases, need};
 
 use crate::support::cluster::erase;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use hyper_util::rt::TokioIo;
-use jaco_e2e::eventually;
 use jaco_identity::{Connector, ExpectedNode, TlsStream};
+use jaco_lab::eventually;
 use jaco_types::NodeId;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{WEB_IMAGE, eventually};
+use jaco_lab::{WEB_IMAGE, eventually};
 
 use crate::node::free_addresses;
 use crate::process::Process;

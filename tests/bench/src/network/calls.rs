@@ -5,8 +5,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{Project, WEB_IMAGE};
-use jaco_lab::Host;
+use jaco_lab::{Host, Project, WEB_IMAGE};
 
 use super::{Container, long_link, shell};
 use crate::report::{Bar, Report, Row};

@@ -2,8 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use jaco_e2e::get;
-use jaco_lab::{Host, Process};
+use jaco_lab::{Host, Process, get};
 
 use super::{Container, iperf, serve, shell, when_ready};
 use crate::report::{Bar, Report, Row};

@@ -3,7 +3,7 @@
 //! Services, routes and replicas grow with the nodes. The number of deployments does not, so a node has the same number of networks and
 //! replicas at every size.
 
-use jaco_e2e::Project;
+use jaco_lab::Project;
 
 /// The name of the deployment that is changed.
 pub(super) const SMALL: &str = "small";

@@ -6,8 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use jaco_e2e::Project;
-use jaco_lab::{Host, Lab};
+use jaco_lab::{Host, Lab, Project};
 use serde_json::{Value, json};
 
 use super::service::{Running, Service};

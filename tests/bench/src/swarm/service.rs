@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_e2e::WEB_IMAGE;
+use jaco_lab::WEB_IMAGE;
 use serde_json::{Value, json};
 
 use crate::idle::wait;

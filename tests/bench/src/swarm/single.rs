@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use jaco_e2e::get;
+use jaco_lab::get;
 
 use super::Way;
 use super::engines::{self, Change};

@@ -5,8 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, web_jaco};
-use jaco_lab::{Host, Lab, LabOptions, lab_name};
+use jaco_lab::{Host, Lab, LabOptions, Project, lab_name, web_jaco};
 
 use super::peer;
 use super::service::{Order, Running, Service, let_handlers_be_set};

@@ -9,7 +9,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::eventually;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{SigSet, Signal};
@@ -18,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, answer};
 use crate::cgroup::{self, Group};
+use crate::eventually;
 use crate::namespace::{call, ip, nft, set_network};
 use crate::network::table;
 use crate::options::LabOptions;

@@ -6,17 +6,16 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::eventually;
 use nix::sched::{CloneFlags, unshare};
 
 use super::{Answer, answer};
-use crate::cgroup;
 use crate::namespace::{call, inside_network, ip, set_network};
 use crate::options::DataDisk;
 use crate::process::PidRecord;
 use crate::state::{
     HostFolder, HostSpec, SWITCH, hardware_address, host_address, read_json, switch_address, write_json,
 };
+use crate::{cgroup, eventually};
 
 /// Boots the host of this folder, and returns when it is dead.
 ///

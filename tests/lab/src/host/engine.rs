@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
 use rustix::process::Signal;
 
 use super::{Host, hold};
 use crate::agent::{OWN_ENGINE, engine_arguments};
+use crate::eventually;
 use crate::namespace::inside_namespace;
 use crate::process::{Process, read_lossy};
 

@@ -4,10 +4,10 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
 use rustix::process::Signal;
 
 use super::{Host, hold};
+use crate::eventually;
 use crate::options::JacodOptions;
 use crate::process::{PidRecord, Process, read_lossy};
 use crate::state::{read_json, write_json};

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Project, eventually, get, web_compose, web_jaco};
+use jaco_lab::{Project, eventually, get, web_compose, web_jaco};
 
 use crate::support::node::{INGRESS, METRICS_ADDRESS, NodeWithoutDocker};
 
@@ -95,7 +95,7 @@ pub(crate) fn disconnected_clients_leave_no_descriptors_open(node: &mut NodeWith
             clients.push(node.host().jaco_command(arguments)?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
         }
         for _ in 0..round {
-            jaco_e2e::pause();
+            jaco_lab::pause();
         }
         for mut client in clients {
             client.kill()?;

@@ -1,8 +1,7 @@
 //! Tests the daemon on a disk that fills up.
 
 use anyhow::{bail, ensure};
-use jaco_e2e::{Project, web_compose, web_jaco};
-use jaco_lab::{DataDisk, LabOptions};
+use jaco_lab::{DataDisk, LabOptions, Project, web_compose, web_jaco};
 
 use crate::support::hosts::within;
 use crate::support::node::{NodeWithoutDocker, extra_lab, start_cluster};

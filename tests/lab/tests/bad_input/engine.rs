@@ -8,8 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, eventually, web_compose, web_jaco};
-use jaco_lab::{Host, Lab};
+use jaco_lab::{Host, Lab, Project, announce, eventually, web_compose, web_jaco};
 
 use crate::support::hosts::bind_socket;
 use crate::support::node::{NodeWithoutDocker, extra_lab, start_cluster};
@@ -81,7 +80,7 @@ impl FakeEngine {
             let mut open = Vec::new();
             while !stop.load(Ordering::Acquire) {
                 let Ok((stream, _)) = listener.accept() else {
-                    jaco_e2e::pause();
+                    jaco_lab::pause();
                     continue;
                 };
                 open.extend(answer(stream, behaviour));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, eventually, web_compose, web_jaco};
+use jaco_lab::{Project, eventually, web_compose, web_jaco};
 
 use crate::support::node::{INGRESS, NodeWithoutDocker};
 

@@ -1,7 +1,7 @@
 //! Tests what an operator can see and change on a running daemon: metrics, loops and the log level.
 
 use anyhow::ensure;
-use jaco_e2e::get;
+use jaco_lab::get;
 
 use crate::support::node::{METRICS_ADDRESS, NodeWithoutDocker};
 

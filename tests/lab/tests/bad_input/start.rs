@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Project, web_compose, web_jaco};
+use jaco_lab::{Project, web_compose, web_jaco};
 
 use crate::support::node::{INGRESS, METRICS_ADDRESS, NodeWithoutDocker, extra_lab};
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::Project;
-use jaco_lab::Host;
+use jaco_lab::{Host, Project};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, erase, join, options, owned_by_the_service, refused};

@@ -5,8 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, eventually};
-use jaco_lab::{Capability, Host, JacodOptions, need};
+use jaco_lab::{Capability, Host, JacodOptions, announce, eventually, need};
 
 use super::Rig;
 use super::links::{knows_address, move_away};

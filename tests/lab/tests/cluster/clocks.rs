@@ -3,8 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::announce;
-use jaco_lab::{Capability, need};
+use jaco_lab::{Capability, announce, need};
 use serde_json::Value;
 
 use super::Rig;

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, eventually, web_compose, web_jaco};
-use jaco_lab::Host;
+use jaco_lab::{Host, Project, announce, eventually, web_compose, web_jaco};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, refused};

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{announce, eventually};
-use jaco_lab::{Capability, Fault, Victim, need};
+use jaco_lab::{Capability, Fault, Victim, announce, eventually, need};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, condition_becomes};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{announce, eventually, repeats};
+use jaco_lab::{announce, eventually, repeats};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, DOWN_AFTER, options};

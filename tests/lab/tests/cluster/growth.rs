@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::announce;
+use jaco_lab::announce;
 
 use super::Rig;
 use crate::support::writers::{time_passes, while_writing};

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, eventually, pause, web_compose};
-use jaco_lab::{Host, Unit, program};
+use jaco_lab::{Host, Project, Unit, eventually, pause, program, web_compose};
 use serde_json::Value;
 
 use super::Rig;

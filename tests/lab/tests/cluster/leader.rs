@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{announce, repeats};
-use jaco_lab::Host;
+use jaco_lab::{Host, announce, repeats};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, options};

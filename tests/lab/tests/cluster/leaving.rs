@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, eventually};
-use jaco_lab::Host;
+use jaco_lab::{Host, announce, eventually};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, join, refused};

@@ -4,8 +4,7 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{announce, eventually};
-use jaco_lab::{Capability, Host, JacodOptions, need};
+use jaco_lab::{Capability, Host, JacodOptions, announce, eventually, need};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, nodes, options};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::announce;
+use jaco_lab::announce;
 
 use super::Rig;
 use crate::support::cluster::{cluster_status, join, options, refused};

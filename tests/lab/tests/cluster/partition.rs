@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{announce, eventually};
+use jaco_lab::{announce, eventually};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, DOWN_AFTER, refused};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, eventually};
+use jaco_lab::{announce, eventually};
 
 use super::Rig;
 use crate::support::cluster::{cluster_status, erase, join, options, owned_by_the_service, refusal, refused};

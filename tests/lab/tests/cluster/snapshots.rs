@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, eventually};
-use jaco_lab::Host;
+use jaco_lab::{Host, Project, eventually};
 
 use super::Rig;
 use crate::support::cluster::{cluster_status, condition_becomes, options, refused};

@@ -5,8 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, eventually};
-use jaco_lab::JacodOptions;
+use jaco_lab::{JacodOptions, announce, eventually};
 use serde_json::Value;
 
 use super::Rig;

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, pause};
+use jaco_lab::{Project, announce, pause};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::fixture::Fixture;

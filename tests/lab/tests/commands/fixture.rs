@@ -1,7 +1,6 @@
 //! Forms the cluster that all cases share.
 
-use jaco_e2e::Shared;
-use jaco_lab::{Capability, Lab, LabOptions, need};
+use jaco_lab::{Capability, Lab, LabOptions, Shared, need};
 use serde_json::Value;
 
 use crate::support::cluster::Cluster;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, eventually};
+use jaco_lab::{Project, eventually};
 use serde_json::Value;
 
 use super::fixture::Fixture;

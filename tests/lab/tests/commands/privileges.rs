@@ -1,7 +1,7 @@
 //! Tests that a deployer cannot get access to the hosts.
 
 use anyhow::Context;
-use jaco_e2e::Project;
+use jaco_lab::Project;
 
 use super::fixture::Fixture;
 use crate::support::cluster::refusal;

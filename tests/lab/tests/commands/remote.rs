@@ -4,8 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, eventually, program};
-use jaco_lab::{Lab, Output};
+use jaco_lab::{Lab, Output, announce, eventually, program};
 
 use super::fixture::{CLUSTER_NAME, CONTEXT_FILE, Fixture};
 use crate::support::cluster::refusal;

@@ -1,7 +1,7 @@
 //! Records the acknowledged changes of one deployment, and compares them with the store after a crash.
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, WEB_IMAGE};
+use jaco_lab::{Project, WEB_IMAGE};
 use serde_json::Value;
 
 use crate::support::node::NodeWithoutDocker;

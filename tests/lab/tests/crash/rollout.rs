@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, Shared, eventually, web_compose, web_jaco};
+use jaco_lab::{Project, Shared, eventually, web_compose, web_jaco};
 
 use super::Moments;
 use crate::support::node::{Node, NodeWithoutDocker, extra_lab, start_cluster};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, repeats, setting};
+use jaco_lab::{announce, repeats, setting};
 
 use super::Moments;
 use super::book::Book;

@@ -6,8 +6,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
-use jaco_lab::{Lab, LabOptions, LockError, lab_name};
+use jaco_lab::{Lab, LabOptions, LockError, eventually, lab_name};
 
 use super::{OWNER, Rig};
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{WEB_IMAGE, eventually};
+use jaco_lab::{WEB_IMAGE, eventually};
 
 use super::Rig;
 
@@ -69,7 +69,7 @@ pub(crate) fn a_frozen_host_stands_still(rig: &mut Rig) -> anyhow::Result<()> {
     let frozen = count()?;
     ensure!(host.run(&["true"]).is_err(), "a frozen host runs a command");
     for _ in 0..4 {
-        jaco_e2e::pause();
+        jaco_lab::pause();
     }
     ensure!(count()? == frozen, "a frozen host works");
     host.thaw()?;
@@ -84,7 +84,7 @@ pub(crate) fn a_host_freezes_while_it_starts_programs(rig: &mut Rig) -> anyhow::
     let starter = || host.spawn(&["sh", "-c", "while :; do /bin/true; done"]);
     let _starters = [starter()?, starter()?, starter()?];
     for _ in 0..20 {
-        jaco_e2e::pause();
+        jaco_lab::pause();
         let frozen = host.freeze();
         host.thaw()?;
         frozen?;

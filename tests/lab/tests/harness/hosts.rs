@@ -42,7 +42,7 @@ pub(crate) fn a_command_has_a_deadline_and_an_exit_code(rig: &mut Rig) -> anyhow
     ensure!(!all.contains("sleep\09871"), "what the command started is still there");
 
     let mut process = host.spawn(&["sh", "-c", "echo begun; exec sleep 9872"])?;
-    jaco_e2e::eventually(Duration::from_secs(5), "it begins", || {
+    jaco_lab::eventually(Duration::from_secs(5), "it begins", || {
         if process.output() == "begun\n" { Ok(()) } else { Err(process.output()) }
     })?;
     ensure!(process.is_running());

@@ -5,8 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
-use jaco_lab::{Capability, Host, need};
+use jaco_lab::{Capability, Host, eventually, need};
 
 use super::Rig;
 

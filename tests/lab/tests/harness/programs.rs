@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{WEB_IMAGE, eventually};
-use jaco_lab::{Capability, JacodOptions, need};
+use jaco_lab::{Capability, JacodOptions, WEB_IMAGE, eventually, need};
 
 use super::Rig;
 
@@ -22,7 +21,7 @@ pub(crate) fn two_engines_run_containers_of_the_same_name(rig: &mut Rig) -> anyh
         .collect::<Result<_, _>>()?;
     ensure!(ids[0] != ids[1] && ids.iter().all(|id| id.len() == 64), "{ids:?}");
     for host in lab.hosts() {
-        let get = || jaco_e2e::get((host.address(), 8080).into(), "web", "/");
+        let get = || jaco_lab::get((host.address(), 8080).into(), "web", "/");
         let reply = eventually(Duration::from_secs(10), "the container answers a client outside", || {
             lab.network().inside(get).and_then(|reply| reply).map_err(|error| format!("{error:#}"))
         })?;

@@ -1,7 +1,7 @@
 //! Tests the options of routes, held requests and the ports 80 and 443, from the manifest to the client.
 
 use anyhow::ensure;
-use jaco_e2e::Traffic;
+use jaco_lab::Traffic;
 
 use super::fixture::{Fixture, NODES, options};
 use crate::support::cluster::refused;

@@ -4,8 +4,7 @@
 //! connections go to the nodes in turn.
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, Shared};
-use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, Process, need};
+use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, Process, Project, Shared, need};
 use serde_json::{Value, json};
 
 use crate::support::cluster::Cluster;

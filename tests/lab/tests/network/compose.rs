@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{Traffic, announce, get, repeats};
+use jaco_lab::{Traffic, announce, get, repeats};
 
 use super::fixture::Fixture;
 use super::names::look_up;

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, pause, repeats, seed, setting, skip};
+use jaco_lab::{announce, pause, repeats, seed, setting, skip};
 
 use super::fixture::Fixture;
 use super::wire::{connect, transfer};
@@ -140,7 +140,7 @@ pub(crate) fn a_route_of_one_host_takes_its_addresses_out_of_use(fixture: &mut F
     // A container that was attached by hand must not block the replacement.
     let [web] = fixture.named(["shop-web-host1"])?;
     let network = web.addresses.keys().next().context("no network")?;
-    web.host.docker(&["run", "--detach", "--name", "guest", "--network", network, jaco_e2e::WEB_IMAGE])?;
+    web.host.docker(&["run", "--detach", "--name", "guest", "--network", network, jaco_lab::WEB_IMAGE])?;
     for (number, web) in fixture.named(["shop-web-host1", "shop-web-host2"])?.iter().enumerate() {
         let [a, b, c, _] = web.address().octets();
         fixture.host(3).docker(&[

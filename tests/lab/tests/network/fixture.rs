@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Shared, WEB_IMAGE};
-use jaco_lab::{Capability, Host, Lab, LabOptions, need};
+use jaco_lab::{Capability, Host, Lab, LabOptions, Shared, WEB_IMAGE, need};
 use serde_json::Value;
 
 use crate::support::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};

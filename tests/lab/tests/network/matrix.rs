@@ -10,7 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{announce, pause};
+use jaco_lab::{announce, pause};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::fixture::{Container, Fixture};

@@ -4,8 +4,7 @@ use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Traffic, get};
-use jaco_lab::Host;
+use jaco_lab::{Host, Traffic, get};
 
 use super::fixture::{Container, Fixture};
 use crate::support::hosts::within;

@@ -1,7 +1,7 @@
 //! Tests init, the fields of JSON answers, and lookups of missing objects.
 
 use anyhow::ensure;
-use jaco_e2e::{Project, web_compose, web_jaco};
+use jaco_lab::{Project, web_compose, web_jaco};
 use serde_json::Value;
 
 use crate::support::node::Node;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Project, eventually, web_compose, web_jaco};
+use jaco_lab::{Project, eventually, web_compose, web_jaco};
 
 use crate::support::node::Node;
 

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Project, WEB_IMAGE, eventually, web_compose, web_jaco};
+use jaco_lab::{Project, WEB_IMAGE, eventually, web_compose, web_jaco};
 
 use crate::support::hosts::within;
 use crate::support::node::Node;

@@ -1,7 +1,7 @@
 //! Tests single replicas that are killed, unhealthy, crash again and again, or wait.
 
 use anyhow::ensure;
-use jaco_e2e::{Project, WEB_IMAGE, web_compose, web_jaco};
+use jaco_lab::{Project, WEB_IMAGE, web_compose, web_jaco};
 use serde_json::Value;
 
 use crate::support::hosts::within;

@@ -1,8 +1,7 @@
 //! Tests the commands that do not end by themselves: `logs -f` and `status -w`.
 
 use anyhow::ensure;
-use jaco_e2e::{Project, WEB_IMAGE, web_compose, web_jaco};
-use jaco_lab::Process;
+use jaco_lab::{Process, Project, WEB_IMAGE, web_compose, web_jaco};
 use serde_json::Value;
 
 use crate::support::hosts::within;

@@ -1,7 +1,6 @@
 //! Builds and pushes images with the oldest and the newest engine.
 
-use jaco_e2e::{repeats, skip};
-use jaco_lab::NEWEST_PROGRAMS;
+use jaco_lab::{NEWEST_PROGRAMS, repeats, skip};
 
 use super::fixture::Fixture;
 use crate::support::hosts::has_newest_engine;

@@ -3,8 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::repeats;
-use jaco_lab::Host;
+use jaco_lab::{Host, repeats};
 
 use super::fixture::Fixture;
 use crate::support::cluster::{erase, options};

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use jaco_e2e::Shared;
-use jaco_lab::{Capability, DataDisk, Lab, LabOptions, need};
+use jaco_lab::{Capability, DataDisk, Lab, LabOptions, Shared, need};
 use serde_json::Value;
 
 use crate::support::cluster::{Cluster, options};

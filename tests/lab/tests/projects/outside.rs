@@ -1,6 +1,6 @@
 //! Tests with things that others have made: Debian's registry, and a public repository.
 
-use jaco_e2e::skip;
+use jaco_lab::skip;
 
 use super::fixture::Fixture;
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use anyhow::Context;
-use jaco_e2e::{Shared, announce};
+use jaco_lab::{Shared, announce};
 
 use super::stage::{Hosts, NODES, SPARE, Stage};
 use crate::support::releases::{RELEASED, Release};

@@ -4,8 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::{Shared, announce};
-use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, need};
+use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, Shared, announce, need};
 use serde_json::Value;
 
 use crate::support::cluster::{Cluster, erase};

@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::announce;
-use jaco_lab::{Host, Lab};
+use jaco_lab::{Host, Lab, announce};
 
 use super::stage::{Hosts, NODES, Stage};
 use crate::support::hosts::{shell, within};
@@ -121,7 +120,7 @@ fn while_visiting<T>(
                     other => visits.failures.push((Instant::now(), format!("{}: {other:?}", host.name()))),
                 }
             }
-            jaco_e2e::pause();
+            jaco_lab::pause();
         }
         visits
     };

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{Project, WEB_IMAGE, eventually, get, try_get, web_compose, web_jaco};
+use jaco_lab::{Project, WEB_IMAGE, eventually, get, try_get, web_compose, web_jaco};
 
 use super::until_ready;
 use crate::support::node::{INGRESS, Node};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Project, eventually, web_compose, web_jaco};
+use jaco_lab::{Project, eventually, web_compose, web_jaco};
 
 use super::until_ready;
 use crate::support::node::{Node, extra_lab, start_cluster};

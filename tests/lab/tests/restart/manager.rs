@@ -9,8 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::{UnixDatagram, UnixListener};
 use std::time::Duration;
 
-use jaco_e2e::eventually;
-use jaco_lab::{Host, JacodOptions};
+use jaco_lab::{Host, JacodOptions, eventually};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 use crate::support::hosts::bind_socket;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Project, web_compose, web_jaco};
+use jaco_lab::{Project, web_compose, web_jaco};
 
 use super::manager::Manager;
 use super::until_ready;

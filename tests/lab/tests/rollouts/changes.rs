@@ -4,8 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{announce, setting};
-use jaco_lab::{JacodOptions, change_under_load};
+use jaco_lab::{JacodOptions, announce, change_under_load, setting};
 
 use super::fixture::Fixture;
 

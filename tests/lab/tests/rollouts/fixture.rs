@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::Shared;
-use jaco_lab::{Capability, JacodOptions, Lab, LabOptions, need};
+use jaco_lab::{Capability, JacodOptions, Lab, LabOptions, Shared, need};
 
 use crate::support::cluster::Cluster;
 use crate::support::hosts::upgrade_engine;

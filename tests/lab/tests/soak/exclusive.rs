@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, eventually, pause, repeats, seed, setting};
-use jaco_lab::Host;
+use jaco_lab::{Host, Project, announce, eventually, pause, repeats, seed, setting};
 
 use super::beats::{self, Beats, Instance};
 use super::faults::{self, Fault};

@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, pause, seed, setting};
-use jaco_lab::{Host, JacodOptions};
+use jaco_lab::{Host, JacodOptions, Project, announce, pause, seed, setting};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;

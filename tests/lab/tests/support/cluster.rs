@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
-use jaco_lab::{Host, JacodOptions, Lab, Output};
+use jaco_lab::{Host, JacodOptions, Lab, Output, eventually};
 use serde_json::Value;
 
 /// `node_down_after` of every cluster here: the shortest there is.

@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use jaco_e2e::{Project, WEB_IMAGE, announce, eventually};
-use jaco_lab::{Host, NEWEST_PROGRAMS};
+use jaco_lab::{Host, NEWEST_PROGRAMS, Project, WEB_IMAGE, announce, eventually};
 
 /// A project in whose compose file `$` stands for the test image.
 pub(crate) fn project(name: &str, jaco: &str, compose: &str) -> anyhow::Result<Project> {

@@ -4,8 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, Reply, Shared, Traffic, eventually, get, try_get};
-use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, lab_name, need};
+use jaco_lab::{
+    Capability, Host, JacodOptions, Lab, LabOptions, Project, Reply, Shared, Traffic, eventually, get, lab_name, need,
+    try_get,
+};
 use serde_json::Value;
 
 use super::cluster::refused;

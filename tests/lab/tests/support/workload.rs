@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, Reply, eventually, web_compose, web_jaco};
-use jaco_lab::{Host, Lab};
+use jaco_lab::{Host, Lab, Project, Reply, eventually, web_compose, web_jaco};
 use serde_json::Value;
 
 /// Applies a web deployment with this number of replicas on a host, and returns when all are running.
@@ -97,7 +96,7 @@ pub(crate) fn engines_agree(
 pub(crate) fn ask(lab: &Lab, host: &Host, deployment: &str) -> anyhow::Result<Reply> {
     let address = (host.address(), 80).into();
     let domain = format!("{deployment}.test");
-    lab.network().inside(|| jaco_e2e::get(address, &domain, "/cgi-bin/show"))?
+    lab.network().inside(|| jaco_lab::get(address, &domain, "/cgi-bin/show"))?
 }
 
 /// Waits until the ingress of a host serves a deployment.

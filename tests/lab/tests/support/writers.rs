@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::eventually;
-use jaco_lab::{Host, program};
+use jaco_lab::{Host, eventually, program};
 
 use crate::support::workload::idle_project;
 
@@ -94,7 +93,7 @@ fn deployments(host: &Host) -> anyhow::Result<BTreeSet<String>> {
 pub(crate) fn time_passes(time: Duration) {
     let end = Instant::now() + time;
     while Instant::now() < end {
-        jaco_e2e::pause();
+        jaco_lab::pause();
     }
 }
 

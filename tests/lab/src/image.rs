@@ -6,8 +6,6 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::Engine;
-
 /// The image's reference.
 pub const WEB_IMAGE: &str = "jaco.test/web:1";
 
@@ -20,12 +18,6 @@ const SLOW: &str = "#!/bin/sh\nsleep 2\nprintf 'Content-Type: text/plain\\r\\n\\
 
 /// Lines of a Dockerfile that turn the web server's root file system into an image.
 pub const WEB_IMAGE_CHANGES: &[&str] = &["CMD [\"/bin/start\"]", "ENV PATH=/bin"];
-
-/// Builds [`WEB_IMAGE`] on the engine.
-pub fn build_web_image(engine: &Engine) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    engine.import(&pack_web_image(folder.path())?, WEB_IMAGE, WEB_IMAGE_CHANGES)
-}
 
 /// Packs the root file system of [`WEB_IMAGE`] into a tar in this folder, for `docker import`.
 pub fn pack_web_image(folder: &Path) -> anyhow::Result<PathBuf> {
