@@ -8,8 +8,8 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use jaco_types::{
     CLUSTER_KEY, ClusterMeta, CustomCertificate, DashboardSite, Deployment, DeploymentName, DeploymentRevision,
-    DeploymentSpec, Domain, Job, JobSpec, NodeId, Placeholder, ReplicaDesired, Route, RouteTls, ServiceName, Stored,
-    VolumeCopy,
+    DeploymentSpec, Domain, Job, JobSpec, Node, NodeId, NodeState, NodeStatus, Placeholder, ReplicaDesired, Route,
+    RouteTls, ServiceName, Stored, VolumeCopy,
 };
 
 use crate::audit::{AuditLog, AuditRecord};
@@ -251,7 +251,7 @@ impl View {
     /// The host name of a member or of a removed node.
     pub fn hostname(&self, node: NodeId) -> Option<&jaco_types::Hostname> {
         let key = node.to_string();
-        let member = self.get::<jaco_types::Node>(&key).map(|node| &node.hostname);
+        let member = self.get::<Node>(&key).map(|node| &node.hostname);
         member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname))
     }
 
@@ -315,7 +315,7 @@ impl View {
     /// Whether it would be the first use of a path of the host if a service made it on this node. A node that is gone may have had the data,
     /// and after a restore of the cluster that may be this very machine.
     pub fn is_first_use(&self, path: &str, service: &jaco_types::ServiceSpec, node: NodeId) -> bool {
-        let member = |node: NodeId| self.get::<jaco_types::Node>(&node.to_string());
+        let member = |node: NodeId| self.get::<Node>(&node.to_string());
         let is_earlier_use = |copy: &VolumeCopy| {
             let gone = self.get::<jaco_types::Tombstone>(&copy.node.to_string());
             // A global service has a path of its own on each host.
@@ -324,6 +324,13 @@ impl View {
             copy.is_written && (copy.node == node || (member(copy.node).is_none() && !is_of_other_host))
         };
         self.records_volumes() && !self.copies_of(&VolumeCopy::name_of_host_path(path)).any(is_earlier_use)
+    }
+
+    /// Whether a node is down or was removed, in which case its last reports are stale.
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        let key = node.to_string();
+        self.get::<Node>(&key).is_none()
+            || self.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Down)
     }
 
     /// Whether a node was put back to an earlier state, and its replicas with data wait for an operator.

@@ -7,8 +7,8 @@ use jaco_scheduler::intent::{
 };
 use jaco_state::View;
 use jaco_types::{
-    BackupSettings, DeploymentName, DeploymentRevision, Divergence, Node, NodeId, NodeState, NodeStatus, Reschedule,
-    SavedVolume, ServiceName, ServiceSpec, Tombstone, VolumeCopy,
+    BackupSettings, DeploymentName, DeploymentRevision, Divergence, Node, NodeId, Reschedule, SavedVolume, ServiceName,
+    ServiceSpec, Tombstone, VolumeCopy,
 };
 
 use crate::catalog::{Catalog, SavedDeployment};
@@ -32,7 +32,7 @@ pub(crate) fn to_save<'v>(
     for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
         // The other hosts of a global service have whole data without it.
         let is_left_by_host = copy.awaits_restore() && is_of_host(view, copy);
-        if !is_lost(view, copy.node) || (is_needed(view, copy) && !is_left_by_host) {
+        if !view.is_lost(copy.node) || (is_needed(view, copy) && !is_left_by_host) {
             found.entry(listed_under(view, copy)).or_default().push(copy);
         }
     }
@@ -41,14 +41,7 @@ pub(crate) fn to_save<'v>(
 
 /// The deployment whose backups must have a copy. A lost one counts for the deployment that waits, so that its backups are not whole.
 pub(crate) fn listed_under<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
-    if is_lost(view, copy.node) { dependent(view, copy) } else { holder(view, copy) }
-}
-
-/// Whether a node is down, or has left the cluster.
-pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
-    let key = node.to_string();
-    view.get::<Node>(&key).is_none()
-        || view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Down)
+    if view.is_lost(copy.node) { dependent(view, copy) } else { holder(view, copy) }
 }
 
 /// The host name that a node has, or had.

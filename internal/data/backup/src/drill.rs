@@ -129,8 +129,7 @@ type Saved = (String, SavedVolume);
 fn by_node<'s>(backups: &Backups, view: &View, saved: &'s SavedDeployment) -> BTreeMap<NodeId, Vec<&'s Saved>> {
     let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for entry in &saved.volumes {
-        let node =
-            view.list::<Node>().find(|node| node.hostname.as_str() == entry.1.host && !copies::is_lost(view, node.id));
+        let node = view.list::<Node>().find(|node| node.hostname.as_str() == entry.1.host && !view.is_lost(node.id));
         by_node.entry(node.map_or(backups.parts().node, |node| node.id)).or_default().push(entry);
     }
     by_node

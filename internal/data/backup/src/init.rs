@@ -16,7 +16,7 @@ use crate::address::{Address, Secrets};
 use crate::error::{AccessError, InitError};
 use crate::lockstep::PartCall;
 use crate::restic::{Access, Command, failure};
-use crate::{Backups, Report, copies, done, results, schedule, status};
+use crate::{Backups, Report, done, results, schedule, status};
 
 /// Errors: `validation_failed` unless it is the recovery key of this cluster.
 pub(crate) fn check_recovery_key(view: &View, text: &str) -> Result<RecoveryKey, UserError> {
@@ -181,7 +181,7 @@ fn record(
 
 /// A node without restic, or behind a firewall, should show now and not in the night.
 async fn probe_nodes(backups: &Backups, view: &View) -> Vec<String> {
-    let others = view.list::<Node>().filter(|node| node.id != backups.parts().node && !copies::is_lost(view, node.id));
+    let others = view.list::<Node>().filter(|node| node.id != backups.parts().node && !view.is_lost(node.id));
     let probe = async |node: &Node| {
         let mut call = PartCall::open(backups, view, node.id, "repository").await?;
         call.step(Order::Probe(Default::default()), &|_, _, _| {}).await

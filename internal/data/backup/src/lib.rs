@@ -240,7 +240,7 @@ impl Backups {
             serde_json::from_str(text.reveal()).map_err(|_| AccessError::LoginNotOpened("it is no JSON".to_owned()))?;
         let mut other_node = None;
         if let Some(host) = &settings.node {
-            let found = view.list::<Node>().find(|node| node.hostname == *host && !copies::is_lost(view, node.id));
+            let found = view.list::<Node>().find(|node| node.hostname == *host && !view.is_lost(node.id));
             let node = found.ok_or_else(|| AccessError::NodeLost { host: host.clone() })?;
             other_node = (node.id != self.parts().node).then(|| node.clone());
         }

@@ -38,7 +38,7 @@ impl PartCall {
         let sent = stream::poll_fn(move |context| sent.poll_recv(context)).boxed();
         let answers = match view.get::<Node>(&node.to_string()) {
             _ if node == backups.parts().node => Ok(backups.do_part(sent)),
-            Some(record) if !copies::is_lost(view, node) => backups.parts().peers.part(record, sent).await,
+            Some(record) if !view.is_lost(node) => backups.parts().peers.part(record, sent).await,
             Some(_) | None => Err(PartError::NodeLost { host: host.clone() }.into()),
         };
         let answers = answers.map_err(|error| on(&host, error))?;

@@ -8,8 +8,8 @@ use jaco_proto::v1;
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{Actor, Node, Stored, UserError, VolumeCopy};
 
+use crate::Backups;
 use crate::ownership::{Labels, has_label};
-use crate::{Backups, copies};
 
 /// A node that is silent for longer must not hold up the backups of the others.
 const LIST_LIMIT: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ pub(crate) async fn correct(backups: &Backups) -> Result<Labels, UserError> {
     let view = backups.current_view().await?;
     let is_asked = |node: &&Node| {
         // The labels of a node that was put back to a snapshot are as old as its data.
-        let is_current = !copies::is_lost(&view, node.id) && !view.data_waits(node.id);
+        let is_current = !view.is_lost(node.id) && !view.data_waits(node.id);
         is_current && view.on_node::<VolumeCopy>(node.id).any(has_label)
     };
     let mut lists = Vec::new();

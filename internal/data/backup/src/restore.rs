@@ -279,7 +279,7 @@ impl Restore<'_> {
         for Step { copy, node, .. } in steps {
             let host = copies::host_of(planned, copy.node);
             let replaces_lost_node = copy.node != *node;
-            if replaces_lost_node && !copies::is_lost(&view, copy.node) {
+            if replaces_lost_node && !view.is_lost(copy.node) {
                 return Err(RestoreError::NodeIsBack { name: copy.name(), host }.into());
             }
             let has_left = view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_superseded());

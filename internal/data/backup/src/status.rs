@@ -54,7 +54,7 @@ pub fn status(view: &View, deployment: Option<&str>, is_limited: bool, now_ms: u
 pub fn volumes(view: &View, deployment: Option<&str>) -> Vec<backup_status::Volume> {
     let is_listed = |copy: &&VolumeCopy| {
         let is_of_interest =
-            if copies::is_lost(view, copy.node) { copies::is_needed(view, copy) } else { copies::is_used(view, copy) };
+            if view.is_lost(copy.node) { copies::is_needed(view, copy) } else { copies::is_used(view, copy) };
         is_of_interest && deployment.is_none_or(|wanted| wanted == copies::listed_under(view, copy).as_str())
     };
     let mut volumes = Vec::from_iter(copies::with_data(view).filter(is_listed).map(|copy| volume(view, copy)));

@@ -253,7 +253,7 @@ fn summary(subject: &BackupSubject, outcome: &Outcome) -> String {
 async fn prune(backups: &Backups, view: &View, report: Report<'_>) -> Result<String, UserError> {
     let access = backups.access(view)?;
     report("repository", "deleting old backups", 0);
-    for node in view.list::<Node>().filter(|node| !copies::is_lost(view, node.id)) {
+    for node in view.list::<Node>().filter(|node| !view.is_lost(node.id)) {
         let mut call = PartCall::open(backups, view, node.id, "repository").await?;
         call.step(Order::AllowPrune(Default::default()), report).await?;
     }

@@ -26,7 +26,6 @@ use crate::caller::{Identity, operator};
 use crate::daemon::Answers;
 use crate::long_calls::requester;
 use crate::questions::Answerable;
-use crate::replica_reports::is_lost;
 use crate::{Api, open};
 
 /// Lines of output that wait for the client.
@@ -168,7 +167,7 @@ impl Api {
                     has_closed_images: job.needs().source_policy,
                     has_named_contexts: job.needs().named_contexts,
                 };
-                let status = if is_lost(view, node.id) {
+                let status = if view.is_lost(node.id) {
                     Err("it is down".to_owned())
                 } else {
                     self.ask(node.id, question).await.map_err(|error| error.message)

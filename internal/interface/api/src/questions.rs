@@ -13,7 +13,6 @@ use jaco_types::{ErrorCode, Node, NodeId, UserError};
 
 use crate::Api;
 use crate::daemon::{Answers, OtherNodes};
-use crate::replica_reports::is_lost;
 
 /// Asks another node.
 pub async fn ask<Q: Question>(
@@ -66,7 +65,7 @@ impl Api {
         for node in view.list::<Node>() {
             let question = question.clone();
             answers.push(async move {
-                if node.id != self.parts().node && is_lost(view, node.id) {
+                if node.id != self.parts().node && view.is_lost(node.id) {
                     let text = format!("{} does not answer: it is down", node.hostname);
                     return (node, Err(UserError::new(ErrorCode::Unreachable, text).with("hostname", &node.hostname)));
                 }

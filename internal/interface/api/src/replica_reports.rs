@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{Node, NodeId, NodeState, NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState};
+use jaco_types::{NodeId, NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState};
 use tokio::time::Instant;
 
 use crate::Api;
@@ -50,13 +50,6 @@ impl Reports {
     }
 }
 
-/// Whether a node is down or was removed. Its last reports then say nothing about the present.
-pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
-    let key = node.to_string();
-    view.get::<Node>(&key).is_none()
-        || view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Down)
-}
-
 /// Whether its node has reported it as running, and has fallen silent or lost its engine since.
 pub(crate) fn is_unobserved(view: &View, desired: &ReplicaDesired) -> bool {
     view.get::<NodeStatus>(&desired.node.to_string())
@@ -71,7 +64,7 @@ fn by_id(reports: Vec<v1::ReplicaReport>) -> Report {
 impl Api {
     /// The reports of these nodes about their replicas. A node that is down, or does not answer soon, is left out.
     pub(crate) async fn reports(&self, view: &View, nodes: BTreeSet<NodeId>) -> Reports {
-        let reports = nodes.into_iter().filter(|node| !is_lost(view, *node)).map(|node| async move {
+        let reports = nodes.into_iter().filter(|node| !view.is_lost(*node)).map(|node| async move {
             let report = if node == self.parts().node {
                 by_id(self.parts().containers.reports())
             } else {

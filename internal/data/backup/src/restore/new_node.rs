@@ -145,7 +145,7 @@ impl Facts<'_> {
             return None;
         }
         copies::with_data(self.view)
-            .find(|other| !copies::is_lost(self.view, other.node) && !other.writers.is_disjoint(&copy.writers))
+            .find(|other| !self.view.is_lost(other.node) && !other.writers.is_disjoint(&copy.writers))
             .map(|other| other.node)
     }
 

@@ -196,7 +196,7 @@ impl<'a> Facts<'a> {
     /// `name` is that of the volume.
     pub(super) fn check_has_answered(&self, name: &str, host: &str) -> Result<(), RestoreError> {
         let Some(reason) = self.listed.unanswered.get(host) else { return Ok(()) };
-        let is_up = |node: &Node| node.hostname.as_str() == host && !copies::is_lost(self.view, node.id);
+        let is_up = |node: &Node| node.hostname.as_str() == host && !self.view.is_lost(node.id);
         if !self.view.list::<Node>().any(is_up) {
             return Ok(());
         }
@@ -206,7 +206,7 @@ impl<'a> Facts<'a> {
     /// A node that is only silent may still have its copy.
     fn is_missing(&self, copy: &VolumeCopy) -> bool {
         let is_silent = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
-        copies::is_lost(self.view, copy.node) || !(is_silent || self.has_content(&copy.volume, copy.node))
+        self.view.is_lost(copy.node) || !(is_silent || self.has_content(&copy.volume, copy.node))
     }
 
     /// Without a label, lists and messages show a copy under the name that its record has.
@@ -225,7 +225,7 @@ impl<'a> Facts<'a> {
         let named = if name.is_empty() {
             self.check_node_is_lost()?;
             // What no service uses is only named, and only if it has gone with its node. Runs may have left hundreds without a name.
-            let is_of_note = |copy: &VolumeCopy| copies::is_lost(view, copy.node) && copy.owner().is_none();
+            let is_of_note = |copy: &VolumeCopy| view.is_lost(copy.node) && copy.owner().is_none();
             let is_wanted = |copy: &&VolumeCopy| {
                 self.is_missing(copy)
                     && (copies::is_used(view, copy) || copies::is_needed(view, copy) || is_of_note(copy))
@@ -241,7 +241,7 @@ impl<'a> Facts<'a> {
             return Err(RestoreError::NoData { name: name.clone(), node: node.clone() }.into());
         }
         let (wanted, unneeded): (Vec<_>, Vec<_>) =
-            named.into_iter().partition(|copy| !copies::is_lost(view, copy.node) || copies::is_needed(view, copy));
+            named.into_iter().partition(|copy| !view.is_lost(copy.node) || copies::is_needed(view, copy));
         for copy in unneeded {
             let left_out = RestoreError::NotAwaited { name: copy.name(), host: copies::host_of(view, copy.node) };
             if wanted.is_empty() && !name.is_empty() {
@@ -252,7 +252,7 @@ impl<'a> Facts<'a> {
         }
         if name.is_empty() {
             let is_lost_path =
-                |copy: &&VolumeCopy| copy.is_external() && !copy.writers.is_empty() && copies::is_lost(view, copy.node);
+                |copy: &&VolumeCopy| copy.is_external() && !copy.writers.is_empty() && view.is_lost(copy.node);
             for path in view.list::<VolumeCopy>().filter(is_on_node).filter(is_lost_path) {
                 if path.writers.iter().any(|writer| view.present_writer(writer, path).is_some()) {
                     plan.unmet.push(RestoreError::External { name: path.name(), ways_out: path.ways_out() }.into());
@@ -297,7 +297,7 @@ impl<'a> Facts<'a> {
         let host = Hostname::new(node)?;
         let was_member = view.list::<jaco_types::Tombstone>().any(|gone| gone.hostname == host);
         match find_node(view, &host) {
-            Ok(member) if !copies::is_lost(view, member.id) => Err(RestoreError::NodeIsUp { host }.into()),
+            Ok(member) if !view.is_lost(member.id) => Err(RestoreError::NodeIsUp { host }.into()),
             Err(unknown) if !was_member => Err(unknown),
             Ok(_) | Err(_) => Ok(()),
         }
@@ -380,7 +380,7 @@ impl<'a> Facts<'a> {
             plan.unmet.push(refusal);
             return Ok(());
         }
-        let placed = if copies::is_lost(self.view, copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
+        let placed = if self.view.is_lost(copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
         match placed {
             Ok(node) => {
                 let host = copies::host_of(self.view, node);

@@ -261,7 +261,7 @@ impl Rig {
     pub(super) fn start_restore(&self, change: impl FnOnce(&mut v1::RestoreBackupRequest)) -> Answers<v1::BackupEvent> {
         let (mut request, mut listed) = (v1::RestoreBackupRequest::default(), v1::ListVolumesResponse::default());
         change(&mut request);
-        for host in HOSTS.into_iter().filter(|host| !crate::copies::is_lost(&self.view(), node(host))) {
+        for host in HOSTS.into_iter().filter(|host| !self.view().is_lost(node(host))) {
             let name = crate::copies::host_of(&self.view(), node(host));
             let volume = |engine_name| v1::Volume { engine_name, host: name.clone(), ..Default::default() };
             listed.volumes.extend(self.disk(host).with_content().into_iter().map(volume));

@@ -17,7 +17,7 @@ use jaco_types::{
 
 use super::replica::is_current;
 use super::scheduling::warning;
-use crate::replica_reports::{is_lost, is_unobserved};
+use crate::replica_reports::is_unobserved;
 
 /// A node that cannot open a published port has reported it by this time after the change.
 const PORTS_TRIED_MS: u64 = 2_000;
@@ -161,7 +161,7 @@ impl<'a> Change<'a> {
 
     fn standing(&self, replica: &ReplicaDesired, active: &DeploymentRevision) -> Standing<'a> {
         let seen = self.view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| is_current(replica, seen));
-        let is_lost = is_lost(self.view, replica.node) || is_unobserved(self.view, replica);
+        let is_lost = self.view.is_lost(replica.node) || is_unobserved(self.view, replica);
         let is_held = !replica.waiting_on.is_empty() && seen.is_none_or(|seen| seen.container_id.is_none());
         let Some(seen) = seen.filter(|seen| !is_held && (!is_lost || seen.state == ReplicaState::Completed)) else {
             return if is_held && !is_lost { Standing::Held } else { Standing::Working };
@@ -238,7 +238,8 @@ impl<'a> Change<'a> {
             let place = node.map_or("a node that was removed from the cluster".to_owned(), |node| {
                 format!("{}, which is down", node.hostname)
             });
-            is_lost(self.view, seen.node)
+            self.view
+                .is_lost(seen.node)
                 .then(|| format!("{} is on {place}: the node removes it when it is back", seen.id))
         };
         self.view.list_prefix::<ReplicaObserved>(name.as_str()).filter(is_to_go).map(note).collect()

@@ -10,7 +10,7 @@ use jaco_types::{
     StateChange,
 };
 
-use crate::replica_reports::{Reports, is_lost, is_unobserved};
+use crate::replica_reports::{Reports, is_unobserved};
 
 /// Selects replicas; `None` means any.
 #[derive(Debug, Clone, Copy, Default)]
@@ -104,7 +104,7 @@ fn desired_replica(
         image: service.spec.map(|spec| spec.container.image.clone()).unwrap_or_default(),
         revision: desired.revision,
         on_trial: current.is_some_and(|observed| observed.trial.is_some()),
-        has_permanent_problem: !is_lost(view, desired.node)
+        has_permanent_problem: !view.is_lost(desired.node)
             && current.is_some_and(ReplicaObserved::has_permanent_problem),
         spec_current: current.is_some() && service.active_hash.as_ref() == Some(&desired.spec_hash),
         depends_on: service.depends_on.clone(),
@@ -123,7 +123,7 @@ fn desired_replica(
     if !desired.waiting_on.is_empty() && current.is_none_or(|observed| observed.container_id.is_none()) {
         fill_waiting(&mut replica, &desired.waiting_on);
     }
-    if is_lost(view, desired.node) {
+    if view.is_lost(desired.node) {
         fill_lost(&mut replica, view, desired);
     } else if is_unobserved(view, desired) {
         fill_unobserved(&mut replica, view, desired);
@@ -256,7 +256,7 @@ fn best_state(view: &View, deployment: &DeploymentName, service: &ServiceName) -
         .filter(|desired| desired.service == *service)
         .filter_map(|desired| {
             let observed = view.get::<ReplicaObserved>(desired.id.as_str())?;
-            Some(if is_lost(view, desired.node) || is_unobserved(view, desired) {
+            Some(if view.is_lost(desired.node) || is_unobserved(view, desired) {
                 ReplicaState::Pending
             } else if is_current(desired, observed) {
                 observed.state

@@ -11,7 +11,7 @@ use jaco_types::{
     RouteOptions, UserError,
 };
 
-use crate::replica_reports::{is_lost, is_unobserved};
+use crate::replica_reports::is_unobserved;
 
 /// The routes of a domain or of all, in match order within each domain: longest path first, the catch-all last.
 pub(crate) fn routes(view: &View, domain: Option<&str>) -> Vec<v1::Route> {
@@ -36,8 +36,7 @@ fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route
     for desired in replicas {
         total += 1;
         let observed = view.get::<ReplicaObserved>(desired.id.as_str());
-        let Some(observed) = observed.filter(|report| report.node == desired.node && !is_lost(view, report.node))
-        else {
+        let Some(observed) = observed.filter(|report| report.node == desired.node && !view.is_lost(report.node)) else {
             continue;
         };
         let runs = observed.state == ReplicaState::Running && !is_unobserved(view, desired);
@@ -68,7 +67,7 @@ fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route
 /// A warning that names the nodes that are down. Their replicas run elsewhere or wait, and a table of replicas does not show why.
 pub(crate) fn lost_nodes_remark(view: &View) -> Option<v1::Remark> {
     let lost: Vec<&str> =
-        view.list::<Node>().filter(|node| is_lost(view, node.id)).map(|node| node.hostname.as_str()).collect();
+        view.list::<Node>().filter(|node| view.is_lost(node.id)).map(|node| node.hostname.as_str()).collect();
     if lost.is_empty() {
         return None;
     }

@@ -15,7 +15,6 @@ use jaco_types::{
 use super::command::judge;
 use crate::Api;
 use crate::caller::Identity;
-use crate::replica_reports::is_lost;
 
 impl Api {
     pub(crate) async fn list_copies(&self, view: &View) -> v1::ListVolumesResponse {
@@ -38,7 +37,7 @@ impl Api {
             if answered.contains(&copy.node) {
                 copy.is_written && !copy.is_external() && !found.contains(&(&copy.volume, &node_name(view, copy.node)))
             } else {
-                is_lost(view, copy.node)
+                view.is_lost(copy.node)
             }
         };
         for copy in view
