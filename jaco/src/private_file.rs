@@ -1,35 +1,21 @@
 //! Writes files that hold secrets. Only their owner can read them, and an incomplete file never appears.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io;
 use std::path::Path;
 
+use jaco_fs::{AtomicFile, Durability, create_private_directory};
 use jaco_types::{ErrorCode, UserError};
 
 /// Makes a directory with mode 0700, and missing ones above it. An existing directory is not changed.
 pub fn make_directory(path: &Path) -> Result<(), UserError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| failed(path, &error))
+    create_private_directory(path).map_err(|error| failed(path, &error))
 }
 
 /// Writes a file of mode 0600 under a temporary name, syncs it and renames it into place.
 pub fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<(), UserError> {
-    write_whole(path, content.as_ref()).map_err(|error| failed(path, &error))
-}
-
-fn write_whole(path: &Path, content: &[u8]) -> io::Result<()> {
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_string_lossy().into_owned();
-    let temporary = path.with_file_name(format!(".{name}.{}", std::process::id()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| {
-        drop(file);
-        fs::rename(&temporary, path)
-    });
-    if written.is_err() {
-        // The first error is the one to report.
-        fs::remove_file(&temporary).ok();
-    }
-    written
+    AtomicFile::unique_in(&path.with_file_name(""), ".jaco-")
+        .and_then(|file| file.commit_with(content.as_ref(), path, Durability::File))
+        .map_err(|error| failed(path, &error))
 }
 
 fn failed(path: &Path, error: &io::Error) -> UserError {
@@ -39,6 +25,7 @@ fn failed(path: &Path, error: &io::Error) -> UserError {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -186,11 +186,8 @@ pub(crate) struct Surroundings {
 impl Config {
     /// Reads and checks the file; a missing file means the defaults.
     pub(crate) fn load(path: &Path, surroundings: &Surroundings) -> Result<Config, ConfigError> {
-        let text = match std::fs::read_to_string(path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            Err(source) => return Err(ConfigError::Unreadable { path: path.to_owned(), source }),
-        };
+        let unreadable = |source| ConfigError::Unreadable { path: path.to_owned(), source };
+        let text = jaco_fs::if_present(std::fs::read_to_string(path)).map_err(unreadable)?.unwrap_or_default();
         Config::parse(&text, surroundings).map_err(|problems| ConfigError::Invalid { path: path.to_owned(), problems })
     }
 

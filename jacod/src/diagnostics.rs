@@ -243,10 +243,7 @@ fn host(data_dir: &Path) -> Value {
         Some(name.trim_matches('"').to_owned())
     });
     let memory = read("/proc/meminfo").map(|text| text.lines().take(5).map(str::to_owned).collect::<Vec<_>>());
-    let disk = nix::sys::statvfs::statvfs(data_dir).ok().map(|disk| {
-        let unit = disk.fragment_size();
-        json!({ "bytes": disk.blocks() * unit, "available_bytes": disk.blocks_available() * unit })
-    });
+    let disk = jaco_fs::disk_space(data_dir).ok().map(|(free, size)| json!({ "bytes": size, "available_bytes": free }));
     json!({
         "system": system,
         "kernel": read("/proc/sys/kernel/osrelease"),

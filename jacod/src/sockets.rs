@@ -176,10 +176,7 @@ pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListen
         return Err(SocketError::InUse { path: path.to_owned() });
     }
     let control = |source| SocketError::Control { path: path.to_owned(), source };
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(control(error)),
-        Ok(()) | Err(_) => {}
-    }
+    jaco_fs::if_present(std::fs::remove_file(path)).map_err(control)?;
     let listener = std::os::unix::net::UnixListener::bind(path).map_err(control)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(CONTROL_MODE)).map_err(control)?;
     match nix::unistd::Group::from_name(GROUP) {

@@ -46,11 +46,10 @@ pub(crate) fn build(
 
 /// A disk that cannot be measured is no reason to delete lines.
 fn space_at(folder: &Path) -> Space {
-    let Some(disk) = folder.ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok()) else {
+    let Some((free, size)) = folder.ancestors().find_map(|folder| jaco_fs::disk_space(folder).ok()) else {
         return Space { free: u64::MAX, reserve: 0 };
     };
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    Space { free: bytes(disk.f_bavail), reserve: crate::data_dir::reserve(bytes(disk.f_blocks)) }
+    Space { free, reserve: crate::data_dir::reserve(size) }
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, logs: &Logs, export: Option<ExportSettings>) {

@@ -15,17 +15,15 @@ mod verify;
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use jaco_client::{Client, Deadline};
+use jaco_fs::{AtomicFile, Durability, Hashing};
 use jaco_proto::v1::backup_response::Part;
 use jaco_types::{ErrorCode, UserError};
-use sha2::{Digest, Sha256};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -120,7 +118,9 @@ async fn write(
     file: &Path,
     deadline: Deadline,
 ) -> Result<(Backup, BTreeMap<String, String>), UserError> {
-    let mut partial = Partial::begin(file)?;
+    let failed = |error: io::Error| cannot_write(file, &error);
+    file.file_name().ok_or_else(|| failed(io::ErrorKind::InvalidInput.into()))?;
+    let mut partial = Hashing::new(AtomicFile::unique_in(&file.with_file_name(""), ".jaco-backup").map_err(failed)?);
     let mut pieces = client.backup(deadline).await?;
     let done = loop {
         let Some(next) = deadline.limit(pieces.next()).await else {
@@ -131,16 +131,16 @@ async fn write(
             return Err(UserError::new(ErrorCode::Unreachable, text));
         };
         match next?.and_then(|message| message.part) {
-            Some(Part::Data(data)) => partial.write(&data)?,
+            Some(Part::Data(data)) => partial.write_all(&data).map_err(failed)?,
             Some(Part::Done(done)) => break done,
             None => return Err(broken("the connection ended before the backup did")),
         }
     };
-    let (bytes, sha256) = partial.size_and_digest();
+    let (bytes, sha256) = (partial.bytes, partial.hex());
     if (bytes, &sha256) != (done.bytes, &done.sha256) {
         return Err(broken("what arrived is not what was sent"));
     }
-    partial.finish()?;
+    partial.inner.commit(file, Durability::Full).map_err(failed)?;
     let backup = Backup {
         path: file.display().to_string(),
         bytes,
@@ -153,64 +153,6 @@ async fn write(
 
 fn broken(reason: &str) -> UserError {
     UserError::new(ErrorCode::Unreachable, format!("the backup was not written: {reason}; try again"))
-}
-
-/// An incomplete backup under a temporary name. The file is deleted if this is dropped before `finish`.
-struct Partial<'a> {
-    destination: &'a Path,
-    temporary: PathBuf,
-    file: BufWriter<File>,
-    hash: Sha256,
-    bytes: u64,
-    finished: bool,
-}
-
-impl<'a> Partial<'a> {
-    fn begin(destination: &'a Path) -> Result<Self, UserError> {
-        let failed = |error: &io::Error| cannot_write(destination, error);
-        let name = destination.file_name().ok_or_else(|| failed(&io::ErrorKind::InvalidInput.into()))?;
-        let mut hidden = OsString::from(".");
-        hidden.push(name);
-        hidden.push(format!(".{}", std::process::id()));
-        let temporary = destination.with_file_name(hidden);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary);
-        let file = BufWriter::new(file.map_err(|error| failed(&error))?);
-        Ok(Partial { destination, temporary, file, hash: Sha256::new(), bytes: 0, finished: false })
-    }
-
-    fn write(&mut self, data: &[u8]) -> Result<(), UserError> {
-        self.hash.update(data);
-        self.bytes += data.len() as u64;
-        self.file.write_all(data).map_err(|error| cannot_write(self.destination, &error))
-    }
-
-    /// Bytes and SHA-256 so far.
-    fn size_and_digest(&self) -> (u64, String) {
-        (self.bytes, crate::text::hex(&self.hash.clone().finalize()))
-    }
-
-    fn finish(mut self) -> Result<(), UserError> {
-        self.move_into_place().map_err(|error| cannot_write(self.destination, &error))?;
-        self.finished = true;
-        Ok(())
-    }
-
-    fn move_into_place(&mut self) -> io::Result<()> {
-        self.file.flush()?;
-        self.file.get_ref().sync_all()?;
-        fs::rename(&self.temporary, self.destination)?;
-        let directory = self.destination.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
-    }
-}
-
-impl Drop for Partial<'_> {
-    fn drop(&mut self) {
-        if !self.finished {
-            // An error is ignored: the user must see the one that ended the command. At worst a hidden file is left.
-            fs::remove_file(&self.temporary).ok();
-        }
-    }
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> UserError {
@@ -251,8 +193,6 @@ fn is_format(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
     use super::*;
 
     fn rewritten(line: &str) -> String {
@@ -275,29 +215,5 @@ mod tests {
         ] {
             assert_eq!(rewritten(given), meant);
         }
-    }
-
-    fn names(folder: &Path) -> Vec<String> {
-        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
-    }
-
-    #[test]
-    fn a_backup_appears_only_when_it_is_complete_and_only_its_owner_can_read_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("b.tar.gz");
-        fs::write(&path, "old").unwrap();
-        let mut partial = Partial::begin(&path).unwrap();
-        partial.write(b"half").unwrap();
-        drop(partial);
-        assert_eq!(names(folder.path()), ["b.tar.gz"]);
-        assert_eq!(fs::read_to_string(&path).unwrap(), "old");
-        let mut partial = Partial::begin(&path).unwrap();
-        partial.write(b"new").unwrap();
-        assert_eq!(partial.size_and_digest().0, 3);
-        partial.finish().unwrap();
-        assert_eq!(names(folder.path()), ["b.tar.gz"]);
-        assert_eq!(fs::read_to_string(&path).unwrap(), "new");
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        assert!(Partial::begin(&folder.path().join("none/b")).is_err());
     }
 }

@@ -189,9 +189,8 @@ async fn synchronized() -> Option<bool> {
 }
 
 fn space(directory: &Path) -> Result<Space, String> {
-    let system = rustix::fs::statvfs(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
-    let size = |blocks: u64| blocks.saturating_mul(system.f_frsize);
-    Ok(Space { directory: directory.to_owned(), available: size(system.f_bavail), total: size(system.f_blocks) })
+    let (available, total) = jaco_fs::disk_space(directory).map_err(|err| format!("{}: {err}", directory.display()))?;
+    Ok(Space { directory: directory.to_owned(), available, total })
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use jaco_fs::{Durability, write_atomic};
+
 /// An IPv4 address of an interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Interface {
@@ -50,11 +52,8 @@ impl Earlier {
         if is_noted || interfaces.iter().any(|own| own.address == address && is_stopgap(data_dir, own)) {
             return Ok(());
         }
-        let path = address_file(data_dir);
-        let new = path.with_extension("new");
-        std::fs::write(&new, String::from_iter(all.iter().map(|address| format!("{address}\n"))))?;
-        std::fs::File::open(&new)?.sync_all()?;
-        std::fs::rename(new, path)
+        let text = String::from_iter(all.iter().map(|address| format!("{address}\n")));
+        write_atomic(&address_file(data_dir), text.as_bytes(), 0o666, Durability::File)
     }
 }
 

@@ -7,6 +7,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use jaco_fs::{Durability, if_present, write_atomic};
 use jaco_state::{Store, WatchFrom};
 use jaco_types::{AcmeSettings, CLUSTER_KEY, ClusterMeta, Hostname};
 use serde_json::Value;
@@ -48,21 +49,14 @@ impl ClusterSettings {
 }
 
 fn read(path: &Path) -> io::Result<Option<Value>> {
-    match fs::read(path) {
-        Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
+    Ok(if_present(fs::read(path))?.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
 }
 
 /// Keeps the cluster's record for [`ClusterSettings::read`].
 pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> io::Result<()> {
     let mut copy = serde_json::to_value(cluster)?;
     copy["acme"] = serde_json::to_value(acme)?;
-    let path = data_dir.join(COPY);
-    let next = path.with_extension("json.part");
-    fs::write(&next, serde_json::to_vec_pretty(&copy)?)?;
-    fs::rename(next, path)
+    write_atomic(&data_dir.join(COPY), &serde_json::to_vec_pretty(&copy)?, 0o666, Durability::Unsynced)
 }
 
 impl Config {

@@ -9,6 +9,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use jaco_fs::{Owner, if_present, sync_directory};
 use jaco_types::{Hostname, NodeId};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -16,7 +17,7 @@ use zeroize::Zeroizing;
 use crate::certificate::{Certificate, CertificateError};
 use crate::hash::Fingerprint;
 use crate::key::{KeyError, PrivateKey};
-use crate::replace::{self, Owner};
+use crate::replace;
 use crate::seal::SealSecretKey;
 use crate::subject::Subject;
 use crate::tls::LiveAuthorities;
@@ -263,18 +264,15 @@ impl NodeDirectory {
     pub fn clear(&self) -> Result<(), FileError> {
         for name in [CERTIFICATE, JOIN, KEY, NEXT_KEY, SEAL_KEY, AUTHORITY] {
             let path = self.path.join(name);
-            match fs::remove_file(&path) {
-                Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(FileError::Io { path, source }),
-                Ok(()) | Err(_) => {}
-            }
+            if_present(fs::remove_file(&path)).map_err(|source| FileError::Io { path, source })?;
         }
-        replace::sync_directory(&self.path).map_err(|source| FileError::Io { path: self.path.clone(), source })
+        sync_directory(&self.path).map_err(|source| FileError::Io { path: self.path.clone(), source })
     }
 
     fn adopt_pending_key(&self) -> Result<(), FileError> {
         let path = self.path.join(KEY);
         fs::rename(self.path.join(NEXT_KEY), &path)
-            .and_then(|()| replace::sync_directory(&self.path))
+            .and_then(|()| sync_directory(&self.path))
             .map_err(|source| FileError::Io { path, source })
     }
 
@@ -300,11 +298,7 @@ impl NodeDirectory {
 
     fn read(&self, name: &str) -> Result<Option<Zeroizing<Vec<u8>>>, FileError> {
         let path = self.path.join(name);
-        match fs::read(&path) {
-            Ok(bytes) => Ok(Some(Zeroizing::new(bytes))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(FileError::Io { path, source }),
-        }
+        if_present(fs::read(&path).map(Zeroizing::new)).map_err(|source| FileError::Io { path, source })
     }
 
     fn write(&self, name: &str, content: &[u8], mode: u32) -> Result<(), FileError> {

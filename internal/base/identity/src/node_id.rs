@@ -4,10 +4,11 @@
 
 use std::path::{Path, PathBuf};
 
+use jaco_fs::Owner;
 use jaco_types::NodeId;
 
 use crate::files::DIRECTORY;
-use crate::replace::{self, Owner};
+use crate::replace;
 
 /// Why the node's id could not be read or created.
 #[derive(Debug, thiserror::Error)]

@@ -1,11 +1,12 @@
-//! Locks the data directory, replaces files in it as a whole, and measures the free space of its disk.
+//! Locks the data directory, and replaces files in it atomically.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, lchown};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use jaco_fs::{AtomicFile, Durability, Owner, create_directory};
 use rustix::fs::FlockOperation;
 
 /// A child has the descriptors of its parent, and so the lock, until it has started its program. That takes milliseconds, also when the
@@ -56,7 +57,7 @@ impl DataDirLock {
             .open(&path)
             .map_err(failed)?;
         // Otherwise a command run by root could leave a lock file that the daemon cannot open, even when it did not get the lock.
-        give(&path, owner(data_dir).map_err(failed)?).map_err(failed)?;
+        Owner::of(data_dir).and_then(|owner| owner.apply_to_path(&path)).map_err(failed)?;
         let begin = Instant::now();
         while let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             if error != rustix::io::Errno::WOULDBLOCK {
@@ -96,47 +97,6 @@ impl Drop for DataDirLock {
     }
 }
 
-/// User id and group id.
-pub type Owner = (u32, u32);
-
-/// The owner of a file or directory.
-pub fn owner(path: &Path) -> io::Result<Owner> {
-    fs::metadata(path).map(|metadata| (metadata.uid(), metadata.gid()))
-}
-
-/// Sets the owner of a file. Only root can do that: for other users the file keeps its owner, which is no error.
-pub fn give(path: &Path, (user, group): Owner) -> io::Result<()> {
-    let metadata = fs::symlink_metadata(path)?;
-    if (metadata.uid(), metadata.gid()) == (user, group) {
-        return Ok(());
-    }
-    match lchown(path, Some(user), Some(group)) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        given => given,
-    }
-}
-
-/// Makes a directory and its parents when they are missing; only the last one gets the mode.
-pub fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent)?;
-    }
-    match DirBuilder::new().mode(mode).create(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    path.parent().map_or(Ok(()), sync_directory)
-}
-
-/// Makes the names in a directory durable.
-pub fn sync_directory(path: &Path) -> io::Result<()> {
-    let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    File::open(path)?.sync_all()
-}
-
 /// Removes incomplete files that a crash has left: a file is called `*.tmp` until it is complete.
 pub(crate) fn remove_temporary_files(directory: &Path) -> io::Result<()> {
     for file in fs::read_dir(directory)? {
@@ -149,30 +109,10 @@ pub(crate) fn remove_temporary_files(directory: &Path) -> io::Result<()> {
 }
 
 /// Replaces a file as a whole: temporary file, sync, rename, sync of the directory. `write` fills the file.
-pub(crate) fn replace_file(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let replaced = OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(&temporary)
-        .and_then(|mut file| write(&mut file).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&temporary, path));
-    match (replaced, path.parent()) {
-        (Ok(()), Some(parent)) => sync_directory(parent),
-        (Ok(()), None) => Ok(()),
-        (Err(error), _) => {
-            let _ = fs::remove_file(&temporary);
-            Err(error)
-        }
-    }
-}
-
-/// Bytes that an unprivileged process may still use on the disk of this path.
-pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
-    let status = rustix::fs::statvfs(path)?;
-    Ok(status.f_bavail.saturating_mul(status.f_frsize))
+pub(crate) fn replace_file(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    let temporary = AtomicFile::create(&path.with_extension("tmp"), 0o600)?;
+    write(temporary.as_file())?;
+    temporary.commit(path, Durability::Full)
 }
 
 /// Advice for the user about a file whose format this version does not read.

@@ -9,7 +9,6 @@ use std::sync::mpsc;
 use jaco_state::{Entry, EntryMeta, StateMachine, View};
 use jaco_types::{Mark, NodeId};
 
-use crate::data_dir::create_directory;
 use crate::error::OpenError;
 use crate::log::{
     FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogStorage, LogWrite, Member, Membership, Payload, Vote,
@@ -132,7 +131,7 @@ pub fn write_state(
     let directory = data_dir.join("raft");
     let view = machine.view();
     let incarnation = view.incarnation();
-    create_directory(&directory, 0o700)?;
+    jaco_fs::create_directory(&directory, 0o700)?;
     open_owner(&directory, node, Incarnation::Required(incarnation))?;
     let last = LogId { term: view.term(), index: view.index() };
     let meta = SnapshotMeta {

@@ -93,7 +93,7 @@ pub(crate) fn open_owner(directory: &Path, node_id: NodeId, incarnation: Incarna
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let (Incarnation::Required(incarnation) | Incarnation::Fresh(incarnation)) = incarnation;
             let identity = StoredOwner { node_id: node_id.0, incarnation };
-            replace_file(&path, |file| file.write_all(&encode(&identity)))
+            replace_file(&path, |mut file| file.write_all(&encode(&identity)))
                 .map_err(|source| OwnerError::Io { path, source })?;
             Ok(incarnation)
         }

@@ -12,8 +12,6 @@ mod project_files;
 mod read;
 mod write;
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 pub use project_files::{BlobPiece, blobs_to_back_up};
@@ -59,15 +57,6 @@ pub fn images_to_back_up(view: &jaco_state::View) -> Vec<(String, String)> {
     let services = specs.flat_map(|spec| spec.services.values());
     let own = services.filter(|service| service.image_source == jaco_types::ImageSource::Cluster);
     own.filter_map(|service| Some((service.container.digest.clone()?, service.container.image.clone()))).collect()
-}
-
-/// Bytes in lower-case hexadecimal.
-struct Hex<'a>(&'a [u8]);
-
-impl fmt::Display for Hex<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use jaco_fs::{create_private_directory, sync_directory};
+
 /// The newest state that was moved aside is kept for this long.
 const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Collects the state while it is moved.
@@ -46,11 +48,11 @@ pub fn finish_moving_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<Pa
         if from.try_exists()? {
             to.parent().map(std::fs::create_dir_all).transpose()?;
             std::fs::rename(&from, &to)?;
-            from.parent().map(sync).transpose()?;
+            from.parent().map(sync_directory).transpose()?;
         }
     }
     std::fs::rename(&leaving, &kept)?;
-    sync(data_dir)?;
+    sync_directory(data_dir)?;
     forget_old(data_dir, now_ms)?;
     Ok(Some(kept))
 }
@@ -85,13 +87,8 @@ fn forget_old(data_dir: &Path, now_ms: u64) -> io::Result<()> {
 }
 
 fn create(path: &Path) -> io::Result<()> {
-    use std::os::unix::fs::DirBuilderExt;
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    path.parent().map(sync).transpose().map(|_| ())
-}
-
-fn sync(path: &Path) -> io::Result<()> {
-    std::fs::File::open(path)?.sync_all()
+    create_private_directory(path)?;
+    path.parent().map(sync_directory).transpose().map(|_| ())
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
 //! Keeps the blobs of one node in a directory. All functions block.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use jaco_fs::{AtomicFile, ContentStore, Stored, create_private_directory, disk_space, sha256};
 use jaco_types::{BlobId, UserError};
-use sha2::{Digest, Sha256};
 
 use crate::error::BlobError;
 
@@ -29,7 +28,7 @@ const RESERVE_BYTES: u64 = 16 << 20;
 /// The directory of blobs. Callers work on one blob one at a time.
 #[derive(Debug)]
 pub struct BlobDisk {
-    folder: PathBuf,
+    store: ContentStore,
     /// Held while a new blob is checked against the quota.
     admitting: Mutex<()>,
 }
@@ -44,39 +43,33 @@ fn counted_bytes(blob: &BlobId) -> u64 {
 }
 
 fn has_digest(file: &mut File, blob: &BlobId) -> io::Result<bool> {
-    let mut hash = Sha256::new();
-    let mut piece = Vec::new();
     file.rewind()?;
-    while (&*file).take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
-        hash.update(&piece);
-        piece.clear();
-    }
+    let content = sha256(&*file)?;
     file.rewind()?;
-    Ok(BlobId::of(hash.finalize().into(), file.metadata()?.len()) == *blob)
+    Ok(BlobId::of(content.digest(), content.bytes) == *blob)
 }
 
 impl BlobDisk {
     /// The blobs in this data directory.
     pub fn new(data_dir: &Path) -> Self {
-        BlobDisk { folder: data_dir.join("blobs"), admitting: Mutex::default() }
+        BlobDisk { store: ContentStore(data_dir.join("blobs")), admitting: Mutex::default() }
     }
 
     fn path(&self, blob: &BlobId) -> PathBuf {
-        self.folder.join(blob.as_str())
+        self.store.path(blob.as_str())
     }
 
     fn partial_path(&self, blob: &BlobId) -> PathBuf {
         self.path(blob).with_extension(PARTIAL)
     }
 
-    fn files(&self) -> impl Iterator<Item = (PathBuf, BlobId)> {
-        let paths = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        paths.filter_map(|path| BlobId::new(path.file_stem()?.to_str()?).ok().map(|blob| (path, blob)))
+    fn files(&self) -> impl Iterator<Item = Stored<BlobId>> {
+        self.store.list(|name| BlobId::new(name.file_stem()?.to_str()?).ok()).into_iter().flatten().flatten()
     }
 
     /// Resets the expiry of a blob. Returns whether the blob is here.
     pub(crate) fn touch(&self, blob: &BlobId, now: SystemTime) -> bool {
-        File::open(self.path(blob)).and_then(|file| file.set_modified(now)).is_ok()
+        self.store.touch(blob.as_str(), now).is_ok()
     }
 
     pub(crate) fn has(&self, blob: &BlobId) -> bool {
@@ -89,7 +82,7 @@ impl BlobDisk {
         match has_digest(&mut file, blob) {
             Ok(true) => return Some(file),
             Ok(false) => {
-                let deleted = fs::remove_file(self.path(blob)).is_ok();
+                let deleted = self.store.remove(blob.as_str()).is_ok();
                 tracing::warn!(%blob, deleted, "a blob is damaged");
             }
             // A read error may pass, and this may be the only copy.
@@ -118,8 +111,7 @@ impl BlobDisk {
         if self.has(blob) {
             return Ok(blob.bytes());
         }
-        let mut file = self.open_partial(blob, quota)?;
-        let stored = self.append(&mut file, blob, offset, piece);
+        let stored = self.append(self.open_partial(blob, quota)?, blob, offset, piece);
         if stored.is_err() {
             drop(fs::remove_file(self.partial_path(blob)));
         }
@@ -127,7 +119,7 @@ impl BlobDisk {
     }
 
     /// Gives the partial file its final name when it is whole.
-    fn append(&self, file: &mut File, blob: &BlobId, offset: u64, piece: &[u8]) -> Result<u64, BlobError> {
+    fn append(&self, mut file: File, blob: &BlobId, offset: u64, piece: &[u8]) -> Result<u64, BlobError> {
         let is_next_piece = file.metadata()?.len() == offset;
         if is_next_piece {
             file.write_all(piece)?;
@@ -137,31 +129,26 @@ impl BlobDisk {
         if length < blob.bytes() {
             return Ok(length);
         }
-        if !has_digest(file, blob)? {
+        if !has_digest(&mut file, blob)? {
             return Err(BlobError::Mismatch(blob.clone()));
         }
-        file.sync_all()?;
-        fs::rename(self.partial_path(blob), self.path(blob))?;
-        File::open(&self.folder)?.sync_all()?;
+        self.store.insert(blob.as_str(), AtomicFile::from_parts(file, &self.partial_path(blob))?)?;
         Ok(length)
     }
 
     fn check_room(&self, needed: u64) -> Result<(), BlobError> {
-        let disk = rustix::fs::statvfs(&self.folder).map_err(io::Error::from)?;
-        let fits = disk.f_bavail.saturating_mul(disk.f_frsize) >= needed.saturating_add(RESERVE_BYTES);
+        let fits = disk_space(&self.store.0)?.0 >= needed.saturating_add(RESERVE_BYTES);
         if fits { Ok(()) } else { Err(BlobError::NoRoom) }
     }
 
     /// A blob that is not whole yet counts with its announced size.
     fn used_bytes(&self) -> u64 {
-        self.files().fold(0, |sum, (_, blob)| sum.saturating_add(counted_bytes(&blob)))
+        self.files().fold(0, |sum, file| sum.saturating_add(counted_bytes(&file.digest)))
     }
 
     fn remove_idle_partials(&self) {
-        let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
-        let is_idle = |path: &Path| age(path).is_some_and(|age| age > PARTIAL_IDLE);
-        for (path, _) in self.files() {
-            if is_partial(&path) && is_idle(&path) {
+        for Stored { path, used_at, .. } in self.files() {
+            if is_partial(&path) && used_at.elapsed().is_ok_and(|age| age > PARTIAL_IDLE) {
                 drop(fs::remove_file(path));
             }
         }
@@ -172,7 +159,7 @@ impl BlobDisk {
         let partial = self.partial_path(blob);
         if !partial.exists() {
             self.check_quota(blob, quota)?;
-            DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+            create_private_directory(&self.store.0)?;
         }
         Ok(File::options().read(true).append(true).create(true).open(partial)?)
     }
@@ -196,8 +183,7 @@ impl BlobDisk {
 
     /// Deletes abandoned uploads, and blobs that have not been used for a day. The time of a file is that of its last use.
     pub(crate) fn collect_garbage(&self, used: &BTreeSet<BlobId>, now: SystemTime) -> io::Result<()> {
-        for (path, blob) in self.files() {
-            let Ok(last_use) = path.metadata().and_then(|found| found.modified()) else { continue };
+        for Stored { digest: blob, path, used_at: last_use, .. } in self.files() {
             let is_in_use = used.contains(&blob) && !is_partial(&path);
             // A time in the future comes from a wrong clock, and would keep the file until then.
             let is_from_future = last_use > now;

@@ -38,7 +38,6 @@ pub(crate) fn measure(root: &Path) -> io::Result<Room> {
         }
         Ok(true)
     })?;
-    let system = rustix::fs::statvfs(root)?;
     let is_empty = std::fs::read_dir(root)?.next().is_none();
-    Ok(Room { used_bytes, free_bytes: system.f_bavail.saturating_mul(system.f_frsize), is_empty })
+    Ok(Room { used_bytes, free_bytes: jaco_fs::disk_space(root)?.0, is_empty })
 }

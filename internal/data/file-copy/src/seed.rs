@@ -8,9 +8,8 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 
-use crate::directory::{BLOCK, Directory, clear, remove};
+use crate::directory::{Directory, clear, remove};
 use crate::entry::{Entry, EntryKind, if_present, invalid, open};
 use crate::tarball;
 
@@ -139,12 +138,6 @@ fn on_disk(directory: &Directory<'_>, path: &str) -> io::Result<Content> {
     })
 }
 
-fn digest(mut content: impl Read) -> io::Result<Content> {
-    let mut hash = Sha256::new();
-    let mut block = Vec::new();
-    while content.by_ref().take(BLOCK).read_to_end(&mut block)? > 0 {
-        hash.update(&block);
-        block.clear();
-    }
-    Ok(Content::File(hex::encode(hash.finalize())))
+fn digest(content: impl Read) -> io::Result<Content> {
+    Ok(Content::File(jaco_fs::sha256(content)?.hex()))
 }

@@ -5,11 +5,12 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use jaco_fs::{Hashing, sha256};
 use jaco_types::{ContextContent, ContextEntry, DeploymentName};
 use sha2::{Digest, Sha256};
 
@@ -139,15 +140,9 @@ fn remove_unlisted(folder: &Path, listed: &HashSet<[u8; 32]>) -> io::Result<()> 
 
 /// Removes every file that is not named after its content.
 fn remove_damaged(folder: &Path) -> io::Result<()> {
-    let mut buffer = vec![0; 60 << 10];
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        let mut file = File::open(entry.path())?;
-        let mut hash = Sha256::new();
-        while let count @ 1.. = file.read(&mut buffer)? {
-            hash.update(&buffer[..count]);
-        }
-        if entry.file_name() != *file_name(&hash.finalize().into()) {
+        if entry.file_name() != *file_name(&sha256(File::open(entry.path())?)?.digest()) {
             fs::remove_file(entry.path())?;
         }
     }
@@ -159,7 +154,7 @@ pub(crate) struct Receiver {
     folder: PathBuf,
     wanted: VecDeque<Wanted>,
     /// The file that has begun. Its `Wanted::bytes` are those that it still lacks.
-    partial: Option<(File, Sha256)>,
+    partial: Option<Hashing<File>>,
 }
 
 impl Receiver {
@@ -175,18 +170,17 @@ impl Receiver {
         let mismatch = || io::Error::other(ContextError::NotAsListed);
         while !data.is_empty() {
             let wanted = self.wanted.front_mut().ok_or_else(mismatch)?;
-            let (mut file, mut hash) = match self.partial.take() {
+            let mut file = match self.partial.take() {
                 Some(begun) => begun,
-                None => (File::create(self.folder.join(PARTIAL))?, Sha256::new()),
+                None => Hashing::new(File::create(self.folder.join(PARTIAL))?),
             };
             let (piece, rest) = data.split_at(data.len().min(usize::try_from(wanted.bytes).unwrap_or(usize::MAX)));
             file.write_all(piece)?;
-            hash.update(piece);
             data = rest;
             wanted.bytes -= piece.len() as u64;
             if wanted.bytes > 0 {
-                self.partial = Some((file, hash));
-            } else if hash.finalize()[..] == wanted.digest {
+                self.partial = Some(file);
+            } else if file.digest() == wanted.digest {
                 fs::rename(self.folder.join(PARTIAL), self.folder.join(file_name(&wanted.digest)))?;
                 self.wanted.pop_front();
             } else {

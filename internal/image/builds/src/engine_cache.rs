@@ -13,6 +13,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use jaco_fs::{Durability, write_atomic};
 use jaco_types::EngineInfo;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -125,9 +126,7 @@ impl EngineCache {
     }
 
     fn write_spans(&self, spans: &[Span]) -> io::Result<()> {
-        let temporary = self.file.with_extension("new");
-        std::fs::write(&temporary, serde_json::to_vec(spans)?)?;
-        std::fs::rename(temporary, &self.file)
+        write_atomic(&self.file, &serde_json::to_vec(spans)?, 0o666, Durability::Unsynced)
     }
 
     /// Notes the time of a build: before it with its latest end, so that a crash leaves a note too, and after it with the real one.

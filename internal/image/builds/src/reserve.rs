@@ -31,9 +31,8 @@ fn check_memory(memory: Memory) -> Result<(), BuildError> {
 
 /// Refuses to write `bytes` to the disk of this folder if its reserve would not stay. A disk that cannot be asked refuses nothing.
 pub(crate) fn check_disk(folder: &Path, bytes: u64) -> Result<(), BuildError> {
-    let Ok(disk) = rustix::fs::statvfs(folder) else { return Ok(()) };
-    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let reserve_bytes = reserve(disk.f_blocks.saturating_mul(disk.f_frsize));
+    let Ok((free_bytes, total_bytes)) = jaco_fs::disk_space(folder) else { return Ok(()) };
+    let reserve_bytes = reserve(total_bytes);
     if free_bytes >= reserve_bytes.saturating_add(bytes) {
         return Ok(());
     }

@@ -1,23 +1,25 @@
 //! Names a blob by its SHA-256.
 
 use std::fmt;
+use std::io::{self, Write};
 use std::str::FromStr;
 
-use ring::digest::{Context, SHA256};
+use jaco_fs::Hashing;
 
 use crate::error::ImageError;
 
 /// The name of a blob. It is written `sha256:` and 64 hex digits in lower case, so it is safe in a path or a URL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Deserialize)]
 #[serde(try_from = "String")]
-pub struct Digest([u8; 32]);
+pub struct Digest(pub(crate) [u8; 32]);
 
 impl Digest {
     /// The digest of these bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        let mut hasher = Hasher::new();
-        hasher.update(bytes);
-        Digest::from(hasher)
+        let mut hashing = Hashing::new(io::sink());
+        // Writing to a sink cannot fail.
+        let _ = hashing.write_all(bytes);
+        Digest(hashing.digest())
     }
 
     pub(crate) fn hex(self) -> String {
@@ -28,28 +30,6 @@ impl Digest {
         let mut bytes = [0; 32];
         hex::decode_to_slice(text, &mut bytes).ok()?;
         Some(Digest(bytes)).filter(|digest| digest.hex() == text)
-    }
-}
-
-/// Computes a digest piece by piece. `ring` has assembly for processors without SHA instructions, and `sha2` has none.
-#[derive(Clone)]
-pub(crate) struct Hasher(Context);
-
-impl Hasher {
-    pub(crate) fn new() -> Self {
-        Hasher(Context::new(&SHA256))
-    }
-
-    pub(crate) fn update(&mut self, bytes: &[u8]) {
-        self.0.update(bytes);
-    }
-}
-
-impl From<Hasher> for Digest {
-    fn from(hasher: Hasher) -> Self {
-        let mut bytes = [0; 32];
-        bytes.copy_from_slice(hasher.0.finish().as_ref());
-        Digest(bytes)
     }
 }
 

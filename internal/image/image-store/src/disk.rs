@@ -4,16 +4,17 @@
 //! `stand-ins/<hex>-<architecture>` has the digest of the manifest that an engine has made of the image `<hex>`.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use tempfile::NamedTempFile;
+use jaco_fs::{
+    AtomicFile, ContentStore, Durability, Hashing, Stored, create_private_directory, if_present, sync_directory,
+};
 
-use crate::digest::{Digest, Hasher};
+use crate::digest::Digest;
 use crate::error::ImageError;
 use crate::manifest::MAX_MANIFEST_BYTES;
 
@@ -27,37 +28,23 @@ const SYNC_BYTES: u64 = 32 << 20;
 #[derive(Debug)]
 pub(crate) struct Disk {
     data_dir: PathBuf,
+    blobs: ContentStore,
     /// The bytes that must stay free on a disk of this size.
     reserve: fn(u64) -> u64,
-}
-
-/// A blob on the disk.
-pub(crate) struct Stored {
-    pub(crate) digest: Digest,
-    pub(crate) size: u64,
-    pub(crate) used_at: SystemTime,
 }
 
 /// A blob that is being written. Its file goes when it is dropped.
 pub(crate) struct Writer {
     disk: Arc<Disk>,
-    file: NamedTempFile,
-    hasher: Hasher,
-    written: u64,
+    file: Hashing<AtomicFile>,
     synced: u64,
-}
-
-fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 impl Disk {
     /// Deletes the partial blobs that a crash has left.
     pub(crate) fn open(data_dir: &Path, reserve: fn(u64) -> u64) -> Self {
-        let disk = Disk { data_dir: data_dir.to_owned(), reserve };
+        let blobs = ContentStore(data_dir.join("images").join(BLOBS));
+        let disk = Disk { data_dir: data_dir.to_owned(), blobs, reserve };
         // Usually there is no such folder, and a disk that fails shows at the first write.
         let _ = fs::remove_dir_all(disk.folder(PARTIAL));
         disk
@@ -71,21 +58,20 @@ impl Disk {
     fn made_folder(&self, name: &str) -> io::Result<PathBuf> {
         let folder = self.folder(name);
         if !folder.is_dir() {
-            DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-            File::open(self.data_dir.join("images"))?.sync_all()?;
-            File::open(&self.data_dir)?.sync_all()?;
+            create_private_directory(&folder)?;
+            sync_directory(&self.data_dir.join("images"))?;
+            sync_directory(&self.data_dir)?;
         }
         Ok(folder)
     }
 
     pub(crate) fn path(&self, digest: Digest) -> PathBuf {
-        self.folder(BLOBS).join(digest.hex())
+        self.blobs.path(&digest.hex())
     }
 
     /// The free bytes of the disk, and its size.
     pub(crate) fn space(&self) -> io::Result<(u64, u64)> {
-        let disk = rustix::fs::statvfs(&self.data_dir)?;
-        Ok((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
+        jaco_fs::disk_space(&self.data_dir)
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), ImageError> {
@@ -105,7 +91,7 @@ impl Disk {
     pub(crate) fn use_blob(&self, digest: Digest, now: SystemTime) -> Option<(File, u64)> {
         let file = File::open(self.path(digest)).ok()?;
         // At worst the blob goes early, and only if nothing needs it.
-        let _ = file.set_modified(now);
+        let _ = self.blobs.touch(&digest.hex(), now);
         let size = file.metadata().ok()?.len();
         Some((file, size))
     }
@@ -135,23 +121,18 @@ impl Disk {
     }
 
     pub(crate) fn remove(&self, digest: Digest) -> io::Result<()> {
-        fs::remove_file(self.path(digest))
+        self.blobs.remove(&digest.hex())
     }
 
     /// Begins a blob that is expected to have this size.
     pub(crate) fn writer(self: &Arc<Self>, expected_bytes: u64) -> Result<Writer, ImageError> {
         self.check_room(expected_bytes)?;
-        let file = NamedTempFile::new_in(self.made_folder(PARTIAL)?)?;
-        Ok(Writer { disk: Arc::clone(self), file, hasher: Hasher::new(), written: 0, synced: 0 })
+        let file = AtomicFile::unique_in(&self.made_folder(PARTIAL)?, ".tmp")?;
+        Ok(Writer { disk: Arc::clone(self), file: Hashing::new(file), synced: 0 })
     }
 
-    pub(crate) fn list(&self) -> io::Result<Vec<Stored>> {
-        let stored = |entry: fs::DirEntry| {
-            let digest = Digest::from_hex(entry.file_name().to_str()?)?;
-            let file = entry.metadata().ok()?;
-            Some(Stored { digest, size: file.len(), used_at: file.modified().ok()? })
-        };
-        Ok(entries(&self.folder(BLOBS))?.into_iter().filter_map(stored).collect())
+    pub(crate) fn list(&self) -> io::Result<Vec<Stored<Digest>>> {
+        self.blobs.list(|name| Digest::from_hex(name.to_str()?))?.collect()
     }
 
     /// `None` for an architecture that is no plain word: another node has sent it.
@@ -172,70 +153,57 @@ impl Disk {
     pub(crate) fn set_stand_in(&self, image: Digest, architecture: &str, manifest: Digest) -> Result<(), ImageError> {
         let name = Disk::stand_in_name(image, architecture);
         let name = name.ok_or_else(|| ImageError::Invalid(format!("{architecture:?} is no architecture")))?;
-        let mut file = NamedTempFile::new_in(self.made_folder(PARTIAL)?)?;
-        file.write_all(manifest.to_string().as_bytes())?;
-        Ok(put_in_place(file, &self.made_folder(STAND_INS)?, &name)?)
+        let file = AtomicFile::unique_in(&self.made_folder(PARTIAL)?, ".tmp")?;
+        let path = self.made_folder(STAND_INS)?.join(name);
+        Ok(file.commit_with(manifest.to_string().as_bytes(), &path, Durability::Full)?)
     }
 
     /// Forgets the stand-ins whose manifests are among these deleted blobs.
     pub(crate) fn forget_stand_ins(&self, deleted: &BTreeSet<Digest>) -> io::Result<()> {
-        for entry in entries(&self.folder(STAND_INS))? {
-            if fs::read_to_string(entry.path())?.parse().is_ok_and(|manifest| deleted.contains(&manifest)) {
-                fs::remove_file(entry.path())?;
+        for entry in if_present(fs::read_dir(self.folder(STAND_INS)))?.into_iter().flatten() {
+            let path = entry?.path();
+            if fs::read_to_string(&path)?.parse().is_ok_and(|manifest| deleted.contains(&manifest)) {
+                fs::remove_file(path)?;
             }
         }
         Ok(())
     }
 }
 
-fn entries(folder: &Path) -> io::Result<Vec<fs::DirEntry>> {
-    match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        entries => entries?.collect(),
-    }
-}
-
-fn put_in_place(file: NamedTempFile, folder: &Path, name: &str) -> io::Result<()> {
-    file.as_file().sync_all()?;
-    file.persist(folder.join(name))?;
-    File::open(folder)?.sync_all()
-}
-
 impl Writer {
     pub(crate) fn written(&self) -> u64 {
-        self.written
+        self.file.bytes
     }
 
     /// The digest of the bytes so far.
     pub(crate) fn digest(&self) -> Digest {
-        Digest::from(self.hasher.clone())
+        Digest(self.file.digest())
     }
 
     /// The file, for readers that follow the writer.
     pub(crate) fn share(&self) -> io::Result<File> {
-        self.file.as_file().try_clone()
+        self.file.inner.as_file().try_clone()
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
         // Others fill the disk too, and the size of an upload is not known before.
         self.disk.check_room(bytes.len() as u64)?;
         self.file.write_all(bytes)?;
-        self.hasher.update(bytes);
-        self.written += bytes.len() as u64;
-        if self.written - self.synced >= SYNC_BYTES {
-            self.file.as_file().sync_data()?;
-            self.synced = self.written;
+        if self.written() - self.synced >= SYNC_BYTES {
+            self.file.inner.as_file().sync_data()?;
+            self.synced = self.written();
         }
         Ok(())
     }
 
     /// Stores the blob, if it has this digest.
     pub(crate) fn finish(self, digest: Digest, now: SystemTime) -> Result<(), ImageError> {
-        if Digest::from(self.hasher) != digest {
+        if self.digest() != digest {
             return Err(ImageError::Mismatch(format!("{digest:.19}")));
         }
-        self.file.as_file().set_modified(now)?;
-        Ok(put_in_place(self.file, &self.disk.made_folder(BLOBS)?, &digest.hex())?)
+        self.file.inner.as_file().set_modified(now)?;
+        self.disk.made_folder(BLOBS)?;
+        Ok(self.disk.blobs.insert(&digest.hex(), self.file.inner)?)
     }
 }
 

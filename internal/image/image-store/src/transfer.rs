@@ -1,7 +1,7 @@
 //! Writes a blob while any number of readers follow, and reads stored blobs. Only the disk buffers: memory does not grow with a layer.
 
 use std::fs::File;
-use std::io::IoSliceMut;
+use std::io::{self, IoSliceMut, Write};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::sync::watch;
 
 use crate::cluster::Pieces;
-use crate::digest::{Digest, Hasher};
+use crate::digest::Digest;
 use crate::disk::{Disk, Writer, blocking};
 use crate::error::ImageError;
 
@@ -118,7 +118,7 @@ async fn read_recent(file: Arc<File>, offset: u64, end: u64) -> Result<Bytes, Im
 /// The bytes of a stored blob from `offset` on. A whole blob that turns out to be damaged is deleted, and its last piece held back.
 pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, u64), offset: u64) -> Pieces {
     let file = Arc::new(file);
-    let hasher = (offset == 0).then(Hasher::new);
+    let hasher = (offset == 0).then(|| jaco_fs::Hashing::new(io::sink()));
     let pieces = stream::try_unfold((offset, hasher), move |(offset, mut hasher)| {
         let disk = Arc::clone(&disk);
         let file = Arc::clone(&file);
@@ -131,9 +131,9 @@ pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, 
             file.read_exact_at(&mut piece, offset)?;
             let next = offset + piece.len() as u64;
             if let Some(hasher) = &mut hasher {
-                hasher.update(&piece);
+                hasher.write_all(&piece)?;
             }
-            if hasher.take_if(|_| next == size).is_some_and(|hasher| Digest::from(hasher) != digest) {
+            if hasher.take_if(|_| next == size).is_some_and(|hasher| Digest(hasher.digest()) != digest) {
                 disk.remove_damaged(digest);
                 return Err(ImageError::Mismatch(format!("{digest:.19}")));
             }

@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::sync::OwnedRwLockReadGuard;
 
 use crate::cluster::Pieces;
-use crate::digest::{Digest, Hasher};
+use crate::digest::Digest;
 use crate::disk::blocking;
 use crate::error::ImageError;
 use crate::fetch::Wanted;
@@ -195,19 +195,10 @@ impl Upload {
 /// The digest of what a file unpacks to, if that is at most `most` bytes. It blocks.
 fn unpacked_digest(mut file: File, most: u64) -> Result<Digest, ImageError> {
     file.rewind()?;
-    let mut unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file));
-    let mut hasher = Hasher::new();
-    let mut buffer = vec![0; 1 << 16];
-    let mut size = 0;
-    loop {
-        let count = unpacked.read(&mut buffer).map_err(|_| ImageError::Mismatch("a compressed layer".to_owned()))?;
-        size += count as u64;
-        if size > most {
-            return Err(ImageError::TooLarge(most));
-        }
-        if count == 0 {
-            return Ok(Digest::from(hasher));
-        }
-        hasher.update(&buffer[..count]);
+    let unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file)).take(most.saturating_add(1));
+    let content = jaco_fs::sha256(unpacked).map_err(|_| ImageError::Mismatch("a compressed layer".to_owned()))?;
+    if content.bytes > most {
+        return Err(ImageError::TooLarge(most));
     }
+    Ok(Digest(content.digest()))
 }

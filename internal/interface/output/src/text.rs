@@ -2,11 +2,6 @@
 
 pub use jaco_text::{age, duration, natural, now_ms, parse_duration, parse_time, timestamp, timestamp_seconds};
 
-/// A digest in lower-case hexadecimal.
-pub fn hex(digest: &[u8]) -> String {
-    digest.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// A text from another program as one printable line. Line ends and control characters become spaces, so that no
 /// message can move the cursor or forge another line.
 pub fn one_line(text: &str) -> String {

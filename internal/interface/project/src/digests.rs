@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::fs::{File, Metadata};
-use std::io::{self, Read, Write};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use jaco_fs::{AtomicFile, Durability};
 use sha2::{Digest, Sha256};
 
 /// A smaller context is hashed in no time, and gets no file.
@@ -58,10 +59,8 @@ impl Digests {
         let Some(folder) = file.parent() else { return Ok(()) };
         let records = Vec::from_iter(self.used.into_iter().flat_map(|(version, digest)| [version, digest]).flatten());
         std::fs::create_dir_all(folder)?;
-        let mut new = tempfile::NamedTempFile::new_in(folder)?;
-        new.write_all(&records)?;
-        new.write_all(&Sha256::digest(&records))?;
-        new.persist(file).map(drop).map_err(|error| error.error)
+        let content = [&records[..], &Sha256::digest(&records)[..]].concat();
+        AtomicFile::unique_in(folder, ".tmp")?.commit_with(&content, file, Durability::Unsynced)
     }
 }
 
@@ -72,16 +71,12 @@ fn version(file: &Metadata) -> Version {
 }
 
 fn hash(path: &Path, listed: &Version) -> io::Result<[u8; 32]> {
-    let mut file = File::open(path)?;
-    let mut hash = Sha256::new();
-    let mut piece = [0; 64 * 1024];
-    while let count @ 1.. = file.read(&mut piece)? {
-        hash.update(&piece[..count]);
-    }
+    let file = File::open(path)?;
+    let digest = jaco_fs::sha256(&file)?.digest();
     if version(&file.metadata()?) != *listed {
         return Err(io::Error::other("it changed while it was read"));
     }
-    Ok(hash.finalize().into())
+    Ok(digest)
 }
 
 #[cfg(test)]

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
-use std::io::{self, BufWriter, Read, Seek, Write};
+use std::io::{self, BufWriter, Seek, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use ignore::gitignore::Gitignore;
 use jaco_file_copy::{Entry, EntryKind, Packer, SINGLE_FILE, at_path, walk};
 use jaco_types::BlobId;
-use sha2::{Digest, Sha256};
 use tempfile::SpooledTempFile;
 
 /// A larger archive waits in a temporary file.
@@ -199,11 +198,7 @@ fn blob(fill: impl FnOnce(&mut Packer<BufWriter<SpooledTempFile>>) -> io::Result
     let mut packer = Packer::new(BufWriter::new(SpooledTempFile::new(IN_MEMORY)));
     fill(&mut packer)?;
     let mut content = packer.finish()?.into_inner()?;
-    let mut hash = Sha256::new();
-    let mut piece = vec![0; 64 * 1024];
     content.rewind()?;
-    while let count @ 1.. = content.read(&mut piece)? {
-        hash.update(&piece[..count]);
-    }
-    Ok(Blob { id: BlobId::of(hash.finalize().into(), content.stream_position()?), content })
+    let hashed = jaco_fs::sha256(&mut content)?;
+    Ok(Blob { id: BlobId::of(hashed.digest(), hashed.bytes), content })
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use jaco_types::{DeploymentName, LogLine, LogStream, NodeId, ServiceName};
 
 use crate::block::{Entry, Position, Source, State};
-use crate::series::{Series, make_folder};
+use crate::series::Series;
 
 /// The logs keep this much on a disk that something else has filled, so that the newest lines can tell why.
 const LEAST_QUOTA_BYTES: u64 = 8 << 20;
@@ -91,7 +91,7 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn open(options: Options, now_ms: u64) -> io::Result<Disk> {
-        make_folder(&options.folder)?;
+        jaco_fs::create_private_directory(&options.folder)?;
         let folders = std::fs::read_dir(&options.folder)?;
         let mut disk =
             Disk { options, series: BTreeMap::new(), least_number: now_ms.saturating_mul(1000), had_room: false };

@@ -8,10 +8,10 @@ mod otlp;
 mod outcome;
 mod server;
 
-use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use jaco_fs::{Durability, if_present, write_atomic};
 use jaco_http_client::Reply;
 use jaco_state::BoxFuture;
 use jaco_types::UserError;
@@ -104,11 +104,7 @@ impl Logs {
     /// Makes a later export begin with the lines of its own time, and not with all that were stored while there was none.
     pub async fn forget_export(&self) -> Result<(), UserError> {
         let path = self.export_cursor_path();
-        blocking(move || match std::fs::remove_file(path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        })
-        .await
+        blocking(move || if_present(std::fs::remove_file(path)).map(drop)).await
     }
 
     /// `None` while the export works, or there is none.
@@ -145,10 +141,7 @@ impl Logs {
         let read = self.disk().with(move |disk| {
             let own_series = disk.series.iter().filter(|(name, _)| name.origin == own);
             let ends = Cursor::from_iter(own_series.map(|(name, series)| (name.to_string(), series.next())));
-            let bytes = match std::fs::read(&path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ends),
-                read => read?,
-            };
+            let Some(bytes) = if_present(std::fs::read(&path))? else { return Ok(ends) };
             let mut saved: Cursor = serde_json::from_slice(&bytes).unwrap_or_else(|error| {
                 tracing::warn!(%error, "the cursor of log_export is damaged, so all stored lines are sent again");
                 Cursor::new()
@@ -165,12 +158,7 @@ impl Logs {
     async fn save_export_cursor(&self, cursor: &Cursor) -> Result<(), UserError> {
         let path = self.export_cursor_path();
         let cursor = cursor.clone();
-        crate::unless_full(blocking(move || replace_file(&path, &serde_json::to_vec(&cursor)?)).await)
+        let write = move || write_atomic(&path, &serde_json::to_vec(&cursor)?, 0o666, Durability::Unsynced);
+        crate::unless_full(blocking(write).await)
     }
-}
-
-fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    std::fs::write(&new, content)?;
-    std::fs::rename(new, path)
 }

@@ -10,10 +10,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use jaco_fs::{AtomicFile, Durability, create_private_directory, if_present};
 
 use crate::block::{self, Entry, Form, Position, Span, State};
 use crate::part::{KnownReplicas, Part, Place};
@@ -75,7 +77,7 @@ pub(crate) struct Series {
 impl Series {
     /// Makes the folder if there is none, and cuts off what a crash has left half written.
     pub(crate) fn open(folder: PathBuf, segment_bytes: u64) -> io::Result<Series> {
-        make_folder(&folder)?;
+        create_private_directory(&folder)?;
         let mut closed = Vec::new();
         for file in fs::read_dir(&folder)? {
             let file = file?;
@@ -239,9 +241,9 @@ impl Series {
         self.journal.blocks.clear();
         self.state.sealed_next = self.next;
         let block = block::encode(&[], Form::Plain, Some(self.state.clone()))?;
-        make_folder(&self.folder)?;
-        fs::write(self.folder.join(NEW), &block)?;
-        fs::rename(self.folder.join(NEW), self.folder.join(JOURNAL))?;
+        create_private_directory(&self.folder)?;
+        let file = AtomicFile::create(&self.folder.join(NEW), 0o666)?;
+        file.commit_with(&block, &self.folder.join(JOURNAL), Durability::Unsynced)?;
         self.journal.bytes = block.len() as u64;
         Ok(())
     }
@@ -330,10 +332,8 @@ impl Series {
     /// Gives a closed segment other blocks with the same span, unless it was deleted meanwhile.
     pub(crate) fn replace_segment(&mut self, span: Span, blocks: &[u8]) -> io::Result<()> {
         let Some(segment) = self.closed.iter_mut().find(|segment| segment.span == span) else { return Ok(()) };
-        let mut file = File::create(self.folder.join(NEW))?;
-        file.write_all(blocks)?;
-        file.sync_data()?;
-        fs::rename(self.folder.join(NEW), self.folder.join(segment.name()))?;
+        let file = AtomicFile::create(&self.folder.join(NEW), 0o666)?;
+        file.commit_with(blocks, &self.folder.join(segment.name()), Durability::Data)?;
         segment.bytes = blocks.len() as u64;
         File::open(&self.folder)?.sync_all()
     }
@@ -390,14 +390,10 @@ fn write_at(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<u64> {
     let open = || File::options().write(true).create(true).truncate(false).open(path);
     let file = match if_present(open())? {
         Some(file) => file,
-        None => path.parent().map_or(Ok(()), make_folder).and_then(|()| open())?,
+        None => path.parent().map_or(Ok(()), create_private_directory).and_then(|()| open())?,
     };
     file.write_all_at(bytes, offset).inspect_err(|_| drop(file.set_len(offset)))?;
     Ok(offset + bytes.len() as u64)
-}
-
-pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 fn cut(path: &Path, length: u64, sound_length: u64) -> io::Result<()> {
@@ -405,11 +401,4 @@ fn cut(path: &Path, length: u64, sound_length: u64) -> io::Result<()> {
         return Ok(());
     }
     File::options().write(true).open(path)?.set_len(sound_length)
-}
-
-fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }

@@ -4,13 +4,14 @@
 //! a row that a power cut tears fails its checksum.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use jaco_fs::{create_private_directory, if_present};
 use twox_hash::XxHash3_128;
 
 use crate::ring::{LONGEST_RING, RINGS, Ring, Row};
@@ -52,10 +53,7 @@ impl Files {
 
     /// The rows that the ring has of these slots.
     pub(crate) fn read(&self, subject: &Subject, ring: Ring, slots: Range<u64>) -> io::Result<Vec<(u64, Row)>> {
-        let file = match File::open(self.path(subject)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            opened => opened?,
-        };
+        let Some(file) = if_present(File::open(self.path(subject)))? else { return Ok(Vec::new()) };
         let row_bytes = Row::bytes(subject.kind.quantities().len());
         let mut bytes = vec![0; row_bytes * ring.rows as usize];
         read_or_leave(&file, &mut bytes, offset(ring.row_of(0), row_bytes))?;
@@ -66,7 +64,7 @@ impl Files {
     /// Adds samples to the rings, and deletes the files that have nothing of the last month.
     pub(crate) fn write(&mut self, samples: &[Sample]) -> io::Result<()> {
         let Some(now_ms) = samples.last().map(|sample| sample.time_ms) else { return Ok(()) };
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
+        create_private_directory(&self.folder)?;
         let mut by_subject: BTreeMap<&Subject, Vec<(u64, &Row)>> = BTreeMap::new();
         for sample in samples {
             for (subject, row) in &sample.rows {
@@ -121,10 +119,7 @@ impl Files {
 
 /// A file with a damaged head is left out, until its subject has a sample again.
 fn list(folder: &Path) -> io::Result<BTreeMap<Subject, u64>> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
-        entries => entries?,
-    };
+    let Some(entries) = if_present(fs::read_dir(folder))? else { return Ok(BTreeMap::new()) };
     let describe = |path: PathBuf| {
         let file = File::open(path).ok()?;
         let mut head = String::new();

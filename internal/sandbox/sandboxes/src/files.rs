@@ -3,12 +3,13 @@
 //! The name of each says what it has, so none is ever changed while a container has it.
 
 use std::fs::{self, Permissions};
-use std::io::{self, Write};
+use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use jaco_fs::{AtomicFile, Durability};
 use sha2::{Digest, Sha256};
 
 use crate::AGENT_PROGRAM;
@@ -36,10 +37,9 @@ pub fn provide_files(directory: &Path, user: u32, resolver: Ipv4Addr) -> io::Res
         let path = directory.join(name);
         // After a power cut it may be empty.
         if !fs::metadata(&path).is_ok_and(|found| found.len() == content.len() as u64) {
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
-            file.write_all(content)?;
+            let file = AtomicFile::unique_in(directory, ".tmp")?;
             file.as_file().set_permissions(Permissions::from_mode(mode))?;
-            file.into_temp_path().persist(&path)?;
+            file.commit_with(content, &path, Durability::Unsynced)?;
         }
         provided.push((path, target));
     }

@@ -1,21 +1,18 @@
 //! Writes the images of a backup set. Images that share a layer share its file.
 
-use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
 use jaco_backup_sets::set::{IMAGES, SavedImage};
 use jaco_client::{Client, Deadline};
 use jaco_file_copy::at_path;
+use jaco_fs::{AtomicFile, Durability, Hashing, sync_directory};
 use jaco_proto::v1::ExportImageRequest;
 use jaco_proto::v1::exported_piece::Piece;
 use jaco_types::UserError;
-use sha2::{Digest, Sha256};
-use tempfile::NamedTempFile;
 
 use crate::command::NORMAL;
 use crate::private_file;
-use crate::text::hex;
 use crate::transfer::local;
 
 /// Writes the blobs of an image that the `saved` ones lack, and returns the names of all its files.
@@ -38,37 +35,34 @@ pub(super) async fn save(
                 open.take().map_or(Ok(()), |blob| blob.finish(&folder))?;
                 let name = digest.trim_start_matches("sha256:").to_owned();
                 if !known.contains(&digest) {
-                    let file = NamedTempFile::new_in(&folder).map_err(at_path(&folder)).map_err(local)?;
-                    open = Some(Blob { name: name.clone(), file, hash: Sha256::new() });
+                    let file = AtomicFile::unique_in(&folder, ".tmp").map_err(at_path(&folder)).map_err(local)?;
+                    open = Some(Blob { name: name.clone(), file: Hashing::new(file) });
                 }
                 names.push(name);
             }
             Some(Piece::Data(data)) => {
                 let blob = open.as_mut().ok_or_else(|| local("the node has sent bytes of no blob"))?;
-                blob.hash.update(&data);
                 blob.file.write_all(&data).map_err(local)?;
             }
             None => {}
         }
     }
     open.map_or(Ok(()), |blob| blob.finish(&folder))?;
-    File::open(&folder).and_then(|folder| folder.sync_all()).map_err(local)?;
+    sync_directory(&folder).map_err(local)?;
     Ok(names)
 }
 
 struct Blob {
     name: String,
-    file: NamedTempFile,
-    hash: Sha256,
+    file: Hashing<AtomicFile>,
 }
 
 impl Blob {
     /// The name comes from the node. Only one that is the hash is used, so none leads out of the folder.
     fn finish(self, folder: &Path) -> Result<(), UserError> {
-        if hex(&self.hash.finalize()) != self.name {
+        if self.file.hex() != self.name {
             return Err(local("what arrived is not what was sent"));
         }
-        self.file.as_file().sync_all().map_err(local)?;
-        self.file.persist(folder.join(self.name)).map(drop).map_err(local)
+        self.file.inner.commit(&folder.join(self.name), Durability::File).map_err(local)
     }
 }

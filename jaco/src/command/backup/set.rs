@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,7 +16,6 @@ use jaco_client::{Client, Deadline};
 use jaco_file_copy::at_path;
 use jaco_proto::v1::{ClusterStatusRequest, ListRequest, Volume};
 use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, PUT_BACK_DETAIL, UserError};
-use sha2::{Digest, Sha256};
 
 use crate::command::NORMAL;
 use crate::command::volume::backup::{Freeze, back_up, back_up_frozen};
@@ -256,13 +255,7 @@ async fn save(
 }
 
 pub(super) fn digest(path: &Path) -> io::Result<String> {
-    let (mut file, mut hash, mut buffer) = (File::open(path).map_err(at_path(path))?, Sha256::new(), vec![0; 1 << 16]);
-    loop {
-        match file.read(&mut buffer).map_err(at_path(path))? {
-            0 => return Ok(crate::text::hex(&hash.finalize())),
-            count => hash.update(&buffer[..count]),
-        }
-    }
+    Ok(File::open(path).and_then(jaco_fs::sha256).map_err(at_path(path))?.hex())
 }
 
 #[cfg(test)]

@@ -9,9 +9,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use jaco_client::Client;
 use jaco_file_copy::at_path;
+use jaco_fs::{AtomicFile, Durability};
 use jaco_proto::v1::{ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, LONGEST_FREEZE, UserError};
-use tempfile::NamedTempFile;
 
 use super::choice::Choice;
 use super::{done, find_for};
@@ -113,24 +113,25 @@ pub async fn back_up_frozen(
 }
 
 /// A temporary file beside `file`. It is made first, so that a wrong path stops no service.
-fn begin_file(file: &Path) -> Result<NamedTempFile, UserError> {
+fn begin_file(file: &Path) -> Result<AtomicFile, UserError> {
     crate::transfer::check_replaceable(file)
-        .and_then(|()| NamedTempFile::with_prefix_in(".jaco-backup", file.with_file_name("")))
+        .and_then(|()| AtomicFile::unique_in(&file.with_file_name(""), ".jaco-backup"))
         .map_err(at_path(file))
         .map_err(local)
 }
 
 /// No file appears before all archives are whole.
-async fn receive_files(mut transfer: Transfer, files: Vec<(NamedTempFile, &Path)>) -> Result<(), UserError> {
+async fn receive_files(mut transfer: Transfer, files: Vec<(AtomicFile, &Path)>) -> Result<(), UserError> {
     for (partial, file) in &files {
-        let output = partial.reopen().map_err(at_path(file)).map_err(local)?;
+        let output = partial.as_file().try_clone().map_err(at_path(file)).map_err(local)?;
         let is_compressed = file.extension().is_some_and(|ending| ending == "gz" || ending == "tgz");
         transfer
             .receive(move |archive| write_archive(archive, &output, is_compressed).and_then(|()| output.sync_all()))
             .await?;
     }
     for (partial, file) in files {
-        partial.persist(file).map_err(|failed| local(at_path(file)(failed.error)))?;
+        // Each archive was synced when it was received.
+        partial.commit(file, Durability::Unsynced).map_err(at_path(file)).map_err(local)?;
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ use super::shared::{Memory, Shared};
 use super::space::{Space, SpaceOptions};
 use super::writer::{Request, Writer};
 use super::{Completion, Demand, LogState, LogStorage, LogUsage, LogWrite, Room};
-use crate::data_dir::{create_directory, remove_temporary_files};
+use crate::data_dir::remove_temporary_files;
 
 /// Settings of a [`FileLog`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl FileLog {
     /// data is an error, and then nothing on disk is changed. Data that may exist only in the page cache is written again.
     pub fn open(options: FileLogOptions) -> Result<FileLog, LogOpenError> {
         let failed = |source| LogOpenError::Io { path: options.directory.clone(), source };
-        create_directory(&options.directory, 0o700).map_err(failed)?;
+        jaco_fs::create_directory(&options.directory, 0o700).map_err(failed)?;
         let recovered = match recover(&options.directory, options.incarnation)? {
             Some(recovered) => recovered,
             None => {

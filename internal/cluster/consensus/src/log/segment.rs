@@ -3,12 +3,11 @@
 //! A segment has a fixed size, and is filled with zeros and synced before its first use. So appending changes no metadata of the file
 //! system, and cannot meet a full disk.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::data_dir::sync_directory;
+use crate::data_dir::replace_file;
 
 /// Bytes before the first frame.
 pub(crate) const SEGMENT_HEADER: u32 = 64;
@@ -78,32 +77,22 @@ pub(crate) fn segment_number(path: &Path) -> Option<u64> {
 
 /// Creates a segment under a temporary name, syncs it, and gives it its final name. Leaves no file behind when it fails.
 pub(crate) fn create_segment(directory: &Path, header: SegmentHeader) -> io::Result<()> {
-    let temporary = directory.join(format!("{:016x}.tmp", header.segment));
-    let written = write_zeros(&temporary, header)
-        .and_then(|()| fs::rename(&temporary, segment_path(directory, header.segment)))
-        .and_then(|()| sync_directory(directory));
-    if written.is_err() {
-        let _ = fs::remove_file(&temporary);
-    }
-    written
-}
-
-fn write_zeros(path: &Path, header: SegmentHeader) -> io::Result<()> {
-    let mut file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(path)?;
-    // Fails at once on a full disk, before anything was written.
-    match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, header.size) {
-        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
-        Err(error) => return Err(error.into()),
-    }
-    file.write_all(&header.encode())?;
-    let zeros = vec![0; ZEROS];
-    let mut rest = header.size - u64::from(SEGMENT_HEADER);
-    while rest > 0 {
-        let part = rest.min(ZEROS as u64);
-        file.write_all(&zeros[..part as usize])?;
-        rest -= part;
-    }
-    file.sync_all()
+    replace_file(&segment_path(directory, header.segment), |mut file| {
+        // Fails at once on a full disk, before anything was written.
+        match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, header.size) {
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
+            Err(error) => return Err(error.into()),
+        }
+        file.write_all(&header.encode())?;
+        let zeros = vec![0; ZEROS];
+        let mut rest = header.size - u64::from(SEGMENT_HEADER);
+        while rest > 0 {
+            let part = rest.min(ZEROS as u64);
+            file.write_all(&zeros[..part as usize])?;
+            rest -= part;
+        }
+        Ok(())
+    })
 }
 
 /// Opens a segment for appending.

@@ -9,8 +9,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use jaco_fs::{disk_space, sync_directory};
+
 use super::segment::{SegmentHeader, create_segment, segment_path};
-use crate::data_dir::{free_bytes, is_disk_full, sync_directory};
+use crate::data_dir::is_disk_full;
 
 /// With this many bytes above its minimum, a disk is checked only every [`RARE_CHECKS`] intervals: few are written full sooner.
 const PLENTY: u64 = 4 << 30;
@@ -182,7 +184,7 @@ impl Space {
             sync_directory(&options.directory)?;
         }
         let needed = if wanted.is_some() { options.header.size } else { 0 };
-        let free = Free::of(free_bytes(&options.directory)?, options.min_free_bytes.saturating_add(needed));
+        let free = Free::of(disk_space(&options.directory)?.0, options.min_free_bytes.saturating_add(needed));
         if free == Free::TooLittle {
             return Ok(free);
         }

@@ -55,11 +55,8 @@ impl MarkFile {
         };
         match self {
             MarkFile::Memory(memory) => Ok(memory.0.lock().unwrap_or_else(PoisonError::into_inner).clone()),
-            MarkFile::Disk(path) => match std::fs::read(path) {
-                Ok(bytes) => decode(&bytes).ok_or_else(damaged),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(StoredMark::default()),
-                Err(error) => Err(error),
-            },
+            MarkFile::Disk(path) => jaco_fs::if_present(std::fs::read(path))?
+                .map_or(Ok(StoredMark::default()), |bytes| decode(&bytes).ok_or_else(damaged)),
         }
     }
 
@@ -71,7 +68,7 @@ impl MarkFile {
                 Ok(())
             }
             MarkFile::Disk(path) => {
-                let replace = move || replace_file(&path, |file| file.write_all(&encode(&stored)));
+                let replace = move || replace_file(&path, |mut file| file.write_all(&encode(&stored)));
                 tokio::task::spawn_blocking(replace).await.map_err(io::Error::other)?
             }
         }

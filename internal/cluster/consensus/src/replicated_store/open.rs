@@ -15,7 +15,6 @@ use super::majority::MajorityContact;
 use super::marking::Marking;
 use super::predecessor::LastLeader;
 use super::{Inner, OpenError, RaftHandle, ReplicatedStore, TooOld, batching, compaction, forward, timer};
-use crate::data_dir::create_directory;
 use crate::fullness::Fullness;
 use crate::log::{FileLog, FileLogOptions, LogStorage};
 use crate::marks::{Gate, MarkFile, StoredMark};
@@ -121,7 +120,8 @@ fn load(options: &Options) -> Result<Loaded, OpenError> {
         let (Incarnation::Required(incarnation) | Incarnation::Fresh(incarnation)) = incarnation;
         return finish_load(&directory, incarnation, log, snapshots);
     }
-    create_directory(&directory, 0o700).map_err(|source| OpenError::Directory { path: directory.clone(), source })?;
+    jaco_fs::create_directory(&directory, 0o700)
+        .map_err(|source| OpenError::Directory { path: directory.clone(), source })?;
     let incarnation = open_owner(&directory, options.node_id, incarnation)?;
     let snapshots: Arc<dyn SnapshotStorage> = match &options.snapshots {
         Some(snapshots) => snapshots.clone(),

@@ -1,9 +1,9 @@
 //! Opens the store of a node that belongs to a cluster.
 
+use jaco_fs::sync_directory;
 use jaco_identity::JoinRecord;
 
 use super::{OpenError, ReplicatedStore};
-use crate::data_dir::sync_directory;
 use crate::offline::read_state;
 use crate::options::Options;
 use crate::owner::OwnerError;

@@ -5,7 +5,9 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::data_dir::{create_directory, remove_temporary_files, replace_file, sync_directory};
+use jaco_fs::{create_directory, if_present, sync_directory};
+
+use crate::data_dir::{remove_temporary_files, replace_file};
 
 /// Storage of snapshots: named files, complete ones and those that are still being received.
 ///
@@ -82,11 +84,7 @@ impl SnapshotStorage for FileSnapshots {
     }
 
     fn size(&self, name: &str) -> io::Result<Option<u64>> {
-        match fs::metadata(self.path(name)) {
-            Ok(metadata) => Ok(Some(metadata.len())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(if_present(fs::metadata(self.path(name)))?.map(|metadata| metadata.len()))
     }
 
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
@@ -106,7 +104,7 @@ impl SnapshotStorage for FileSnapshots {
     }
 
     fn write(&self, name: &str, fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
-        replace_file(&self.path(name), |file| fill(file))
+        replace_file(&self.path(name), |mut file| fill(&mut file))
     }
 
     fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()> {

@@ -3,12 +3,12 @@
 use std::io::{self, BufRead, BufReader, Read};
 
 use flate2::bufread::GzDecoder;
+use jaco_fs::Hashing;
 use jaco_state::{SnapshotError, StateMachine, read_snapshot};
 use jaco_types::{ErrorCode, UserError, parse_version};
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
 
-use super::{BACKUP_SCHEMA, BackupMeta, BlobPiece, Hex, META_NAME, SNAPSHOT_NAME};
+use super::{BACKUP_SCHEMA, BackupMeta, BlobPiece, META_NAME, SNAPSHOT_NAME};
 
 /// Maximum number of bytes of `meta.json`. A real one is far smaller; more means damage.
 const MAX_META: u64 = 64 * 1024;
@@ -108,20 +108,6 @@ fn not_a_state(error: SnapshotError) -> ReadBackupError {
     }
 }
 
-/// Passes bytes on and hashes them.
-struct Hashing<R> {
-    inner: R,
-    hash: Sha256,
-}
-
-impl<R: Read> Read for Hashing<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.inner.read(buffer)?;
-        self.hash.update(buffer.get(..read).unwrap_or_default());
-        Ok(read)
-    }
-}
-
 /// Reads a backup to the end of the file. Blocks for as long as that takes.
 ///
 /// # Errors
@@ -141,9 +127,9 @@ pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBack
     if file.size() != meta.snapshot_bytes {
         return Err(damaged("its snapshot has another size than it says"));
     }
-    let mut hashing = Hashing { inner: file, hash: Sha256::new() };
+    let mut hashing = Hashing::new(file);
     let (machine, header) = read_snapshot(&mut hashing).map_err(not_a_state)?;
-    if Hex(&hashing.hash.finalize()).to_string() != meta.snapshot_sha256 {
+    if hashing.hex() != meta.snapshot_sha256 {
         return Err(damaged("its snapshot has another checksum than it says"));
     }
     let blobs = files.map(read_piece).collect::<Result<_, _>>()?;

@@ -5,10 +5,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use jaco_fs::Hashing;
 use jaco_state::{View, write_snapshot};
-use sha2::{Digest, Sha256};
 
-use super::{BACKUP_SCHEMA, BackupMeta, Hex, META_NAME, SNAPSHOT_NAME};
+use super::{BACKUP_SCHEMA, BackupMeta, META_NAME, SNAPSHOT_NAME};
 
 /// The files in a tar begin at multiples of this many bytes.
 const BLOCK: u64 = 512;
@@ -33,36 +33,6 @@ pub struct BackupSummary {
     pub bytes: u64,
     /// SHA-256 of the archive, lower-case hex.
     pub sha256: String,
-}
-
-/// Passes bytes on, counts and hashes them.
-struct Hashing<W> {
-    inner: W,
-    hash: Sha256,
-    bytes: u64,
-}
-
-impl<W: Write> Hashing<W> {
-    fn new(inner: W) -> Self {
-        Hashing { inner, hash: Sha256::new(), bytes: 0 }
-    }
-
-    fn sha256(self) -> String {
-        Hex(&self.hash.finalize()).to_string()
-    }
-}
-
-impl<W: Write> Write for Hashing<W> {
-    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        let written = self.inner.write(buffer)?;
-        self.hash.update(buffer.get(..written).unwrap_or(buffer));
-        self.bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
 }
 
 /// Writes a view as a backup. Takes time with the size of the state: call it where blocking is allowed.
@@ -91,7 +61,7 @@ pub fn write_backup(
         taken_at: humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(origin.now_ms)).to_string(),
         leader_at_snapshot: origin.leader.clone(),
         snapshot_bytes: counted.bytes,
-        snapshot_sha256: counted.sha256(),
+        snapshot_sha256: counted.hex(),
     };
     let mut text = serde_json::to_vec_pretty(&meta)?;
     text.push(b'\n');
@@ -113,7 +83,7 @@ pub fn write_backup(
     }
     let mut hashing = archive.into_inner()?.finish()?;
     hashing.flush()?;
-    Ok(BackupSummary { meta, bytes: hashing.bytes, sha256: hashing.sha256() })
+    Ok(BackupSummary { meta, bytes: hashing.bytes, sha256: hashing.hex() })
 }
 
 fn file_header(name: &str, size: u64, mtime: u64) -> io::Result<tar::Header> {

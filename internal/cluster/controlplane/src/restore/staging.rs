@@ -11,7 +11,8 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use jaco_consensus::data_dir::{DataDirLock, Owner, give, owner, sync_directory};
+use jaco_consensus::data_dir::DataDirLock;
+use jaco_fs::{Owner, if_present, sync_directory};
 
 const PART: &str = "new-life.part";
 const DECIDED: &str = "new-life";
@@ -49,11 +50,11 @@ impl<'a> Staging<'a> {
     pub(super) fn begin(lock: &'a DataDirLock, replaced: Replaced) -> io::Result<Staging<'a>> {
         Staging::finish(lock)?;
         let path = lock.path().join(PART);
-        remove_tree(&path)?;
-        let owner = owner(lock.path())?;
+        if_present(fs::remove_dir_all(&path))?;
+        let owner = Owner::of(lock.path())?;
         let make = |path: &Path| {
             DirBuilder::new().mode(0o700).create(path)?;
-            give(path, owner)
+            owner.apply_to_path(path)
         };
         make(&path)?;
         let staging = Staging { lock, path };
@@ -78,7 +79,7 @@ impl<'a> Staging<'a> {
         if self.path.join(IMAGES).try_exists()? && data_dir.join(IMAGES).try_exists()? {
             link_missing(&data_dir.join(IMAGES), &self.path.join(IMAGES))?;
         }
-        give_and_sync(&self.path, owner(data_dir)?)?;
+        give_and_sync(&self.path, Owner::of(data_dir)?)?;
         fs::rename(&self.path, data_dir.join(DECIDED))?;
         sync_directory(data_dir)?;
         Staging::finish(self.lock).map(|_| ())
@@ -117,7 +118,7 @@ impl<'a> Staging<'a> {
             fs::rename(&kept, free_name(data_dir)?)?;
             sync_directory(data_dir)?;
         }
-        remove_tree(&decided)?;
+        if_present(fs::remove_dir_all(&decided))?;
         sync_directory(data_dir)?;
         Ok(true)
     }
@@ -126,7 +127,7 @@ impl<'a> Staging<'a> {
 impl Drop for Staging<'_> {
     fn drop(&mut self) {
         // The next attempt removes leftovers; until then they are ignored.
-        let _ = remove_tree(&self.path);
+        let _ = fs::remove_dir_all(&self.path);
     }
 }
 
@@ -138,13 +139,6 @@ fn free_name(data_dir: &Path) -> io::Result<PathBuf> {
         }
     }
     Err(io::Error::other("no free name is left"))
-}
-
-fn remove_tree(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => Ok(()),
-    }
 }
 
 /// Adds to a tree the files of another that it lacks.
@@ -165,7 +159,7 @@ fn link_missing(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Gives a tree its owner and syncs it to disk.
 fn give_and_sync(path: &Path, owner: Owner) -> io::Result<()> {
-    give(path, owner)?;
+    owner.apply_to_path(path)?;
     let kind = fs::symlink_metadata(path)?.file_type();
     if kind.is_dir() {
         for entry in fs::read_dir(path)? {

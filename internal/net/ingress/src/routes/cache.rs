@@ -2,11 +2,11 @@
 //!
 //! Losing the file does no lasting harm: the first table from the store replaces it.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
+use std::io;
 use std::path::Path;
 
+use jaco_fs::{Durability, create_private_directory, if_present, write_atomic};
 use jaco_identity::{DataKey, DataKeyCopy, SealSecretKey, Sealed, SealedFor};
 use jaco_types::SealedValue;
 use serde::{Deserialize, Serialize};
@@ -76,11 +76,7 @@ pub(crate) enum CacheError {
 
 /// Reads the stored table; `None` when there is no file yet.
 pub(crate) fn load(path: &Path, node_key: Option<&SealSecretKey>) -> Result<Option<Table>, CacheError> {
-    let size = match fs::metadata(path) {
-        Ok(metadata) => metadata.len(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
+    let Some(size) = if_present(fs::metadata(path))?.map(|metadata| metadata.len()) else { return Ok(None) };
     if size > MAX_BYTES {
         return Err(CacheError::TooLarge(size));
     }
@@ -98,15 +94,10 @@ pub(crate) fn load(path: &Path, node_key: Option<&SealSecretKey>) -> Result<Opti
 /// Replaces the stored table as a whole. Only the owner can read the file.
 pub(crate) fn store(path: &Path, node_key: Option<&SealSecretKey>, table: &Table) -> Result<(), CacheError> {
     if let Some(folder) = path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        create_private_directory(folder)?;
     }
     let secrets = node_key.and_then(|key| SealedSecrets::seal(&table.secrets, key));
     let text = serde_json::to_vec(&CacheFile { version: FORMAT_VERSION, table, secrets })?;
-    let fresh = path.with_extension("json.new");
-    let mut file: File = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-    file.write_all(&text)?;
     // Without this a power cut after the rename could leave an empty file; the rename itself may be lost without harm.
-    file.sync_data()?;
-    fs::rename(&fresh, path)?;
-    Ok(())
+    Ok(write_atomic(path, &text, 0o600, Durability::Data)?)
 }

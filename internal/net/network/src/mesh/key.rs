@@ -1,12 +1,12 @@
 //! Makes and keeps the node's WireGuard key, in the format of `wg`. The private half never leaves the node.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
+use std::io;
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use gotatun::x25519::{self, StaticSecret};
+use jaco_fs::{Durability, create_private_directory, write_atomic};
 use zeroize::Zeroizing;
 
 use super::config::PublicKey;
@@ -28,10 +28,8 @@ impl PrivateKey {
         }
         let mut secret = Zeroizing::new([0; 32]);
         getrandom::fill(&mut *secret).map_err(io::Error::other)?;
-        DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-        file.write_all(Zeroizing::new(encode(&secret)).as_bytes())?;
-        file.sync_all()?;
+        create_private_directory(path.parent().unwrap_or(path))?;
+        write_atomic(path, Zeroizing::new(encode(&secret)).as_bytes(), 0o600, Durability::File)?;
         Ok(PrivateKey((*secret).into()))
     }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use jaco_fs::{Durability, write_atomic};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,7 +16,5 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
 /// The file is not synced: after a power cut the containers start anew, and ask again.
 pub(crate) fn write(path: &Path, known: &impl Serialize) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
-    let unfinished = path.with_extension("new");
-    fs::write(&unfinished, serde_json::to_vec(known)?)?;
-    fs::rename(unfinished, path)
+    write_atomic(path, &serde_json::to_vec(known)?, 0o666, Durability::Unsynced)
 }

@@ -84,8 +84,7 @@ fn is_ample<'a>(free: u64, copies: impl Iterator<Item = &'a CachedCopy>) -> bool
 
 /// The free bytes of the disk with a volume. The daemon may not enter the engine's folder, so it measures that folder itself.
 pub(super) fn free_at(mountpoint: &str) -> u64 {
-    let disk = Path::new(mountpoint).ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok());
-    disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    Path::new(mountpoint).ancestors().find_map(|folder| jaco_fs::disk_space(folder).ok()).map_or(0, |(free, _)| free)
 }
 
 #[cfg(test)]

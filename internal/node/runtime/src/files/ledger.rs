@@ -1,11 +1,12 @@
 //! Records what a directory or a volume holds, in a file beside it that no container sees.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use jaco_file_copy::{SINGLE_FILE, Seeded, at_path};
+use jaco_fs::{Durability, create_private_directory, write_atomic};
 use jaco_types::{BlobId, UserError};
 use serde::{Deserialize, Serialize};
 
@@ -84,7 +85,7 @@ pub(super) fn stamp(directory: &Path) -> Option<[i64; 3]> {
 }
 
 pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(at_path(directory))
+    create_private_directory(directory).map_err(at_path(directory))
 }
 
 impl Ledger {
@@ -114,14 +115,8 @@ impl Ledger {
     pub(crate) async fn write(self, layout: &Layout, location: &Location) -> Result<(), UserError> {
         let path = layout.ledger(location);
         let write = move || {
-            let folder = path.with_file_name("");
-            let temporary = path.with_added_extension("new");
-            make_private(&folder)?;
-            let mut file = File::create(&temporary)?;
-            file.write_all(&serde_json::to_vec(&self)?)?;
-            file.sync_all()?;
-            fs::rename(temporary, path)?;
-            File::open(folder)?.sync_all()
+            make_private(&path.with_file_name(""))?;
+            write_atomic(&path, &serde_json::to_vec(&self)?, 0o666, Durability::Full)
         };
         let written = tokio::task::spawn_blocking(write).await.map_err(FileError::Task)?;
         Ok(written.map_err(at_path(layout.ledger(location))).map_err(FileError::Io)?)

@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use jaco_fs::{Durability, write_atomic};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
@@ -74,9 +75,6 @@ impl Ledger {
 }
 
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let temporary = path.with_added_extension("new");
     make_private(&path.with_file_name(""))?;
-    std::fs::write(&temporary, bytes)?;
-    std::fs::File::open(&temporary)?.sync_all()?;
-    std::fs::rename(temporary, path)
+    write_atomic(path, bytes, 0o666, Durability::File)
 }

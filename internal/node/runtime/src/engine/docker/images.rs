@@ -44,11 +44,7 @@ impl DockerEngine {
     /// container of the node. Where the engine's folder cannot be measured it never returns.
     async fn disk_runs_full(&self) -> EngineError {
         let root = self.info().await.map(|info| info.layer_root.clone()).unwrap_or_default();
-        let space = || {
-            let disk = rustix::fs::statvfs(&root).ok()?;
-            Some((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
-        };
-        until_below_floor(space).await;
+        until_below_floor(|| jaco_fs::disk_space(root.as_ref()).ok()).await;
         let message = format!(
             "it was stopped, because it would fill the disk of {root}; make room there, or run `jaco image prune`"
         );
