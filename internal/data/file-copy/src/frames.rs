@@ -17,14 +17,20 @@ pub(crate) fn write_frame(output: &mut impl Write, content: &[u8]) -> io::Result
     output.write_all(content)
 }
 
-pub(crate) fn read_frame(input: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut head = [0; 4];
-    input.read_exact(&mut head)?;
+/// Decodes the length prefix of a frame. A length above `max_bytes` is `InvalidData`.
+pub fn frame_length(head: [u8; 4], max_bytes: usize) -> io::Result<usize> {
     let length = u32::from_be_bytes(head) as usize;
-    if length > MAX_FRAME_BYTES {
+    if length > max_bytes {
         return Err(invalid("a frame is too large"));
     }
-    let mut content = vec![0; length];
+    Ok(length)
+}
+
+/// Reads a frame whose content is at most `max_bytes` long.
+pub fn read_frame(input: &mut impl Read, max_bytes: usize) -> io::Result<Vec<u8>> {
+    let mut head = [0; 4];
+    input.read_exact(&mut head)?;
+    let mut content = vec![0; frame_length(head, max_bytes)?];
     input.read_exact(&mut content).map(|()| content)
 }
 
@@ -38,7 +44,7 @@ pub(crate) fn read_json<T: DeserializeOwned>(input: &mut impl Read) -> io::Resul
     if input.read(&mut first)? == 0 {
         return Ok(None);
     }
-    Ok(Some(serde_json::from_slice(&read_frame(&mut first.chain(input))?)?))
+    Ok(Some(serde_json::from_slice(&read_frame(&mut first.chain(input), MAX_FRAME_BYTES)?)?))
 }
 
 pub(crate) struct BodyReader<R> {
@@ -56,7 +62,7 @@ impl<R: Read> BodyReader<R> {
 impl<R: Read> Read for BodyReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if !self.has_ended && self.frame.position() == self.frame.get_ref().len() as u64 {
-            self.frame = Cursor::new(read_frame(&mut self.input)?);
+            self.frame = Cursor::new(read_frame(&mut self.input, MAX_FRAME_BYTES)?);
             self.has_ended = self.frame.get_ref().is_empty();
         }
         self.frame.read(buffer)

@@ -21,6 +21,7 @@ mod tarball;
 mod tests;
 
 pub use entry::{Entry, EntryKind, at_path, walk};
+pub use frames::{frame_length, read_frame};
 pub use mirror::Round;
 pub use room::Room;
 pub use seed::{Seeded, changed_paths};

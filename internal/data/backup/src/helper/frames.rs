@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes, BytesMut};
+use jaco_file_copy::{frame_length, read_frame};
 
 const HEAD_BYTES: usize = 5;
 const MAX_CONTENT_BYTES: usize = 16 << 20;
@@ -30,28 +31,22 @@ pub(crate) fn encode(kind: Kind, content: &[u8]) -> Vec<u8> {
     [&[kind as u8][..], &length.to_be_bytes(), content].concat()
 }
 
-fn decode_head([kind, length @ ..]: [u8; HEAD_BYTES]) -> io::Result<(Kind, usize)> {
+fn decode_kind(kind: u8) -> io::Result<Kind> {
     use Kind::{Ended, Errors, Order, Output, Traffic, Tunnel, TunnelEnd};
-    let kind =
-        [Order, Tunnel, TunnelEnd, Output, Errors, Traffic, Ended].into_iter().find(|known| *known as u8 == kind);
-    match (kind, u32::from_be_bytes(length) as usize) {
-        (Some(kind), length @ ..=MAX_CONTENT_BYTES) => Ok((kind, length)),
-        _ => Err(io::Error::other("a frame cannot be read")),
-    }
+    let kinds = [Order, Tunnel, TunnelEnd, Output, Errors, Traffic, Ended];
+    kinds.into_iter().find(|known| *known as u8 == kind).ok_or_else(|| io::Error::other("a frame cannot be read"))
 }
 
 pub(crate) fn read(input: &mut impl Read) -> io::Result<(Kind, Vec<u8>)> {
-    let mut head = [0; HEAD_BYTES];
-    input.read_exact(&mut head)?;
-    let (kind, length) = decode_head(head)?;
-    let mut content = vec![0; length];
-    input.read_exact(&mut content).map(|()| (kind, content))
+    let mut kind = [0];
+    input.read_exact(&mut kind)?;
+    Ok((decode_kind(kind[0])?, read_frame(input, MAX_CONTENT_BYTES)?))
 }
 
 /// Takes the first frame out of a buffer, if it is whole.
 pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<(Kind, Bytes)>> {
-    let Some(head) = buffer.first_chunk() else { return Ok(None) };
-    let (kind, length) = decode_head(*head)?;
+    let Some(&[kind, length @ ..]) = buffer.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+    let (kind, length) = (decode_kind(kind)?, frame_length(length, MAX_CONTENT_BYTES)?);
     if buffer.len() < HEAD_BYTES + length {
         return Ok(None);
     }
@@ -62,6 +57,14 @@ pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<(Kind, Bytes)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_frame_is_its_kind_its_big_endian_length_and_its_content() {
+        assert_eq!(encode(Kind::Output, b"ab"), b"\x04\0\0\0\x02ab");
+        assert_eq!(read(&mut &b"\x04\0\0\0\x02ab"[..]).unwrap(), (Kind::Output, b"ab".to_vec()));
+        assert!(take(&mut BytesMut::from(&b"\x04\x01\0\0\0"[..])).unwrap().is_none(), "16 MiB are allowed");
+        assert!(take(&mut BytesMut::from(&b"\x04\x01\0\0\x01"[..])).is_err());
+    }
 
     #[test]
     fn fuzz_helper_frames() {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::directory::{Directory, remove, set_metadata};
 use crate::entry::{Entry, invalid};
-use crate::frames::{read_frame, read_json, write_frame, write_json};
+use crate::frames::{MAX_FRAME_BYTES, read_frame, read_json, write_frame, write_json};
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Change {
@@ -77,7 +77,9 @@ pub(crate) fn receive(root: &Path, mut input: impl Read) -> io::Result<()> {
     let mut directory = Directory::new(root);
     while let Some(change) = read_json(&mut input)? {
         match change {
-            Change::Write { path, offset } => directory.write(&path, offset, &read_frame(&mut input)?)?,
+            Change::Write { path, offset } => {
+                directory.write(&path, offset, &read_frame(&mut input, MAX_FRAME_BYTES)?)?
+            }
             Change::Put(_) | Change::Complete(_) | Change::Remove(_) => directory.take(change)?,
         }
     }

@@ -98,7 +98,7 @@ fn a_secret_in_the_root_is_rewritten_in_place_and_one_below_it_is_replaced() {
 
 #[test]
 fn a_frame_above_the_limit_is_refused_by_its_length() {
-    let kind = |length: usize| read_frame(&mut &(length as u32).to_be_bytes()[..]).unwrap_err().kind();
+    let kind = |length: usize| read_frame(&mut &(length as u32).to_be_bytes()[..], MAX_FRAME_BYTES).unwrap_err().kind();
     assert_eq!(kind(MAX_FRAME_BYTES + 1), io::ErrorKind::InvalidData);
     assert_eq!(kind(MAX_FRAME_BYTES), io::ErrorKind::UnexpectedEof);
 }
