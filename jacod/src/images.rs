@@ -81,11 +81,17 @@ impl Cluster for Surroundings {
     }
 }
 
+/// How the image store reaches other nodes and registries.
+pub(crate) struct Outbound {
+    pub(crate) others: OtherDaemons,
+    pub(crate) proxies: jaco_http_client::Proxies,
+}
+
 pub(crate) fn build(
     config: &Config,
     replicated_store: &ReplicatedStore,
     clock: &Arc<dyn Clock>,
-    others: OtherDaemons,
+    Outbound { others, proxies }: Outbound,
     sealing: Option<Sealing>,
 ) -> Arc<Images> {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
@@ -101,6 +107,7 @@ pub(crate) fn build(
         reserve: crate::data_dir::reserve,
         short_below_percent: SHORT_BELOW_PERCENT,
         certs_d: "/etc/docker/certs.d".into(),
+        proxies,
         node: replicated_store.node_id(),
         store,
         clock: Arc::clone(clock),

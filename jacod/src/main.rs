@@ -28,6 +28,7 @@ mod other_nodes;
 mod own_address;
 mod own_node;
 mod previews;
+mod proxies;
 mod recover;
 #[cfg(test)]
 mod released;

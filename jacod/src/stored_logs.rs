@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_http_client::Proxies;
 use jaco_logs::{Answers, ExportSettings, Followed, LogServer, Logs, Options, Parts, Peers, Reading, Space};
 use jaco_proto::v1;
 use jaco_runtime::{DockerEngine, LogOptions, StoredLogs};
@@ -52,8 +53,8 @@ fn space_at(folder: &Path) -> Space {
     Space { free, reserve: crate::data_dir::reserve(size) }
 }
 
-pub(crate) fn spawn(supervisor: &Supervisor, logs: &Logs, export: Option<ExportSettings>) {
-    spawn_export(supervisor, logs.clone(), export);
+pub(crate) fn spawn(supervisor: &Supervisor, logs: &Logs, export: Option<ExportSettings>, proxies: Proxies) {
+    spawn_export(supervisor, logs.clone(), export, proxies);
     type Task = fn(&Logs) -> BoxFuture<'_, Result<(), UserError>>;
     let tasks: [Task; 3] = [
         |logs| Box::pin(logs.collect()),
@@ -74,15 +75,15 @@ pub(crate) fn spawn(supervisor: &Supervisor, logs: &Logs, export: Option<ExportS
     }
 }
 
-fn spawn_export(supervisor: &Supervisor, logs: Logs, settings: Option<ExportSettings>) {
+fn spawn_export(supervisor: &Supervisor, logs: Logs, settings: Option<ExportSettings>, proxies: Proxies) {
     supervisor.spawn_service(EXPORT, OnExit::Restart(Backoff::default()), move |context: TaskContext| {
-        let (logs, settings) = (logs.clone(), settings.clone());
+        let (logs, settings, proxies) = (logs.clone(), settings.clone(), proxies.clone());
         let export = async move {
             let Some(settings) = settings else {
                 logs.forget_export().await?;
                 return std::future::pending().await;
             };
-            logs.export(LogServer::new(settings)).await
+            logs.export(LogServer::new(settings, proxies)).await
         };
         async move { context.shutdown.run_until_cancelled(export).await.unwrap_or(Ok(())) }
     });

@@ -59,6 +59,7 @@ pub(super) struct Base {
     /// The same store, for the parts that know nothing of consensus.
     pub(super) store: Arc<dyn Store>,
     pub(super) others: OtherDaemons,
+    pub(super) proxies: jaco_http_client::Proxies,
     /// Owns all tasks of the cycle.
     pub(super) supervisor: Supervisor,
     /// Cancelled when the node was initialised, or has joined a cluster.

@@ -46,12 +46,9 @@ const CONFINED: &[(&str, &[&str])] = &[
     (
         "hyper",
         &[
-            "jaco-builds",
-            "jaco-certificates",
             "jaco-sandbox-gateway",
             "jaco-image-store",
             "jaco-ingress",
-            "jaco-registry-client",
             "jaco-http-client",
             "jaco",
             "jacod",

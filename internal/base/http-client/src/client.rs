@@ -6,27 +6,31 @@ use std::time::{Duration, SystemTime};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
 use jaco_identity::WebConnector;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::time::{Instant, timeout};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 use url::{Position, Url};
 
-use crate::connection::{connect, host_and_port, login, server_name};
+use crate::connection::{connect, connect_in_turn, login, server_name, socket_uri, within};
+use crate::exchange::{Connection, Stream};
 use crate::pause::retry_after;
+use crate::proxy::{Proxies, proxy_error, tunnel};
 use crate::text::cause;
 
 /// Time for a whole request, from the lookup of the name on. One dead name server alone costs 5 s.
 pub const TIME_LIMIT: Duration = Duration::from_secs(20);
 /// The status is known by then. A server that has taken a message must not get it again because its last words are late.
 const BODY_TIME_LIMIT: Duration = Duration::from_secs(2);
-/// The limit of an answer's head, and that of its body.
+/// The maximum size of a response body.
 const ANSWER_BYTES: usize = 64 << 10;
 /// After this time the system's roots are read again.
 const ROOTS_LIFE: Duration = Duration::from_mins(10);
+/// Each set of roots has its own copy of the system's.
+const MAX_ROOT_SETS: usize = 8;
+/// Shorter than the timeouts of all callers, so that the error for an unresponsive proxy names the proxy.
+const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request. It has no `Debug`, as its URL and headers are secrets.
 pub struct Request {
@@ -50,6 +54,15 @@ impl Request {
     pub fn post(url: Url, content_type: &'static str, body: impl Into<Bytes>) -> Request {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]);
         Request { method: Method::POST, url, headers, body: body.into() }
+    }
+
+    /// Converts the request for [`Connection::send`], dropping the credentials and the fragment of its URL.
+    pub fn into_http(self) -> io::Result<http::Request<Bytes>> {
+        let Request { method, url, headers, body } = self;
+        let uri = format!("{}://{}", url.scheme(), &url[Position::BeforeHost..Position::AfterQuery]);
+        let mut request = http::Request::builder().method(method).uri(uri).body(body).map_err(io::Error::other)?;
+        *request.headers_mut() = headers;
+        Ok(request)
     }
 }
 
@@ -80,75 +93,78 @@ pub struct NoReply(String);
 /// Sends requests, and keeps the roots that it has read.
 #[derive(Default)]
 pub struct Client {
-    trust: Option<Trust>,
-}
-
-struct Trust {
-    extra_roots: String,
-    read_at: Instant,
-    connector: WebConnector,
+    proxies: Proxies,
+    /// Cached connectors with their extra roots and load time, the oldest first.
+    connectors: Mutex<Vec<(String, Instant, WebConnector)>>,
 }
 
 impl Client {
-    /// Sends a request. Beside the roots of the system it trusts those in `extra_roots`, which is PEM or empty.
-    pub async fn send(&mut self, request: Request, extra_roots: &str) -> Result<Reply, NoReply> {
-        let sent = async {
-            if request.url.scheme() == "http" {
-                return exchange(connect(&request.url).await?, request).await;
-            }
-            let connector = self.connector(extra_roots).await?;
-            let stream = connector.connect(server_name(&request.url), connect(&request.url).await?).await?;
-            exchange(stream, request).await
-        };
-        match timeout(TIME_LIMIT, Box::pin(sent)).await {
-            Ok(reply) => reply.map_err(|error| NoReply(cause(&error))),
-            Err(_) => Err(NoReply(format!("no answer for {} s", TIME_LIMIT.as_secs()))),
-        }
+    /// Creates a client that uses these proxies.
+    pub fn new(proxies: Proxies) -> Client {
+        Client { proxies, connectors: Mutex::default() }
     }
 
-    async fn connector(&mut self, extra_roots: &str) -> io::Result<WebConnector> {
-        let is_current = |trust: &&Trust| trust.extra_roots == extra_roots && trust.read_at.elapsed() < ROOTS_LIFE;
-        if let Some(trust) = self.trust.as_ref().filter(is_current) {
-            return Ok(trust.connector.clone());
+    /// Sends a request. Beside the roots of the system it trusts those in `extra_roots`, which is PEM or empty.
+    pub async fn send(&self, mut request: Request, extra_roots: &str) -> Result<Reply, NoReply> {
+        let sent = async {
+            request.headers.remove(USER_AGENT);
+            if let Some((user, password)) = login(&request.url) {
+                let basic = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
+                request.headers.insert(AUTHORIZATION, basic.parse().map_err(io::Error::other)?);
+            }
+            let connection = self.open(&request.url, extra_roots, None).await?;
+            let mut response = connection.send(request.into_http()?, TIME_LIMIT).await?;
+            let body = within(BODY_TIME_LIMIT, response.read(ANSWER_BYTES)).await.unwrap_or_default();
+            Ok(Reply { status: response.status, pause: retry_after(&response.headers, SystemTime::now()), body })
+        };
+        within(TIME_LIMIT, Box::pin(sent)).await.map_err(|error| NoReply(cause(&error)))
+    }
+
+    /// Connects to the server of `url`, through a proxy if one applies. With `address_timeout`, the server's addresses are tried in turn
+    /// for that long each, instead of as in [`connect`]. The caller sets the overall deadline.
+    pub async fn open(
+        &self,
+        url: &Url,
+        extra_roots: &str,
+        address_timeout: Option<Duration>,
+    ) -> io::Result<Connection> {
+        let (proxy, is_plain) = (self.proxies.select(url), url.scheme() == "http");
+        let stream: Box<dyn Stream> = match (&proxy, address_timeout) {
+            (None, None) => Box::new(connect(url).await?),
+            (None, Some(timeout)) => Box::new(connect_in_turn(url, timeout).await?),
+            (Some(proxy), _) => {
+                let opened = Box::pin(async {
+                    let address = Url::parse(&proxy.uri().to_string()).map_err(io::Error::other)?;
+                    let stream = self.secure(&address, Box::new(connect(&address).await?), extra_roots).await?;
+                    if is_plain { Ok(stream) } else { tunnel(stream, proxy, socket_uri(url, "https")?).await }
+                });
+                within(PROXY_TIMEOUT, opened).await.map_err(|error| proxy_error(proxy, &error))?
+            }
+        };
+        Ok(Connection { stream: self.secure(url, stream, extra_roots).await?, forwarder: proxy.filter(|_| is_plain) })
+    }
+
+    async fn secure(&self, url: &Url, stream: Box<dyn Stream>, extra_roots: &str) -> io::Result<Box<dyn Stream>> {
+        if url.scheme() == "http" {
+            return Ok(stream);
+        }
+        Ok(Box::new(self.connector(extra_roots).await?.connect(server_name(url), stream).await?))
+    }
+
+    /// Returns a TLS connector that trusts the system roots and `extra_roots`. Fails if those are not PEM.
+    pub async fn connector(&self, extra_roots: &str) -> io::Result<WebConnector> {
+        let mut cached = self.connectors.lock().await;
+        cached.retain(|(_, loaded_at, _)| loaded_at.elapsed() < ROOTS_LIFE);
+        if let Some((.., connector)) = cached.iter().find(|(roots, ..)| roots == extra_roots) {
+            return Ok(connector.clone());
         }
         let roots = extra_roots.to_owned();
-        let connector = tokio::task::spawn_blocking(move || WebConnector::new(&roots)).await?;
-        let connector = connector.map_err(io::Error::other)?;
-        self.trust =
-            Some(Trust { extra_roots: extra_roots.to_owned(), read_at: Instant::now(), connector: connector.clone() });
+        let connector =
+            tokio::task::spawn_blocking(move || WebConnector::new(&roots)).await?.map_err(io::Error::other)?;
+        if cached.len() == MAX_ROOT_SETS {
+            cached.remove(0);
+        }
+        cached.push((extra_roots.to_owned(), Instant::now(), connector.clone()));
         Ok(connector)
-    }
-}
-
-fn on_the_wire(Request { method, url, mut headers, body }: Request) -> Result<http::Request<Full<Bytes>>, http::Error> {
-    headers.insert(HOST, host_and_port(&url).parse()?);
-    headers.insert(USER_AGENT, HeaderValue::from_static(concat!("jaco/", env!("CARGO_PKG_VERSION"))));
-    if let Some((user, password)) = login(&url) {
-        headers.insert(AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))).parse()?);
-    }
-    let builder = http::Request::builder().method(method).uri(&url[Position::BeforePath..Position::AfterQuery]);
-    let mut request = builder.body(Full::new(body))?;
-    *request.headers_mut() = headers;
-    Ok(request)
-}
-
-async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: Request) -> io::Result<Reply> {
-    let request = on_the_wire(request).map_err(io::Error::other)?;
-    let handshake =
-        hyper::client::conn::http1::Builder::new().max_buf_size(ANSWER_BYTES).handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
-    let mut reply = std::pin::pin!(async move {
-        let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-        let body = match timeout(BODY_TIME_LIMIT, Limited::new(body, ANSWER_BYTES).collect()).await {
-            Ok(Ok(body)) => body.to_bytes(),
-            Ok(Err(_)) | Err(_) => Bytes::new(),
-        };
-        Ok(Reply { status: head.status, pause: retry_after(&head.headers, SystemTime::now()), body })
-    });
-    // The errors of the connection show in the reply.
-    tokio::select! {
-        biased;
-        reply = &mut reply => reply,
-        _ = connection => reply.await,
     }
 }

@@ -7,6 +7,7 @@ use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use percent_encoding::percent_decode_str;
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tower::ServiceExt;
 use url::{Position, Url};
 
@@ -54,16 +55,19 @@ pub fn login(url: &Url) -> Option<(String, String)> {
     has_login.then(|| (decoded(url.username()), decoded(url.password().unwrap_or_default())))
 }
 
+/// The host and port of a URL, under the given scheme.
+pub(crate) fn socket_uri(url: &Url, scheme: &str) -> io::Result<Uri> {
+    let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
+    format!("{scheme}://{host}:{port}").parse().map_err(io::Error::other)
+}
+
 /// Connects to the host and port of a URL. The caller sets the deadline for the lookup of its name.
 pub async fn connect(url: &Url) -> io::Result<TcpStream> {
-    let host = url.host_str().unwrap_or_default();
-    let port = url.port_or_known_default().unwrap_or_default();
-    let address: Uri = format!("http://{host}:{port}").parse().map_err(io::Error::other)?;
     // It tries IPv6 and IPv4 side by side: a host often has an IPv6 route that leads nowhere.
     let mut tcp = HttpConnector::new();
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
     tcp.set_nodelay(true);
-    let stream = tcp.oneshot(address).await.map_err(|error| {
+    let stream = tcp.oneshot(socket_uri(url, "http")?).await.map_err(|error| {
         let source = std::error::Error::source(&error).and_then(|source| source.downcast_ref::<io::Error>());
         if source.is_some_and(|source| source.kind() == io::ErrorKind::TimedOut) {
             return io::Error::other(format!("no connection within {} s", CONNECT_TIMEOUT.as_secs()));
@@ -71,4 +75,22 @@ pub async fn connect(url: &Url) -> io::Result<TcpStream> {
         io::Error::other(error)
     });
     Ok(stream?.into_inner())
+}
+
+/// Tries the addresses of a URL's host one after another, each for `limit`.
+pub(crate) async fn connect_in_turn(url: &Url, limit: Duration) -> io::Result<TcpStream> {
+    let mut last_error = io::ErrorKind::NotFound.into();
+    for address in tokio::net::lookup_host((server_name(url), url.port_or_known_default().unwrap_or_default())).await? {
+        match within(limit, TcpStream::connect(address)).await {
+            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+/// Fails with `TimedOut` if `work` takes longer than `limit`.
+pub async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer for {} s", limit.as_secs())));
+    timeout(limit, work).await.unwrap_or_else(late)
 }

@@ -4,16 +4,21 @@
 //! - No error contains more of a URL than its host, as the rest may be a secret.
 //! - Every wait, and the size of every answer, has a limit.
 //!
-//! There is no support for proxies or client certificates.
+//! [`Client`] sends small requests. The registry and ACME clients open a [`Connection`] through it, and apply their own timeouts and limits.
+//! There is no support for client certificates.
 
 mod client;
 mod connection;
+mod exchange;
 mod pause;
+mod proxy;
 #[cfg(test)]
 mod tests;
 mod text;
 
 pub use client::{Client, NoReply, Reply, Request, TIME_LIMIT};
-pub use connection::{connect, host_and_port, login, parse_url, server_name};
+pub use connection::{connect, host_and_port, login, parse_url, server_name, within};
+pub use exchange::{Connection, Response};
 pub use pause::retry_after;
+pub use proxy::Proxies;
 pub use text::{cause, printable};

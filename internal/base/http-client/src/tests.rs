@@ -1,5 +1,7 @@
 //! Tests requests against servers on loopback that answer with fixed bytes.
 
+mod proxy;
+
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,7 +24,7 @@ async fn ask(url: &str, answer: &str) -> (Result<Reply, NoReply>, String) {
         }
         (stream, String::from_utf8_lossy(&head[..length]).into_owned())
     };
-    let mut client = Client::default();
+    let client = Client::default();
     let (reply, (_open, head)) = tokio::join!(client.send(Request::post(url, "text/plain", "hello"), ""), serve);
     (reply, head)
 }

@@ -9,11 +9,10 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::Bytes;
-use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use http::{Method, Request, Response, StatusCode};
 use jaco_fs::{Durability, write_atomic};
+use jaco_http_client::{Connection, within};
 use jaco_types::EngineInfo;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -237,17 +236,10 @@ impl EngineCache {
     }
 
     async fn send(&self, method: Method, path: &str) -> io::Result<Response<Bytes>> {
-        let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
-        let request = Request::builder().method(method).uri(path).header("host", "docker").body(Empty::<Bytes>::new());
-        // The connection ends when the sender is dropped.
-        let exchange = async move {
-            let response = sender.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(io::Error::other)?;
-            Ok(Response::from_parts(head, body.to_bytes()))
-        };
-        tokio::time::timeout(CALL_LIMIT, async { tokio::join!(exchange, connection).0 }).await?
+        let request = Request::builder().method(method).uri(format!("http://docker{path}")).body(Bytes::new());
+        let connection = Connection::over(UnixStream::connect(&self.socket).await?);
+        let response = connection.fetch(request.map_err(io::Error::other)?, CALL_LIMIT, MAX_ANSWER_BYTES);
+        within(CALL_LIMIT, Box::pin(response)).await
     }
 }
 

@@ -28,6 +28,8 @@ pub struct Options {
     pub short_below_percent: u64,
     /// The engine's folder with the authorities of registries.
     pub certs_d: PathBuf,
+    /// The proxies for registry requests.
+    pub proxies: jaco_http_client::Proxies,
     /// This node.
     pub node: NodeId,
     /// The store of the cluster.
@@ -93,7 +95,7 @@ impl Images {
             store: options.store,
             clock: options.clock,
             cluster: options.cluster,
-            origins: OriginClient::new(options.certs_d),
+            origins: OriginClient::new(options.certs_d, options.proxies),
             arriving: Arc::default(),
             memory: Mutex::default(),
             tasks: TaskTracker::new(),

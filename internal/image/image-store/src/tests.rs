@@ -87,6 +87,7 @@ impl Fixture {
             std::fs::create_dir(&data_dir).unwrap();
             let images = Images::new(Options {
                 certs_d: data_dir.join("certs.d"),
+                proxies: Default::default(),
                 data_dir,
                 reserve,
                 short_below_percent,

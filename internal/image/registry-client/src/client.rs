@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{HeaderMap, HeaderValue};
 
-use jaco_http_client::printable;
+use jaco_http_client::{Proxies, printable};
 
 use crate::download::{self, Download};
 use crate::error::OriginError;
@@ -29,8 +29,8 @@ pub struct OriginClient {
 
 impl OriginClient {
     /// Trusts the system's roots and `<certs_d>/<host[:port]>/*.crt`. It reads neither before the first connection.
-    pub fn new(certs_d: PathBuf) -> Self {
-        OriginClient { requests: Arc::new(Requests::new(certs_d)) }
+    pub fn new(certs_d: PathBuf, proxies: Proxies) -> Self {
+        OriginClient { requests: Arc::new(Requests::new(certs_d, proxies)) }
     }
 
     /// A manifest or an index, in the format of OCI or Docker, as the registry sends it. It has at most 4 MiB.

@@ -6,7 +6,7 @@
 //! - Every wait, and everything that is kept in memory, has a limit.
 //! - Nothing is checked against its digest: the caller must do that.
 //!
-//! There is no support for proxies, mirrors or client certificates. A registry that needs them is [`OriginError::Unreachable`].
+//! There is no support for mirrors or client certificates. A registry that needs them is [`OriginError::Unreachable`].
 
 mod challenge;
 mod client;

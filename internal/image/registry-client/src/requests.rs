@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::header::{AUTHORIZATION, RANGE};
 use http::{HeaderMap, StatusCode};
+use jaco_http_client::Proxies;
 use tokio::time::sleep;
 
 use crate::challenge::Challenge;
@@ -47,9 +48,9 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(crate) fn new(certs_d: PathBuf) -> Self {
+    pub(crate) fn new(certs_d: PathBuf, proxies: Proxies) -> Self {
         Requests {
-            transport: Transport::new(certs_d),
+            transport: Transport::new(certs_d, proxies),
             grants: Expiring::new(MAX_ENTRIES),
             unreachable: Expiring::new(MAX_ENTRIES),
             pauses: Expiring::new(MAX_ENTRIES),

@@ -5,5 +5,6 @@ mod logins;
 mod mock;
 mod names;
 mod pauses;
+mod proxies;
 mod redirects;
 mod schemes;

@@ -71,7 +71,7 @@ impl<'a> OpenAccount<'a> {
         let issued = job.record(&job.issuer.store.view()).issued;
         let Some(issued) = issued else { return Ok(ASK_EVERY) };
         let Some(id) = renewal_id(&issued) else { return Ok(ASK_EVERY) };
-        let https = Https::new(&settings.ca_root).await?;
+        let https = Https::new(&settings.ca_root, &job.issuer.proxies).await?;
         let asked = async {
             Ok::<_, OrderError>(
                 OpenAccount::open(job, settings, &settings.ca, &https).await?.account.renewal_info(&id).await?,

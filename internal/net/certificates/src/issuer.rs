@@ -42,6 +42,8 @@ pub struct Issuer {
     pub dns_hook: Option<DnsHook>,
     /// Where new domains are tried first.
     pub staging: Staging,
+    /// The proxies for requests to the CA.
+    pub proxies: jaco_http_client::Proxies,
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ mod mail_connection;
 
 use std::time::Duration;
 
-use jaco_http_client::{Client, server_name};
+use jaco_http_client::{Client, Proxies, server_name};
 use jaco_state::BoxFuture;
 
 use crate::message::Message;
@@ -37,10 +37,12 @@ pub trait Courier: Send + Sync + 'static {
 }
 
 /// Delivers over HTTP and SMTP.
-pub struct NetworkCourier;
+#[derive(Default)]
+pub struct NetworkCourier(pub Proxies);
 
 impl Courier for NetworkCourier {
     fn deliver(&self, target: Target, message: Message) -> BoxFuture<'static, Result<(), Undelivered>> {
+        let client = Client::new(self.0.clone());
         Box::pin(async move {
             let url = target.url().map_err(Undelivered::Refused)?;
             // An error of TLS names the host, and some services have their secret there.
@@ -49,8 +51,7 @@ impl Courier for NetworkCourier {
                 return mail::send(&target, &url, &message).await.map_err(unanswered)?;
             }
             let request = http::request(&target, url.clone(), &message).map_err(Undelivered::Refused)?;
-            let reply =
-                Client::default().send(request, &target.roots).await.map_err(|error| unanswered(error.to_string()))?;
+            let reply = client.send(request, &target.roots).await.map_err(|error| unanswered(error.to_string()))?;
             http::outcome(target.service, &reply)
         })
     }

@@ -59,6 +59,7 @@ pub(super) async fn open(
         node,
         clock,
         replicated_store,
+        proxies: crate::proxies::from_environment(Arc::clone(&store)),
         store,
         others: OtherDaemons(membership.map(|membership| membership.dialer.clone())),
         supervisor: Supervisor::new(),

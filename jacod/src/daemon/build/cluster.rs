@@ -52,7 +52,7 @@ pub(super) fn build(
         sealing: sealing.clone(),
         clock: Arc::clone(&base.clock),
         lookout: Arc::clone(lookout),
-        courier: Arc::new(NetworkCourier),
+        courier: Arc::new(NetworkCourier(base.proxies.clone())),
     });
     let backups = backups(node, sealing)?;
     Ok(ClusterParts { trust, dialer, enrolment, sandboxes, alerts, backups })

@@ -51,7 +51,7 @@ pub(super) fn build(
 }
 
 fn data(base: &Base, sealing: Option<&Sealing>) -> Data {
-    let Base { config, node, clock, replicated_store, store, others, .. } = base;
+    let Base { config, node, clock, replicated_store, store, others, proxies, .. } = base;
     let blobs = Arc::new(Blobs::new(
         BlobDisk::new(&config.data_dir),
         config.blob_quota,
@@ -61,7 +61,8 @@ fn data(base: &Base, sealing: Option<&Sealing>) -> Data {
         Arc::new(others.clone()),
     ));
     let builder = Arc::new(builds::builder(config));
-    let images = images::build(config, replicated_store, clock, others.clone(), sealing.cloned());
+    let outbound = images::Outbound { others: others.clone(), proxies: proxies.clone() };
+    let images = images::build(config, replicated_store, clock, outbound, sealing.cloned());
     let logs = stored_logs::build(config, *node, store, clock, others.clone());
     let history = Arc::new(History::new(config.data_dir.join("history")));
     let own_logs = OwnLogs::new(logs.clone());

@@ -55,7 +55,7 @@ fn start_in_cluster(parts: &Parts, cluster: &ClusterParts) {
     files::spawn(supervisor, store, &workload.runtime, &data.blobs);
     images::spawn(supervisor, store, &workload.runtime, &data.images);
     builds::spawn(supervisor, &data.builder);
-    stored_logs::spawn(supervisor, &data.logs, config.log_export.clone());
+    stored_logs::spawn(supervisor, &data.logs, config.log_export.clone(), base.proxies.clone());
     failed_requests::spawn(supervisor, store, &data.logs, &entrance.failed_requests);
     previews::spawn(supervisor, store, clock, &workload.volumes);
     spawn_usage_history(parts);
@@ -156,6 +156,7 @@ fn spawn_issuer(Parts { base, entrance, .. }: &Parts, cluster: &ClusterParts) {
         first_settings: base.config.acme.clone(),
         dns_hook: base.config.acme_dns_hook.clone().map(DnsHook),
         staging: Staging::default(),
+        proxies: base.proxies.clone(),
     };
     issuer.spawn(&base.supervisor, ISSUER_TICK);
 }

@@ -16,7 +16,7 @@ use crate::state::{HostFolder, HostSpec, current, read_json};
 
 /// Variables of the machine's environment that would mislead programs in a host. The process that starts this helper removes them, as it
 /// may then set one of them for the program.
-pub(crate) const FOREIGN: [&str; 8] = [
+pub(crate) const FOREIGN: [&str; 16] = [
     "DOCKER_HOST",
     "DOCKER_CONTEXT",
     "JACO_CONFIG",
@@ -25,6 +25,14 @@ pub(crate) const FOREIGN: [&str; 8] = [
     "JACO_SERVER",
     "JACO_SOCKET",
     "JOURNAL_STREAM",
+    "ALL_PROXY",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "all_proxy",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
 ];
 
 /// Runs a command in the host of this folder, and returns its exit code as a shell would. With `apart` the command has a process group of

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use futures_util::TryStreamExt;
+use jaco_http_client::Proxies;
 use jaco_identity::{HelloReader, SessionTickets, SystemWallClock, WebAcceptor, WebCertificate};
 use jaco_types::Domain;
 use tempfile::TempDir;
@@ -29,6 +30,10 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new() -> Self {
+        Fixture::with_proxies(Proxies::default())
+    }
+
+    pub(super) fn with_proxies(proxies: Proxies) -> Self {
         tokio::time::pause();
         // A paused clock jumps to the next timer whenever all tasks wait, also for a socket. Small steps keep it from the timeouts.
         let mut clock = JoinSet::new();
@@ -38,7 +43,7 @@ impl Fixture {
             }
         });
         let certs_d = tempfile::tempdir().unwrap();
-        Fixture { client: OriginClient::new(certs_d.path().to_owned()), certs_d, _clock: clock }
+        Fixture { client: OriginClient::new(certs_d.path().to_owned(), proxies), certs_d, _clock: clock }
     }
 
     pub(super) fn install(&self, registry: &str, file: &str, content: &str) {

@@ -7,12 +7,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::Request;
+use jaco_http_client::Connection;
 use jaco_types::{Domain, FailureClass};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::failure::Failure;
-use super::https::exchange;
+use super::https::{MAX_ANSWER_BYTES, REQUEST_TIMEOUT};
 use crate::issuer::Surroundings;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -55,7 +56,7 @@ async fn serves(address: SocketAddr, domain: &Domain, key_authorization: &str) -
     let request = Request::get(format!("http://{domain}/.well-known/acme-challenge/{token}"))
         .body(Default::default())
         .map_err(io::Error::other)?;
-    Ok(exchange(TcpStream::connect(address).await?, request)
-        .await
-        .is_ok_and(|answer| answer.body() == key_authorization))
+    let fetched =
+        Connection::over(TcpStream::connect(address).await?).fetch(request, REQUEST_TIMEOUT, MAX_ANSWER_BYTES);
+    Ok(fetched.await.is_ok_and(|answer| answer.body() == key_authorization))
 }

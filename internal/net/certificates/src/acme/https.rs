@@ -5,31 +5,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use http::header::{HOST, RETRY_AFTER};
-use http::{Request, Response};
-use http_body_util::{BodyExt, Limited};
-use hyper_util::rt::TokioIo;
+use http::Request;
+use http::header::RETRY_AFTER;
+use http_body_util::BodyExt;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
-use jaco_identity::WebConnector;
+use jaco_http_client::{Client, Proxies, within};
 use jaco_state::BoxFuture;
-use jaco_types::HTTPS_PORT;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use crate::error::JobError;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for one address of the CA. A host often has an IPv6 route that leads nowhere.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-const MAX_ANSWER_BYTES: usize = 64 * 1024;
+pub(super) const MAX_ANSWER_BYTES: usize = 64 * 1024;
 /// The longest `Retry-After` that is believed: the longest period of Let's Encrypt's limits.
 pub(super) const LONGEST_WAIT: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone)]
 pub(super) struct Https {
-    connector: WebConnector,
+    client: Arc<Client>,
+    extra_roots: Arc<str>,
     notes: Arc<Mutex<Notes>>,
 }
 
@@ -42,12 +38,10 @@ pub(super) struct Notes {
 }
 
 impl Https {
-    pub(super) async fn new(extra_roots: &str) -> Result<Self, JobError> {
-        let roots = extra_roots.to_owned();
-        let loaded = tokio::task::spawn_blocking(move || WebConnector::new(&roots))
-            .await
-            .map_err(|error| JobError::Roots(error.into()))?;
-        Ok(Https { connector: loaded.map_err(|error| JobError::Roots(error.into()))?, notes: Arc::default() })
+    pub(super) async fn new(extra_roots: &str, proxies: &Proxies) -> Result<Self, JobError> {
+        let client = Arc::new(Client::new(proxies.clone()));
+        client.connector(extra_roots).await.map_err(|error| JobError::Roots(error.into()))?;
+        Ok(Https { client, extra_roots: extra_roots.into(), notes: Arc::default() })
     }
 
     pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
@@ -55,10 +49,14 @@ impl Https {
     }
 
     async fn send(&self, request: Request<BodyWrapper<Bytes>>) -> io::Result<BytesResponse> {
-        let url = request.uri().clone();
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let stream = self.connector.connect(host, connect(host, url.port_u16().unwrap_or(HTTPS_PORT)).await?).await?;
-        let (mut parts, body) = exchange(stream, request).await?.into_parts();
+        // TLS is used whatever scheme the CA's URL has.
+        let server = format!("https://{}", request.uri().authority().ok_or(io::ErrorKind::InvalidInput)?);
+        let server = server.parse().map_err(io::Error::other)?;
+        let connection = Box::pin(self.client.open(&server, &self.extra_roots, Some(CONNECT_TIMEOUT))).await?;
+        let (head, body) = request.into_parts();
+        let Ok(body) = body.collect().await;
+        let request = Request::from_parts(head, body.to_bytes());
+        let (mut parts, body) = connection.fetch(request, REQUEST_TIMEOUT, MAX_ANSWER_BYTES).await?.into_parts();
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let wait = parts.headers.remove(RETRY_AFTER).and_then(|value| parse_wait(value.to_str().ok()?));
         if let Some(wait) = wait {
@@ -91,8 +89,7 @@ impl HttpClient for Https {
         let https = self.clone();
         let host = request.uri().host().unwrap_or_default().to_owned();
         Box::pin(async move {
-            let answer =
-                timeout(REQUEST_TIMEOUT, https.send(request)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            let answer = within(REQUEST_TIMEOUT, https.send(request)).await;
             answer.map_err(|error| {
                 Error::Other(io::Error::other(format!("the CA at {host} cannot be reached: {error}")).into())
             })
@@ -105,45 +102,25 @@ fn parse_wait(text: &str) -> Option<Duration> {
     Some(text.parse().ok().map(Duration::from_secs).or_else(until_date)?.min(LONGEST_WAIT))
 }
 
-async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut last_error = io::ErrorKind::NotFound.into();
-    for address in tokio::net::lookup_host((host, port)).await? {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
-        {
-            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
-}
-
-/// Sends a request with an absolute URL over HTTP/1.1, and reads the whole answer.
-pub(super) async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
-    mut request: Request<BodyWrapper<Bytes>>,
-) -> io::Result<Response<Bytes>> {
-    let url = std::mem::take(request.uri_mut()).into_parts();
-    let (Some(host), Some(path)) = (url.authority, url.path_and_query) else {
-        return Err(io::ErrorKind::InvalidInput.into());
-    };
-    *request.uri_mut() = path.into();
-    request.headers_mut().insert(HOST, host.as_str().parse().map_err(io::Error::other)?);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    let answer = async move {
-        let (parts, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-        Ok(Response::from_parts(
-            parts,
-            Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(io::Error::other)?.to_bytes(),
-        ))
-    };
-    // The connection ends when `sender` is dropped, and its errors show in the answer.
-    tokio::join!(answer, connection).0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_request_to_the_ca_is_tunneled_even_if_its_url_is_plain_http() {
+        use tokio::io::{AsyncBufReadExt, BufReader};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let proxies = Proxies::new(|name| (name == "ALL_PROXY").then(|| address.clone()), |_| false);
+        let https = Https::new("", &proxies).await.unwrap();
+        let request = Request::get("http://ca.test/directory").body(BodyWrapper::default()).unwrap();
+        let proxy = async { BufReader::new(listener.accept().await.unwrap().0).lines().next_line().await.unwrap() };
+        let (result, line) = tokio::join!(https.request(request), proxy);
+        assert_eq!(line.unwrap(), "CONNECT ca.test:443 HTTP/1.1");
+        let error = result.err().unwrap().to_string();
+        assert!(error.contains(&format!("proxy {address}: ")), "{error}");
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_date_and_a_week_at_most() {

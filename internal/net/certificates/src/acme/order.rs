@@ -29,7 +29,7 @@ impl OpenAccount<'_> {
         settings: &AcmeSettings,
         directory: &str,
     ) -> Result<WebCertificate, OrderError> {
-        let https = Https::new(&settings.ca_root).await?;
+        let https = Https::new(&settings.ca_root, &job.issuer.proxies).await?;
         let mut tries = 0;
         loop {
             tries += 1;

@@ -119,6 +119,7 @@ impl Leader {
                 ..AcmeSettings::default()
             },
             dns_hook: None,
+            proxies: Default::default(),
             staging: Default::default(),
         };
         change(&mut issuer);

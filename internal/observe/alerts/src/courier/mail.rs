@@ -99,7 +99,7 @@ mod tests {
             }
             read
         };
-        let (outcome, read) = tokio::join!(NetworkCourier.deliver(target, message("c is down", 1)), serve);
+        let (outcome, read) = tokio::join!(NetworkCourier::default().deliver(target, message("c is down", 1)), serve);
         (format!("{outcome:?}"), read)
     }
 

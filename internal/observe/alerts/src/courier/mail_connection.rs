@@ -8,8 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use jaco_http_client::{cause, connect, server_name};
-use jaco_identity::WebConnector;
+use jaco_http_client::{Client, cause, connect, server_name};
 use lettre::transport::smtp::client::AsyncTokioStream;
 use lettre::transport::smtp::extension::ClientId;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, ReadBuf};
@@ -50,10 +49,7 @@ pub(super) async fn open(
         if tls == MailTls::StartTls {
             ask_for_tls(&mut stream, &own_name).await?;
         }
-        let roots = roots.to_owned();
-        let connector =
-            tokio::task::spawn_blocking(move || WebConnector::new(&roots)).await?.map_err(io::Error::other)?;
-        let secured = connector.connect(server_name(&url), stream).await?;
+        let secured = Client::default().connector(roots).await?.connect(server_name(&url), stream).await?;
         Ok((Connection::over(secured, if tls == MailTls::StartTls { GREETING } else { b"" }, server_address), own_name))
     };
     opened.await.map_err(|error: io::Error| cause(&error))

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use jaco_http_client::{Client, Reply, Request, host_and_port, login, parse_url};
+use jaco_http_client::{Client, Proxies, Reply, Request, host_and_port, login, parse_url};
 use tokio::io::AsyncReadExt;
 use url::Url;
 
@@ -49,11 +49,11 @@ pub struct LogServer {
 
 impl LogServer {
     /// It reads the files for each request, so a new password needs no restart.
-    pub fn new(settings: ExportSettings) -> LogServer {
-        LogServer { settings, client: Client::default() }
+    pub fn new(settings: ExportSettings, proxies: Proxies) -> LogServer {
+        LogServer { settings, client: Client::new(proxies) }
     }
 
-    pub(super) async fn post(&mut self, body: Vec<u8>) -> Result<Reply, String> {
+    pub(super) async fn post(&self, body: Vec<u8>) -> Result<Reply, String> {
         let ExportSettings { url, headers_file, ca_file } = &self.settings;
         let mut request = Request::post(url.clone(), "application/x-protobuf", body);
         request.headers.extend(parse_headers(&read("headers_file", headers_file.as_deref()).await?)?);
