@@ -17,7 +17,7 @@ volumes: {db: {}, cache: {}}' >compose.yaml
     page docs/guides/backup.md
     follow 'jaco backup init' "${bucket[@]}"
     # A scheduled backup would refuse those of the guides, or save the database without its table.
-    jaco backup set --off --verify off
+    jaco backup configure --off --verify off
     page docs/guides/database.md
     follow 'jaco backup now shop' '--every 15m' --off
 }
@@ -44,9 +44,9 @@ a_table_was_dropped() {
 
 backups_without_restic() {
     page docs/guides/backup-sets.md
-    follow 'jaco backup --file' /backups/ ./
+    follow 'jaco backup export --file' /backups/ ./
     tested_by 'the last 7 stay' backups_come_by_themselves_and_are_verified
-    follow '--freeze-limit 30s' 'sudo jaco backup schedule' 'sudo jaco backup' shop/data shop/db
+    follow '--freeze-limit 30s' 'sudo jaco backup schedule' 'sudo jaco backup export' shop/data shop/db
     follow 'jaco backup verify'
     printed 'can be restored with this recovery key'
     tested_by 'sudo jaco restore' a_backup_becomes_a_new_cluster

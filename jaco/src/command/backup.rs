@@ -35,15 +35,23 @@ const WHOLE: Duration = Duration::from_secs(300);
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
-#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, arg_required_else_help = true)]
+#[command(mut_args(|flag| flag.hide(true)))]
 pub struct Arguments {
+    // Released scripts and installed timers pass these flags without `export`.
+    #[command(flatten)]
+    export: Export,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Args)]
+struct Export {
     /// Where to write the backup; --output does the same when it names no format.
     #[arg(long, value_name = "PATH", required_unless_present = "dir", conflicts_with_all = ["dir", "keep", "no_volumes", "freeze"])]
     file: Option<PathBuf>,
     #[command(flatten)]
     sets: set::Settings,
-    #[command(subcommand)]
-    command: Option<Command>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -51,7 +59,8 @@ enum Command {
     /// Give the cluster a restic repository, and begin nightly backups.
     Init(repository::Init),
     /// Change when backups are made, what they have, and how long they stay.
-    Set(settings::Arguments),
+    #[command(alias = "set")]
+    Configure(settings::Arguments),
     /// Show the schedules, failures, and the age of each volume's backup.
     Status,
     /// Make a backup in the repository now.
@@ -79,37 +88,41 @@ enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Export the cluster to a backup file or a backup set, without restic.
+    Export(Export),
     /// Without a repository: have this node write backup sets to a directory.
     Schedule(schedule::Arguments),
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    match (&arguments.command, &arguments.file) {
-        (Some(Command::Schedule(arguments)), _) => schedule::run(arguments, invocation).await,
-        (Some(Command::Verify(arguments)), _) => verify::run(arguments, invocation).await,
-        (Some(Command::Init(arguments)), _) => repository::init(arguments, invocation).await,
-        (Some(Command::Set(arguments)), _) => settings::set(arguments, invocation).await,
-        (Some(Command::Status), _) => settings::status(invocation).await,
-        (Some(Command::Now { deployments }), _) => repository::now(deployments, invocation).await,
-        (Some(Command::List { deployment }), _) => repository::list(deployment.as_deref(), invocation).await,
-        (Some(Command::Restore(arguments)), _) => restore::run(arguments, invocation).await,
-        (Some(Command::Prune), _) => repository::prune(invocation).await,
-        (Some(Command::Pause), _) => settings::pause(invocation).await,
-        (Some(Command::Resume { yes }), _) => settings::resume(*yes, invocation).await,
-        (None, Some(file)) => {
-            let deadline = invocation.deadline(WHOLE);
-            let (backup, images) = write(&invocation.connect().await?, file, deadline).await?;
-            for image in images.values() {
-                invocation
-                    .warn(&format!("the backup leaves out the image {image}, which no registry has; --dir saves it"));
-            }
-            invocation.printer().show(&backup)
-        }
-        (None, None) => {
-            schedule::check_directory(arguments.sets.directory())?;
-            set::run(&arguments.sets, invocation).await
-        }
+    match &arguments.command {
+        Some(Command::Schedule(arguments)) => schedule::run(arguments, invocation).await,
+        Some(Command::Verify(arguments)) => verify::run(arguments, invocation).await,
+        Some(Command::Init(arguments)) => repository::init(arguments, invocation).await,
+        Some(Command::Configure(arguments)) => settings::set(arguments, invocation).await,
+        Some(Command::Status) => settings::status(invocation).await,
+        Some(Command::Now { deployments }) => repository::now(deployments, invocation).await,
+        Some(Command::List { deployment }) => repository::list(deployment.as_deref(), invocation).await,
+        Some(Command::Restore(arguments)) => restore::run(arguments, invocation).await,
+        Some(Command::Prune) => repository::prune(invocation).await,
+        Some(Command::Pause) => settings::pause(invocation).await,
+        Some(Command::Resume { yes }) => settings::resume(*yes, invocation).await,
+        Some(Command::Export(arguments)) => export(arguments, invocation).await,
+        None => export(&arguments.export, invocation).await,
     }
+}
+
+async fn export(arguments: &Export, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let Some(file) = &arguments.file else {
+        schedule::check_directory(arguments.sets.directory())?;
+        return set::run(&arguments.sets, invocation).await;
+    };
+    let deadline = invocation.deadline(WHOLE);
+    let (backup, images) = write(&invocation.connect().await?, file, deadline).await?;
+    for image in images.values() {
+        invocation.warn(&format!("the backup leaves out the image {image}, which no registry has; --dir saves it"));
+    }
+    invocation.printer().show(&backup)
 }
 
 /// Also returns the names of the images that the state needs and no registry has, by their digests.

@@ -74,8 +74,35 @@ fn an_incomplete_backup_leaves_no_file() {
         assert_eq!(end.code, 6, "{pieces:?}: {end:?}");
         assert!(names(folder.path()).is_empty(), "{pieces:?}: {:?}", names(folder.path()));
     }
-    let end = run(&mut jaco_at(&fake.socket(), &["backup"]));
+    fs::write(&path, "old").unwrap();
+    let end = run(&mut jaco_at(&fake.socket(), &["backup", "export", "--file", path.to_str().unwrap()]));
+    assert_eq!((end.code, fs::read_to_string(&path).unwrap()), (6, "old".to_owned()), "{end:?}");
+    assert_eq!(names(folder.path()).len(), 1);
+    let end = run(&mut jaco_at(&fake.socket(), &["backup", "export"]));
     assert!(end.code == 2 && end.stderr.contains("--file"), "{end:?}");
+}
+
+#[test]
+fn export_writes_a_backup_file_with_either_flag() {
+    let fake = Fake::start();
+    let folder = tempfile::tempdir().unwrap();
+    *fake.script.backup.lock().unwrap() = vec![data(b"archive"), done(7, DIGEST)];
+    for (flag, name) in [("--file", "a.tar.gz"), ("--output", "b.tar.gz")] {
+        let end = run(jaco_at(&fake.socket(), &["backup", "export", flag, name]).current_dir(&folder));
+        assert_eq!(end.code, 0, "{end:?}");
+        assert_eq!(fs::read(folder.path().join(name)).unwrap(), b"archive");
+    }
+}
+
+#[test]
+fn the_help_shows_configure_and_export_and_hides_their_aliases() {
+    let fake = Fake::start();
+    let end = run(&mut jaco_at(&fake.socket(), &["backup"]));
+    let shows = |text: &str| end.stderr.contains(text);
+    assert!(end.code == 2 && shows("\n  configure ") && shows("\n  export "), "{end:?}");
+    assert!(!shows("\n  set ") && !shows("--file") && !shows("--dir"), "{end:?}");
+    let alias = run(&mut jaco_at(&fake.socket(), &["backup", "set", "--help"]));
+    assert!(alias.code == 0 && alias.stdout.contains("jaco backup configure"), "{alias:?}");
 }
 
 #[test]
@@ -221,6 +248,8 @@ fn flags_of_a_freeze_that_do_not_fit_are_refused_before_anything_is_copied() {
         ("backup schedule --dir /none --freeze --freeze-limit 0", "from 1ms to 50s"),
         ("backup --dir /none --freeze --no-volumes", "--no-volumes"),
         ("backup --file a --freeze", "--freeze"),
+        ("backup export --dir /none --freeze --no-volumes", "--no-volumes"),
+        ("backup export --file a --dir /none", "--dir"),
     ] {
         let end = run(&mut jaco_at(&fake.socket(), &Vec::from_iter(flags.split(' '))));
         assert!(end.code == 2 && end.stderr.contains(named), "{flags}: {end:?}");

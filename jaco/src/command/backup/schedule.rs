@@ -106,6 +106,7 @@ fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'
         None if *no_volumes => " --no-volumes".to_owned(),
         None => String::new(),
     };
+    // The unit omits `export`, so that it still works after a rollback to a release without that subcommand.
     let service = format!(
         "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n{MARKED}\n\n[Service]\nType=oneshot\n\
          ExecStart=\"{program}\" backup --dir \"{directory}\" --keep {keep}{volumes}\n\

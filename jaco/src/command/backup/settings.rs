@@ -1,4 +1,4 @@
-//! `backup set`, `status`, `pause` and `resume`: shows and changes the schedules, which are records of the cluster.
+//! `backup configure`, `status`, `pause` and `resume`: shows and changes the schedules, which are records of the cluster.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::question::confirm;
 use crate::text::parse_duration;
 use crate::view::repository_status::RepositoryStatus;
 
-/// Arguments of `backup set`.
+/// Arguments of `backup configure`.
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true, group(ArgGroup::new("when").args(["every", "at", "cron", "off"])))]
 #[command(group(ArgGroup::new("zoned").args(["every", "at", "cron", "verify"]).multiple(true)))]

@@ -20,7 +20,7 @@ pub(crate) enum PartError {
     GivenUp,
     #[error("a restore is running; run `jaco backup prune` after it")]
     RestoreRuns,
-    #[error("its nodes were not free of jobs at the same time; choose a quieter time with `jaco backup set`")]
+    #[error("its nodes were not free of jobs at the same time; choose a quieter time with `jaco backup configure`")]
     NeverFreeOfJobs,
     #[error("{}", NodeMark::why_data_waits(.host))]
     DataWaits { host: String },

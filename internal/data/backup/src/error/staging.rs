@@ -11,14 +11,14 @@ use jaco_types::{UserError, size_text};
 #[derive(Debug, thiserror::Error)]
 enum StagingError {
     #[error(
-        "the last changes were not copied within the freeze of {}, so the copy was given up. With `jaco backup set`, \
+        "the last changes were not copied within the freeze of {}, so the copy was given up. With `jaco backup configure`, \
          raise --freeze-limit, choose a quieter time, or --leave-out the volume and dump into another with \
          `pre_backup`",
         humantime::format_duration(*.limit)
     )]
     Late { limit: Duration },
     #[error(
-        "a backup needs {} there for a copy, and {} are free; make room, or use `jaco backup set --leave-out`",
+        "a backup needs {} there for a copy, and {} are free; make room, or use `jaco backup configure --leave-out`",
         size_text(*.needed_bytes),
         size_text(*.free_bytes)
     )]
@@ -35,7 +35,7 @@ impl StagingError {
     }
 }
 
-/// Gives an error the advice of `jaco backup set`, if that can help. Its code and its details stay.
+/// Gives an error the advice of `jaco backup configure`, if that can help. Its code and its details stay.
 pub(crate) fn with_advice_on_settings(error: UserError) -> UserError {
     match StagingError::recognise(&error) {
         Some(known) => UserError { message: known.to_string(), ..error },
@@ -57,13 +57,13 @@ mod tests {
             (
                 late,
                 "the last changes were not copied within the freeze of 10s, so the copy was given up. \
-                 With `jaco backup set`, raise --freeze-limit, choose a quieter time, or --leave-out the volume \
+                 With `jaco backup configure`, raise --freeze-limit, choose a quieter time, or --leave-out the volume \
                  and dump into another with `pre_backup`",
             ),
             (
                 full.clone().with("needed_bytes", 1_500),
                 "a backup needs 1.5kB there for a copy, and 999B are free; make room, or use \
-                 `jaco backup set --leave-out`",
+                 `jaco backup configure --leave-out`",
             ),
             (full, "as it was"),
         ] {

@@ -97,10 +97,10 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
             Command::Fetch(..) | Command::Unpack(..) => "the disk has no room for the restore; make room".to_owned(),
             Command::Lock | Command::Forget(_) | Command::Prune => format!(
                 "the repository {repository} is full; free or add a little room there, as even a prune needs some. \
-                 Then keep fewer backups: `jaco backup set` and `jaco backup prune`"
+                 Then keep fewer backups: `jaco backup configure` and `jaco backup prune`"
             ),
             _ => format!(
-                "the repository {repository} is full; make room, and then keep fewer backups: `jaco backup set` and `jaco backup prune`"
+                "the repository {repository} is full; make room, and then keep fewer backups: `jaco backup configure` and `jaco backup prune`"
             ),
         };
         error(ErrorCode::DiskFull, "full", text)

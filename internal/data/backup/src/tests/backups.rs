@@ -62,7 +62,10 @@ async fn a_freeze_that_passes_its_limit_saves_nothing_and_says_what_to_do() {
     let rig = Rig::new().await;
     rig.disk("b").lock().slowness = Duration::from_secs(11);
     let error = rig.back_up().await.unwrap_err();
-    assert!(error.message.contains("within the freeze of 10s") && error.message.contains("jaco backup set"), "{error}");
+    assert!(
+        error.message.contains("within the freeze of 10s") && error.message.contains("jaco backup configure"),
+        "{error}"
+    );
     assert_eq!(rig.listed().await, [false; 0]);
     rig.assert_undisturbed().await;
 }
