@@ -1,7 +1,7 @@
-//! Asks systemd why the daemon does not answer on the control socket.
+//! Queries systemd to find out why the daemon does not respond on the control socket.
 //!
-//! systemd listens on the socket, and starts the daemon at the first connection. So a connection succeeds even if the
-//! daemon cannot start, and without this check the client would wait in vain.
+//! With socket activation, systemd listens on the socket and starts the daemon on the first connection. Connecting
+//! therefore succeeds even if the daemon cannot start, and without this check the client would wait until its deadline.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,27 +11,28 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::process::Command;
 
-/// Prefix of the status that a daemon reports to the service manager before it ends by a failure. The reason follows, in one line.
+/// Prefix of the status that the daemon reports to systemd before it exits with an error. A one-line reason follows.
 pub const FAILED_STATUS: &str = "failed: ";
 
 const UNIT: &str = "jaco.service";
-/// Pause between two questions to systemd.
+/// Interval between queries to systemd.
 const PAUSE: Duration = Duration::from_millis(150);
-/// After this time the client makes its call, which waits for the daemon until its own deadline.
+/// After this timeout the client makes its call anyway, which then waits for the daemon until its own deadline.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A daemon that was restarted this many times without an answer will not answer.
+/// A daemon that restarts this many times without responding is considered failed.
 const RESTARTS: u32 = 3;
 
-/// The first bytes of an HTTP/2 connection, with an empty settings frame. The daemon answers with its own settings.
+/// The HTTP/2 connection preface, with an empty SETTINGS frame. The daemon responds with its own settings.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// Waits until the daemon behind this socket answers. Returns without an error if systemd does not own the socket, or knows no reason.
+/// Waits until the daemon behind this socket responds. Also returns `Ok` if systemd does not own the socket or reports
+/// no failure.
 ///
 /// # Errors
-/// `unreachable` with the reason when systemd has started the daemon and it has failed.
+/// `unreachable`, with the reason, if systemd started the daemon and it failed.
 pub(crate) async fn until_answered(socket: &Path) -> Result<(), UserError> {
     let Ok(mut stream) = UnixStream::connect(socket).await else { return Ok(()) };
-    // The other end of a connection is the process that made the listening socket: process 1, if that was systemd.
+    // The peer of a connection is the process that created the listening socket, which is PID 1 for systemd.
     if stream.peer_cred().ok().and_then(|process| process.pid()) != Some(1) {
         return Ok(());
     }
@@ -46,7 +47,7 @@ pub(crate) async fn until_answered(socket: &Path) -> Result<(), UserError> {
     }
 }
 
-/// Waits until systemd reports that the daemon fails, and returns the reason.
+/// Waits until systemd reports that the daemon has failed, and returns the reason.
 async fn failure() -> String {
     let mut first = None;
     loop {
@@ -59,12 +60,12 @@ async fn failure() -> String {
     }
 }
 
-/// The state of the daemon's unit.
+/// The state of the daemon's systemd unit.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Unit {
     active: String,
     status: String,
-    /// Starts after a failure.
+    /// Number of restarts after a failure.
     restarts: u32,
 }
 
@@ -86,7 +87,7 @@ impl Unit {
         }
     }
 
-    /// Why no answer will come, if that is certain. `before` is the number of restarts when the waiting began.
+    /// Returns the reason if the daemon has definitely failed. `before` is the restart count at the start of the wait.
     fn failure(&self, before: u32) -> Option<String> {
         let more = "`journalctl -u jaco` shows more";
         if let Some(reason) = self.status.strip_prefix(FAILED_STATUS) {

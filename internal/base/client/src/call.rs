@@ -1,4 +1,4 @@
-//! Makes every call to a daemon, with a deadline, retries and typed errors.
+//! Sends calls to a daemon, with deadlines, retries and typed errors.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::retry::{PATIENCE, Repeat, is_worth_repeating, pause};
 use crate::transport::Transport;
 use crate::{Client, Deadline};
 
-/// Makes the request stream of one attempt.
+/// Creates the request stream for one attempt.
 type Requests = dyn Fn() -> BoxStream<'static, Bytes> + Send + Sync;
 
 impl Client {
@@ -45,7 +45,7 @@ impl Client {
         Ok(Events::new(self.streaming_encoded(rpc.path, requests, deadline).await?, self))
     }
 
-    // The futures of the next two are boxed so that this crate compiles them, and not each caller.
+    // The next two functions box their futures so that they are compiled once in this crate, not in every caller.
     fn unary_encoded(
         &self,
         path: &'static str,
@@ -74,14 +74,14 @@ impl Client {
     }
 
     async fn ready(&self) -> Result<Grpc<Transport>, Status> {
-        // Requests have no limit here: the daemon refuses one that is too large, with an error code.
+        // Request size is not limited here: the daemon rejects an oversized request with a proper error code.
         let mut client = Grpc::new(self.transport.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         client.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
         Ok(client)
     }
 
-    /// Sends a request until it is answered, refused for good, or out of time. Dropping the future abandons the call, but
-    /// does not stop what the daemon has begun.
+    /// Retries a request until it succeeds, fails permanently, or times out. Dropping the future cancels the call, but
+    /// not work that the daemon has already started.
     async fn call<T, Attempt: Future<Output = Result<Response<T>, Status>>>(
         &self,
         repeat: Repeat,
@@ -90,7 +90,8 @@ impl Client {
     ) -> Result<T, UserError> {
         let patience = Instant::now() + PATIENCE;
         let mut last: Option<UserError> = None;
-        // The error of an attempt that may have made the change. A later refusal for lack of a leader says nothing about that attempt.
+        // The error of an attempt that may have applied the write. A later no-leader error says nothing about that
+        // attempt.
         let mut in_doubt: Option<UserError> = None;
         for attempt in 0.. {
             let mut message = Request::new(());
@@ -100,7 +101,8 @@ impl Client {
             if let Some(left) = deadline.left()
                 && repeat != Repeat::Stream
             {
-                // The daemon's deadline is a little later, so that the client reports its own.
+                // Give the daemon a slightly later deadline, so that the client times out first and reports its own
+                // error.
                 message.set_timeout(left + Duration::from_millis(500));
             }
             let status = match deadline.limit(send(message)).await {
@@ -122,7 +124,7 @@ impl Client {
             }
             let wait = pause(attempt);
             if !is_worth_repeating(repeat, error.code) || Instant::now() + wait > patience {
-                // An error with details comes from the daemon: its `unreachable` is not about the connection to the daemon itself.
+                // A status with details comes from the daemon, so its `unreachable` does not refer to this connection.
                 let is_from_daemon = !status.details().is_empty();
                 return Err(if is_from_daemon { error } else { self.final_error(repeat, error) });
             }
@@ -133,7 +135,7 @@ impl Client {
             }
         }
         Err(match last {
-            // The reason for the missing answer helps the user more than the deadline.
+            // The last error is more useful to the user than a timeout.
             Some(error) => self.final_error(repeat, error),
             None => self.deadline_error(repeat, deadline.length()),
         })
@@ -180,7 +182,7 @@ fn decode<T: Message + Default>(message: Bytes) -> Result<T, UserError> {
     T::decode(message).map_err(|error| UserError::internal("the daemon's response cannot be decoded", error))
 }
 
-/// The answers of a streaming call, one after the other.
+/// The responses of a streaming call.
 #[derive(Debug)]
 pub struct Events<T> {
     stream: Streaming<Bytes>,
@@ -196,11 +198,11 @@ impl<T> Events<T> {
         Events { stream, decode, client: client.clone() }
     }
 
-    /// The next message; `None` when the daemon has ended the stream. Cancelling loses no message.
+    /// Returns the next message, or `None` once the daemon has closed the stream. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<T>, UserError> {
         let message = self.stream.message().await.map_err(|status| {
             let error = jaco_proto::from_status(&status);
-            // An error with details comes from the daemon, whose `unreachable` is about another node.
+            // A status with details comes from the daemon, so its `unreachable` refers to another node.
             if status.details().is_empty() { self.client.final_error(Repeat::Read, error) } else { error }
         })?;
         message.map(self.decode).transpose()

@@ -1,8 +1,8 @@
-//! Wraps a connection so that it can be closed while calls are under way on it, in a client or in a server.
+//! Wraps a client or server connection so that it can be closed while calls are in flight.
 //!
-//! The HTTP/2 library drives each connection in a task of its own, and keeps it open until both sides have ended every stream. If a user's
-//! terminal closes while a command runs in it, the caller's half is still open: without this wrapper, the command and its connection would
-//! stay.
+//! The HTTP/2 library drives each connection in its own task and keeps it open until both sides have closed every
+//! stream. If a user's terminal closes while a command is running, the caller's half stays open. Without this wrapper,
+//! the command and its connection would leak.
 
 use std::io;
 use std::pin::Pin;
@@ -12,25 +12,25 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-/// Reports whether a connection has been idle for too long. If not, it has the task woken for the next check.
+/// Returns whether a connection has been idle for too long. If not, it schedules a wakeup for the next check.
 type IdleCheck = Box<dyn FnMut(&mut Context<'_>) -> bool + Send>;
 
 /// A byte stream whose reads fail once its token is cancelled.
 pub struct Closable<S> {
     inner: S,
     closed: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// Absent where a connection may be idle for any time.
+    /// `None` if the connection has no idle timeout.
     is_idle: Option<IdleCheck>,
 }
 
 impl<S> Closable<S> {
-    /// Breaks when `closed` is cancelled.
+    /// Wraps `inner` so that reads fail once `closed` is cancelled.
     pub fn new(inner: S, closed: CancellationToken) -> Self {
         Closable { inner, closed: Box::pin(closed.cancelled_owned()), is_idle: None }
     }
 
-    /// The same connection, which also ends when `is_idle` returns true. That is asked at every read, and must have the task woken
-    /// when its answer may change.
+    /// Also closes the connection when `is_idle` returns true. It is called on every read, and must wake the task
+    /// whenever its result may change.
     #[must_use]
     pub fn until_idle(self, is_idle: impl FnMut(&mut Context<'_>) -> bool + Send + 'static) -> Self {
         Closable { is_idle: Some(Box::new(is_idle)), ..self }
@@ -47,12 +47,12 @@ impl<S: Connected> Connected for Closable<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Closable<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        // The HTTP/2 library always waits for a read, so the cancellation wakes it here.
+        // The HTTP/2 library always has a read pending, so cancellation wakes it here.
         if self.closed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         if self.is_idle.as_mut().is_some_and(|is_idle| is_idle(cx)) {
-            // An end of file, as if the other side had closed the connection: the library then closes it in an orderly way.
+            // Report EOF, as if the peer had closed the connection, so that the library shuts it down gracefully.
             return Poll::Ready(Ok(()));
         }
         Pin::new(&mut self.inner).poll_read(cx, buffer)

@@ -1,4 +1,4 @@
-//! A gRPC codec for messages that are already encoded, so that the transport is compiled once for all message types.
+//! Provides a gRPC codec for pre-encoded messages, so that the transport is compiled once for all message types.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,4 @@
-//! Opens the connection to a daemon, and explains to the user why that failed.
+//! Connects to a daemon, and turns connection failures into actionable errors.
 
 use std::error::Error as _;
 use std::io;
@@ -17,26 +17,27 @@ use crate::remote::{self, Authorization};
 use crate::staleness::Staleness;
 use crate::transport::Transport;
 
-/// A local socket usually answers at once. The limit is for a daemon that is stopped (SIGSTOP) or swapping.
+/// A local socket usually responds immediately. The timeout covers a daemon that is stopped (SIGSTOP) or swapping.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A connection to a daemon. Cheap to clone. It reconnects by itself after the connection broke.
+/// A connection to a daemon. Cheap to clone, and reconnects automatically.
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(crate) transport: Transport,
     pub(crate) endpoint: Endpoint,
-    /// Sent with every call, if the client logs in with a bearer token.
+    /// Sent with every call if the client authenticates with a bearer token.
     pub(crate) authorization: Option<Authorization>,
     pub(crate) staleness: Staleness,
 }
 
 impl Client {
-    /// Connects: to a socket within five seconds, over the network within ten for each server.
+    /// Connects to a daemon. The timeout is five seconds for a socket, and ten seconds per remote server.
     ///
-    /// Errors: `unreachable` if there is no socket, or no daemon listens or answers; `permission_denied` if the caller
-    /// may not open the socket; over the network also `ca_fingerprint_mismatch`, and `usage` without a usable CA.
+    /// Errors: `unreachable` if the socket does not exist, or no daemon listens or responds; `permission_denied` if the
+    /// caller may not open the socket; for remote servers also `ca_fingerprint_mismatch`, and `usage` without a usable
+    /// CA.
     pub fn connect(endpoint: Endpoint) -> BoxFuture<'static, Result<Client, UserError>> {
-        // Boxed so that this crate compiles HTTP/2 and TLS, and not each caller.
+        // Boxed so that the HTTP/2 and TLS code is compiled once in this crate, not in every caller.
         Box::pin(Client::open(endpoint))
     }
 
@@ -52,18 +53,18 @@ impl Client {
         Ok(Client { transport, endpoint, authorization, staleness: Staleness::default() })
     }
 
-    /// Notes in `staleness` how out of date the daemon's answers may be.
+    /// Makes the client record in `staleness` how stale the daemon's responses may be.
     #[must_use]
     pub fn with_staleness(self, staleness: Staleness) -> Client {
         Client { staleness, ..self }
     }
 
-    /// Notes how out of date a message is that says so itself, as those of [`Client::watch_status`] do.
+    /// Records the staleness reported in a message body, as in the messages of [`Client::watch_status`].
     pub fn note_staleness(&self, stale_ms: Option<u64>) {
         self.staleness.set(stale_ms);
     }
 
-    /// The daemon that this client is connected to.
+    /// Returns the endpoint that this client is connected to.
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
@@ -94,7 +95,7 @@ async fn open(path: PathBuf) -> io::Result<TokioIo<UnixStream>> {
     UnixStream::connect(path).await.map(TokioIo::new)
 }
 
-/// Finds the I/O error that caused a transport error, since it says what is wrong with the socket.
+/// Converts a transport error using its underlying I/O error, which shows what is wrong with the socket.
 fn explain(path: &Path, error: &tonic::transport::Error) -> UserError {
     let mut cause = error.source();
     while let Some(inner) = cause {

@@ -1,4 +1,4 @@
-//! Passes a browser's request on to the dashboard of a daemon, with the client's login.
+//! Proxies browser requests to a daemon's dashboard, using the client's credentials.
 
 use http::{HeaderValue, Request, Response, header};
 use jaco_proto::{DASHBOARD_HEADER, DASHBOARD_PREFIX};
@@ -8,9 +8,10 @@ use tower::ServiceExt;
 
 use crate::Client;
 
-/// Whether a browser's request is one of a page at the request's own host, or a visit. `scheme` is as in `https://`.
+/// Returns whether a browser request is same-origin or a plain navigation. `scheme` includes the separator, as in
+/// `https://`.
 ///
-/// A browser names the origin of every request but a GET, and of a GET that a script of another origin makes.
+/// Browsers send `Origin` with every request except GET, and with a GET made by a cross-origin script.
 pub fn is_from_own_page(request: &http::request::Parts, scheme: &str) -> bool {
     let text = |name| request.headers.get(name).map(|value| value.to_str().unwrap_or_default());
     match text(header::ORIGIN) {
@@ -20,7 +21,7 @@ pub fn is_from_own_page(request: &http::request::Parts, scheme: &str) -> bool {
 }
 
 impl Client {
-    /// The answer of the dashboard, whatever its status. The request is sent once.
+    /// Forwards a request to the dashboard and returns the response, whatever its status. The request is not retried.
     ///
     /// Errors: `unreachable`; `version_incompatible` if the daemon has no dashboard.
     pub async fn ask_dashboard(&self, mut request: Request<Body>) -> Result<Response<Body>, UserError> {

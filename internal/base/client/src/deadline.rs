@@ -1,10 +1,10 @@
-//! Limits the time of everything that a command does over the network, retries included.
+//! Provides the deadline that bounds all network activity of a command, including retries.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A point in time after which a call is given up, or none for calls that go on until they are stopped.
+/// The instant at which a call times out. Calls that run until they are cancelled have none.
 #[derive(Debug, Clone, Copy)]
 pub struct Deadline {
     at: Option<Instant>,
@@ -12,37 +12,37 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// `length` from now on.
+    /// Returns a deadline that expires `length` from now.
     pub fn after(length: Duration) -> Self {
         Deadline { at: Instant::now().checked_add(length), length }
     }
 
-    /// No deadline.
+    /// Returns a deadline that never expires.
     pub fn none() -> Self {
         Deadline { at: None, length: Duration::MAX }
     }
 
-    /// Its length when it was set.
+    /// Returns the original timeout.
     pub fn length(self) -> Duration {
         self.length
     }
 
-    /// The point in time; `None` without a deadline.
+    /// Returns the expiry instant, or `None` if there is no deadline.
     pub fn at(self) -> Option<Instant> {
         self.at
     }
 
-    /// Time left: zero once it has passed, `None` without a deadline.
+    /// Returns the remaining time: zero after expiry, `None` if there is no deadline.
     pub fn left(self) -> Option<Duration> {
         self.at.map(|at| at.saturating_duration_since(Instant::now()))
     }
 
-    /// Whether it has passed.
+    /// Returns whether the deadline has passed.
     pub fn has_passed(self) -> bool {
         self.left().is_some_and(|left| left.is_zero())
     }
 
-    /// Runs the future until the deadline. Returns `None` if that comes first, and drops the future.
+    /// Runs the future until the deadline. On timeout, drops the future and returns `None`.
     pub async fn limit<F: Future>(self, future: F) -> Option<F::Output> {
         match self.at {
             Some(at) => tokio::time::timeout_at(at, future).await.ok(),

@@ -1,4 +1,4 @@
-//! Chooses the daemon to call and the transport to it, from what the user has given.
+//! Selects the daemon and the transport from the user's connection options.
 
 use std::path::PathBuf;
 
@@ -10,36 +10,37 @@ use crate::transport::OwnServices;
 /// Default path of the daemon's control socket.
 pub const DEFAULT_SOCKET: &str = "/var/run/jaco/jaco.sock";
 
-/// Where a node keeps the certificate of its cluster's authority.
+/// Default path of the cluster CA certificate on a node.
 pub const DEFAULT_CA_CERT: &str = "/var/lib/jaco/node/ca.crt";
 
-/// The user's settings for the transport. Flags, environment and context are already merged.
+/// The user's connection options, merged from flags, environment variables and the context.
 #[derive(Debug, Clone, Default)]
 pub struct Choice {
-    /// The control socket to use; if absent, the default one. Ignored if `remote` is set.
+    /// The control socket, or `None` for the default. Ignored if `remote` is set.
     pub socket: Option<PathBuf>,
-    /// Nodes to call over the network instead.
+    /// Remote nodes to connect to instead of the socket.
     pub remote: Option<RemoteChoice>,
 }
 
-/// Nodes to call over the network, as the user named them.
+/// The user's options for connecting to remote nodes.
 #[derive(Clone, Default)]
 pub struct RemoteChoice {
-    /// `host:port`, several separated by commas: the first that answers is used.
+    /// Comma-separated list of `host:port`. The first server that responds is used.
     pub servers: String,
-    /// Name or address that the node's certificate must have, if it is not the one in `servers`.
+    /// The name or address expected in the node certificate, if it differs from the host in `servers`.
     pub server_name: Option<String>,
-    /// The operator's bearer token. Ignored if there is a client certificate, which is safer: a server cannot misuse it.
+    /// The operator's bearer token. Ignored if a client certificate is set, which is safer because a server cannot
+    /// reuse it.
     pub token: Option<String>,
-    /// File of the authority's certificate. An empty path does not mean the default file, but one that does not exist.
+    /// Path of the CA certificate. An empty path is treated as a missing file, not as the default.
     pub ca_cert: Option<PathBuf>,
-    /// SHA-256 of the authority's certificate. If `ca_cert` is set too, the file must match.
+    /// SHA-256 fingerprint of the CA certificate. If `ca_cert` is also set, the file must match.
     pub ca_fingerprint: Option<String>,
-    /// Files of a client certificate and of its key.
+    /// Paths of the client certificate and its key.
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
-/// Shows everything but the token.
+/// Omits the token.
 impl std::fmt::Debug for RemoteChoice {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let RemoteChoice { servers, server_name, token, ca_cert, ca_fingerprint, certificate } = self;
@@ -59,13 +60,13 @@ impl std::fmt::Debug for RemoteChoice {
 pub enum Endpoint {
     /// The control socket of the daemon on this machine.
     Socket(PathBuf),
-    /// Daemons that are called over the network.
+    /// Remote daemons.
     Remote(Remote),
-    /// The daemon that this client is a part of.
+    /// The daemon that this client runs in.
     InProcess(OwnServices),
 }
 
-/// Daemons that are called over the network: their addresses, the authority they must have, and the user's login.
+/// Remote daemons: their addresses, the expected CA, and the user's credentials.
 #[derive(Debug, Clone)]
 pub struct Remote {
     pub(crate) servers: Vec<Server>,
@@ -73,42 +74,42 @@ pub struct Remote {
     pub(crate) login: Login,
 }
 
-/// The API of a node: its address, and the name that its certificate must have.
+/// A node's API address, and the name expected in its certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Server {
     pub(crate) address: String,
     pub(crate) name: NodeName,
 }
 
-/// Which authority is trusted.
+/// The CA to trust.
 #[derive(Debug, Clone)]
 pub(crate) enum RemoteTrust {
-    /// The authority in this file. If a fingerprint is given, it must match.
+    /// The CA in this file. If a fingerprint is given, it must match.
     File(PathBuf, Option<Fingerprint>),
-    /// The authority with this fingerprint.
+    /// The CA with this fingerprint.
     Fingerprint(Fingerprint),
 }
 
-/// How the user is identified to the daemon.
+/// The credentials that authenticate the user to the daemon.
 #[derive(Debug, Clone)]
 pub(crate) enum Login {
     /// A bearer token.
     Token(OperatorToken),
     /// A client certificate with its key.
     Certificate {
-        /// File of the certificate.
+        /// Path of the certificate.
         certificate: PathBuf,
-        /// File of the key.
+        /// Path of the key.
         key: PathBuf,
     },
 }
 
 impl Endpoint {
-    /// Picks the transport. Reads no file.
+    /// Selects the transport without reading any file.
     ///
     /// # Errors
-    /// `usage` for a server that is not `host:port`, and for an invalid fingerprint; `token_invalid` for an invalid
-    /// token, and if there is neither a token nor a client certificate.
+    /// `usage` if a server is not `host:port` or the fingerprint is invalid; `token_invalid` if the token is invalid,
+    /// or neither a token nor a client certificate is set.
     pub fn choose(choice: &Choice) -> Result<Endpoint, UserError> {
         match &choice.remote {
             None => Ok(Endpoint::Socket(choice.socket.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_SOCKET)))),
@@ -142,10 +143,10 @@ impl Remote {
 }
 
 impl Server {
-    /// The node at `address`, `host:port`. Its certificate must have `name` if that is given, else the host of the address.
+    /// Parses a `host:port` address. The node certificate must contain `name` if given, otherwise the host.
     ///
     /// # Errors
-    /// `usage` for an address that is not `host:port`, and for a name that is neither a host name nor an IP address.
+    /// `usage` if the address is not `host:port`, or the name is neither a hostname nor an IP address.
     pub fn new(address: &str, name: Option<&str>) -> Result<Server, UserError> {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
         let bare_v6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));

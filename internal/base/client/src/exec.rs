@@ -1,4 +1,4 @@
-//! Makes the calls that send and receive at the same time: a command in a container, a build, a push, and the restore of a volume.
+//! Starts the bidirectional streaming calls: exec, build, image push and volume restore.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,25 +16,25 @@ use tonic::Streaming;
 
 use crate::{Client, Deadline, Events};
 
-/// Maximum number of messages of input that wait for the network.
+/// Maximum number of input messages queued for sending.
 const QUEUED_INPUT: usize = 4;
 
-/// A call that has begun: the sender for its further messages, and its answers.
+/// A started call: the sender for further requests, and the response stream.
 type Exchange<M, A> = Result<(mpsc::Sender<M>, Events<A>), UserError>;
 
 impl Client {
-    /// Starts a command in a container. The returned sender carries its input, which ends when the sender is dropped. The
-    /// deadline is for the start only.
+    /// Starts a command in a container. The returned sender carries its input; dropping the sender closes the input.
+    /// The deadline applies only to starting the call.
     pub async fn exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
         self.exchange(&rpc::deploy::EXEC, &first_of_exec(start), deadline).await
     }
 
-    /// The same in the sandbox whose id is the `target`.
+    /// Like [`Client::exec`], for the sandbox whose ID is `target`.
     pub async fn sandbox_exec(&self, start: ExecStart, deadline: Deadline) -> Exchange<ExecRequest, ExecResponse> {
         self.exchange(&rpc::sandboxes::EXEC, &first_of_exec(start), deadline).await
     }
 
-    /// Starts to replace the content of a volume. The returned sender carries the archive, and then its end.
+    /// Starts replacing the contents of a volume. The returned sender carries the archive, followed by an end marker.
     pub async fn volume_restore(
         &self,
         volume: VolumeOnNode,
@@ -44,13 +44,13 @@ impl Client {
         self.exchange(&rpc::volumes::RESTORE, &first, deadline).await
     }
 
-    /// Starts a build. The returned sender carries its context. The deadline is for the start only.
+    /// Starts a build. The returned sender carries the build context. The deadline applies only to starting the call.
     pub async fn build(&self, start: BuildStart, deadline: Deadline) -> Exchange<BuildRequest, BuildEvent> {
         let first = BuildRequest { message: Some(build_request::Message::Start(start)) };
         self.exchange(&rpc::builds::BUILD, &first, deadline).await
     }
 
-    /// Starts to push an image. The returned sender carries its layers. The deadline is for the start only.
+    /// Starts an image push. The returned sender carries the layers. The deadline applies only to starting the call.
     pub async fn push(&self, start: PushStart, deadline: Deadline) -> Exchange<PushRequest, PushEvent> {
         let first = PushRequest { message: Some(push_request::Message::Start(start)) };
         self.exchange(&rpc::images::PUSH, &first, deadline).await

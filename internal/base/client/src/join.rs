@@ -1,4 +1,4 @@
-//! Asks a node of a cluster to let this node join. A join token is the only credential.
+//! Sends a join request to a cluster member. The join token is the only credential.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -15,17 +15,18 @@ use v1::cluster_client::ClusterClient;
 use crate::remote::handshake_error;
 use crate::{Deadline, Server};
 
-/// If no TCP connection is made within this time, the address is wrong or blocked.
+/// If the TCP connection takes longer than this, the address is wrong or blocked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks the node at `peer` to let this node join. The token's secret is put into the request here, after that node has
-/// proved that it has a certificate of the authority whose fingerprint is in the token, and that it is the node that was
-/// dialled. Returns the answer with the authority's certificate.
+/// Sends a join request to `peer`, and returns the response and the CA certificate. The token's secret is added to the
+/// request only after the peer has proven that its certificate was signed by the CA pinned in the token, and that it is
+/// the node that was dialed.
 ///
 /// # Errors
-/// `ca_fingerprint_mismatch` for another authority or another node, before anything secret was sent; `unreachable`; `outcome_unknown` if
-/// no answer came, and joining again with the same token and key is safe; and every error that the node answers with.
+/// `ca_fingerprint_mismatch` for a different CA or node, before any secret is sent; `unreachable`; `outcome_unknown` if
+/// there was no response, in which case retrying with the same token and key is safe; and any error that the peer
+/// returns.
 pub async fn join(
     peer: &Server,
     token: &JoinToken,
@@ -87,7 +88,8 @@ pub async fn join(
     }
 }
 
-/// Whether the peer ended the connection because it requires a certificate. It has not read the request then.
+/// Returns whether the peer closed the connection because it requires a client certificate. In that case it has not
+/// read the request.
 fn requires_certificate(status: &tonic::Status) -> bool {
     let mut cause = status.source();
     while let Some(error) = cause {
@@ -108,7 +110,7 @@ mod tests {
         JoinToken::parse(&format!("{}.{}", "a".repeat(64), "b".repeat(64))).unwrap()
     }
 
-    /// The error of a join that must be refused.
+    /// Attempts a join that must fail, and returns the error.
     async fn refused(peer: &Server, token: &JoinToken) -> UserError {
         let deadline = Deadline::after(Duration::from_secs(10));
         let error = join(peer, token, v1::JoinRequest::default(), deadline).await.unwrap_err();
@@ -116,7 +118,7 @@ mod tests {
         error
     }
 
-    /// The error of a join at a port where `answer` handles the connection.
+    /// Returns the error of a join to a port whose connection is handled by the given closure.
     async fn refused_by<F: Future<Output = ()>>(answer: impl FnOnce(TcpStream) -> F) -> UserError {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer = Server::new(&listener.local_addr().unwrap().to_string(), None).unwrap();

@@ -1,15 +1,15 @@
-//! Calls the API of JACO's daemons, for the `jaco` command and for the daemons themselves.
+//! gRPC client for the JACO daemon API, used by the `jaco` command and by the daemons themselves.
 //!
-//! [`Client`] adds to gRPC: the choice of the transport, a deadline on every call, errors as
-//! [`jaco_types::UserError`], request ids that stay the same over all retries of a change, and retries while a leader is
-//! being elected. [`NodeClient`] has the connections between nodes.
+//! On top of gRPC, [`Client`] provides transport selection, a deadline on every call, errors as
+//! [`jaco_types::UserError`], request IDs that stay the same across retries of a write, and retries during leader
+//! elections. [`NodeClient`] manages the connections between nodes.
 //!
 //! Invariants:
 //! - A token is sent only to a server whose certificate has the expected name.
-//! - A change that may have happened is sent again only with its request id.
-//! - No call takes longer than its deadline.
-//! - A change whose outcome is unknown fails with `outcome_unknown`, never with a refusal.
-//! - The crate starts no tasks.
+//! - A write that may have been applied is retried only with its request ID.
+//! - No call outlasts its deadline.
+//! - A write whose outcome is unknown fails with `outcome_unknown`, never with a rejection.
+//! - The crate spawns no tasks.
 
 mod activation;
 mod call;

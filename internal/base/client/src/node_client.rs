@@ -1,8 +1,8 @@
-//! Calls other nodes of the cluster, with this node's certificate.
+//! Calls other nodes in the cluster, authenticating with this node's certificate.
 //!
-//! Each node has one connection for consensus and short calls, one for its logs, and one for blobs. Each command in a
-//! container or on a volume has its own. A connection whose node is silent for 3 s is closed, in use or not, and the next call dials.
-//! So is one that has not been used for a while, unless it is between two voters.
+//! Each peer has one connection for Raft and short calls, one for logs, and one for blobs. Each exec or volume
+//! operation uses a dedicated connection. A connection is closed when its peer is unresponsive for 3 s, whether or not
+//! it is in use, and the next call reconnects. Idle connections are closed too, except between two voters.
 
 mod questions;
 
@@ -30,66 +30,68 @@ use v1::internal_client::InternalClient;
 use crate::closable::Closable;
 use crate::codec::Messages;
 
-/// Between nodes, a TCP connection is made at once or not at all.
+/// Between nodes, a TCP connection succeeds quickly or not at all.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Together the time after which a dead connection is closed. A session has an answer every second, so its connection needs no ping.
+/// A dead connection is closed after the interval plus the timeout. A session receives a response every second, so its
+/// connection needs no pings.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1100);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_millis(1900);
 
-/// An unused connection is kept for this long. Its pings go on, and every node calls every other at some time.
+/// How long an idle connection stays open. Idle connections still send pings, and every node eventually calls every
+/// other.
 const KEPT_UNUSED: Duration = Duration::from_secs(15);
 
-/// Maximum number of logs that may be read from one node at once. The node accepts a few more calls on one connection.
+/// Maximum number of concurrent log streams from one node. The node accepts slightly more calls per connection.
 const LOGS: usize = 1000;
 
-/// Flow control of a connection.
+/// HTTP/2 flow control windows of a connection.
 #[derive(Debug, Clone, Copy)]
 struct Flow {
-    /// Bytes of one stream that the other node may send before this node has read them.
+    /// Unread bytes that the peer may send on one stream.
     stream_window: u32,
-    /// The same for all streams together.
+    /// Unread bytes that the peer may send on all streams combined.
     connection_window: u32,
 }
 
 impl Flow {
     const CONTROL: Flow = Flow { stream_window: 1 << 20, connection_window: 4 << 20 };
-    /// The connection has room for the windows of all logs, so that logs whose readers pause do not stop the others.
+    /// The connection window covers the windows of all log streams, so that stalled readers do not block the others.
     const LOGS: Flow = Flow { stream_window: 32 << 10, connection_window: (32 << 10) * (LOGS as u32 + 1) };
 }
 
 /// Why a call to another node failed.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeCallError {
-    /// No connection was made, so the node has certainly not received the request.
+    /// The connection failed, so the node definitely did not receive the request.
     #[error("{address} cannot be reached: {reason}")]
     Unreachable {
         /// The node's address.
         address: String,
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
-    /// No answer came. The node may have received the request.
+    /// No response arrived. The node may have received the request.
     #[error("no answer from {address}: {reason}")]
     Lost {
         /// The node's address.
         address: String,
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
-    /// The node answered with an error.
+    /// The node returned an error.
     #[error("{}", .0.message)]
     Answered(UserError),
 }
 
-/// Another node's answers to a stream of raft messages.
+/// Another node's responses to a stream of Raft messages.
 pub type MessageStream = Pin<Box<dyn Stream<Item = Result<Bytes, NodeCallError>> + Send>>;
 
-/// The answers of another node to one call. Dropping them ends the call.
+/// The response stream of a call to another node. Dropping it cancels the call.
 pub type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 type NodeKeys = dyn Fn(NodeId) -> Option<Vec<String>> + Send + Sync;
 
-/// Calls other nodes. Cheap to clone; all clones share the connections, which reopen by themselves after they broke.
+/// A client for other nodes. Cheap to clone; clones share the connections, which reconnect automatically.
 #[derive(Clone)]
 pub struct NodeClient {
     inner: Arc<Inner>,
@@ -97,25 +99,26 @@ pub struct NodeClient {
 
 struct Inner {
     connector: Connector,
-    /// Gives the keys that a node may have, as SHA-256 in lower-case hex; `None` for an unknown node.
+    /// Returns the SHA-256 hashes (lowercase hex) of the keys that a node may use, or `None` for an unknown node.
     keys: OnceLock<Box<NodeKeys>>,
     shared: Mutex<HashMap<(NodeId, Purpose), Kept>>,
-    /// Addresses that are tried before those that the callers know.
+    /// Addresses to try before the ones that callers pass.
     moved: Mutex<HashMap<NodeId, String>>,
 }
 
-/// The purpose of a shared connection. Logs have their own: readers that pause may fill its window, and consensus must not wait for them.
+/// The purpose of a shared connection. Logs use a separate one, because stalled readers can fill its window and Raft
+/// must not wait for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Purpose {
-    /// Consensus, sessions, and calls that are answered at once.
+    /// Raft, sessions and short calls.
     Control,
-    /// Logs, whose readers may pause for any time.
+    /// Log streams, whose readers may stall indefinitely.
     Logs,
-    /// Blobs and copies of logs, which would fill the connection of consensus.
+    /// Blobs and log copies, which would saturate the Raft connection.
     Blobs,
 }
 
-/// A connection that waits for further calls.
+/// A pooled connection.
 struct Kept {
     /// Each open stream holds a clone.
     connection: Arc<Shared>,
@@ -126,7 +129,7 @@ struct Kept {
 struct Shared {
     address: String,
     channel: Channel,
-    /// Permits for the logs that may still be opened.
+    /// Limits the number of concurrent log streams.
     logs: Arc<Semaphore>,
 }
 
@@ -138,7 +141,7 @@ impl Shared {
 }
 
 impl NodeClient {
-    /// `connector` must present this node's certificate, and trust the cluster's authority.
+    /// Creates a client. `connector` must present this node's certificate and trust the cluster CA.
     pub fn new(connector: Connector) -> Self {
         NodeClient {
             inner: Arc::new(Inner {
@@ -150,14 +153,14 @@ impl NodeClient {
         }
     }
 
-    /// From now on, accepts a node only with the keys that `keys` gives for it (SHA-256, lower-case hex). If `keys` gives
-    /// `None`, any key with a valid certificate is accepted. Later calls have no effect. Not a parameter of
-    /// [`NodeClient::new`], because the store with the keys is opened later.
+    /// Enables key pinning: a node is accepted only with a key whose hash `keys` returns for it (SHA-256, lowercase
+    /// hex). If `keys` returns `None`, any key with a valid certificate is accepted. Only the first call has an effect.
+    /// This is separate from [`NodeClient::new`] because the store that holds the keys is opened later.
     pub fn expect_keys(&self, keys: impl Fn(NodeId) -> Option<Vec<String>> + Send + Sync + 'static) {
         let _kept = self.inner.keys.set(Box::new(keys));
     }
 
-    /// Whether this node answers at this address. `None`: nothing takes connections there.
+    /// Returns whether the given node responds at this address, or `None` if nothing accepts connections there.
     pub async fn is_at(&self, node: NodeId, address: &str) -> Option<bool> {
         match self.inner.open_at(node, address).await {
             Ok(_stream) => Some(true),
@@ -166,13 +169,13 @@ impl NodeClient {
         }
     }
 
-    /// From now on, looks for the node at this address first. A wrong one does no harm: every connection proves which node it reaches.
+    /// Sets an address to try first for the node. A wrong address is harmless, because every connection verifies the
+    /// node's identity.
     pub fn note_move(&self, node: NodeId, address: String) {
         self.inner.moved().insert(node, address);
     }
 
-    /// Closes the connections that have not been used for a while, except those for consensus with the nodes in `ready_for`. A call that
-    /// is under way goes on.
+    /// Closes idle connections, except the Raft connections to the nodes in `ready_for`. Calls in flight continue.
     pub fn close_unused(&self, ready_for: &[NodeId]) {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
         connections.retain(|(node, purpose), kept| {
@@ -181,7 +184,7 @@ impl NodeClient {
         });
     }
 
-    /// Sends one raft message and returns its answer. The node may still act on the message after `deadline` has passed.
+    /// Sends one Raft message and returns the response. The node may still process the message after `deadline`.
     pub async fn call(
         &self,
         node: NodeId,
@@ -193,8 +196,8 @@ impl NodeClient {
         Ok(within(address, deadline, client.peer(v1::PeerMessage { message })).await?.message)
     }
 
-    /// Sends a stream of raft messages, which are answered in order. The call ends with the messages, with the first
-    /// failure, or when the answers are dropped.
+    /// Sends a stream of Raft messages, whose responses arrive in order. The call ends when the messages run out, on
+    /// the first failure, or when the response stream is dropped.
     pub fn stream(
         &self,
         node: NodeId,
@@ -233,7 +236,7 @@ impl NodeClient {
         })
     }
 
-    /// Reads the logs of a container on another node. All logs of a node share one connection.
+    /// Streams the logs of a container on another node. All log streams from a node share one connection.
     pub async fn logs(
         &self,
         node: NodeId,
@@ -249,8 +252,8 @@ impl NodeClient {
         Ok(holding((connection, permit), lines.into_inner()))
     }
 
-    /// The connection to a node that all calls of this purpose share. It is made by the first call, and anew when the
-    /// node's address changed.
+    /// Returns the shared connection to a node for this purpose. It is created on first use, and recreated when the
+    /// node's address changes.
     fn shared(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Arc<Shared>, NodeCallError> {
         let mut connections = self.inner.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(kept) = connections.get_mut(&(node, purpose)).filter(|kept| kept.connection.address == address) {
@@ -267,7 +270,7 @@ impl NodeClient {
         Ok(shared)
     }
 
-    /// A new connection. It closes when `closed` is cancelled, if not before.
+    /// Creates a connection, which closes at the latest when `closed` is cancelled.
     fn channel(
         &self,
         node: NodeId,
@@ -279,7 +282,7 @@ impl NodeClient {
             address: address.to_owned(),
             reason: error.to_string(),
         };
-        // Weak, because the channels belong to `inner`, and each keeps this function: a strong reference would be a cycle.
+        // `inner` owns the channels and each channel keeps this closure, so a strong reference would form a cycle.
         let inner = Arc::downgrade(&self.inner);
         let target = address.to_owned();
         let open = tower::service_fn(move |_| {
@@ -289,13 +292,13 @@ impl NodeClient {
                 Ok::<_, OpenError>(TokioIo::new(Closable::new(stream, closed)))
             }
         });
-        // The scheme is `http` because our connector does the TLS. HTTP/2 requires an authority, but no node reads it.
+        // The scheme is `http` because our connector handles TLS. HTTP/2 requires an authority, but no node reads it.
         let endpoint = ChannelEndpoint::from_shared(format!("http://{address}")).map_err(wrong)?;
         Ok(endpoint
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            // A node that loses power closes nothing. Without pings an idle connection to it would stay, and the first
-            // call after its reboot would fail, however much later it comes.
+            // A node that loses power does not close its connections. Without pings, an idle connection to it would
+            // stay open, and the first call after its reboot would fail, however much later that is.
             .keep_alive_while_idle(true)
             .initial_stream_window_size(flow.stream_window)
             .initial_connection_window_size(flow.connection_window)
@@ -303,7 +306,7 @@ impl NodeClient {
     }
 }
 
-/// Keeps a value until the answers are dropped.
+/// Keeps a value alive until the response stream is dropped.
 fn holding<T: 'static>(held: impl Send + 'static, answers: Streaming<T>) -> Answers<T> {
     Box::pin(answers.map(move |answer| {
         let _held_until_the_end = &held;
@@ -311,7 +314,7 @@ fn holding<T: 'static>(held: impl Send + 'static, answers: Streaming<T>) -> Answ
     }))
 }
 
-/// Why a connection to another node was not made.
+/// Why connecting to another node failed.
 #[derive(Debug, thiserror::Error)]
 enum OpenError {
     #[error("no connection within {CONNECT_TIMEOUT:?}")]
@@ -359,7 +362,7 @@ impl Inner {
     }
 }
 
-/// Waits for the answer to a call, at most until the deadline.
+/// Waits for the response to a call until the deadline.
 async fn within<T>(
     address: &str,
     deadline: Duration,
@@ -374,7 +377,8 @@ async fn within<T>(
     }
 }
 
-/// Converts the status of a failed call. A status without details comes from the transport library, and not from the other node.
+/// Converts the status of a failed call. A status without details comes from the transport library, not from the other
+/// node.
 fn failure(address: &str, status: &Status) -> NodeCallError {
     let mut cause = status.source();
     while let Some(error) = cause {

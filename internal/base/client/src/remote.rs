@@ -1,4 +1,4 @@
-//! Connects to a daemon over the network: to the first of several servers that answers, always over verified TLS.
+//! Connects to a remote daemon over verified TLS, using the first server that responds.
 
 use std::error::Error as _;
 use std::path::Path;
@@ -17,20 +17,20 @@ use tonic::transport::{Channel, Endpoint as ChannelEndpoint};
 
 use crate::endpoint::{Login, Remote, RemoteTrust, Server};
 
-/// If no TCP connection to a server is made within this time, the address is wrong or blocked.
+/// If the TCP connection takes longer than this, the address is wrong or blocked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Together the time after which a dead connection is closed. Streams need it, since they have no deadline.
+/// A dead connection is closed after the interval plus the timeout. Streams rely on this, since they have no deadline.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The header that carries a bearer token.
 pub(crate) type Authorization = MetadataValue<Ascii>;
 
-/// Connects to the first server that answers. The channel does so again after the connection broke.
+/// Connects to the first server that responds. The channel reconnects the same way.
 ///
-/// Errors: `usage` without a usable CA or client certificate; `ca_fingerprint_mismatch` if a server has another authority
-/// or name than expected: then nothing secret was sent, and no other server is tried; `unreachable`.
+/// Errors: `usage` without a usable CA or client certificate; `ca_fingerprint_mismatch` if a server has an unexpected
+/// CA or name, in which case no secret was sent and no other server is tried; `unreachable`.
 pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authorization>), UserError> {
     let (trust, authority) = trust(&remote.trust).await?;
     let (credential, authorization) = match &remote.login {
@@ -53,7 +53,7 @@ pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authoriz
         let dialer = dialer.clone();
         async move { dialer.dial().await.map(TokioIo::new).map_err(DialError) }
     });
-    // The scheme is `http` because our connector does the TLS. HTTP/2 requires an authority, but no server reads it.
+    // The scheme is `http` because our connector handles TLS. HTTP/2 requires an authority, but no server reads it.
     let channel = ChannelEndpoint::from_static("http://node.jaco.internal")
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
@@ -63,12 +63,12 @@ pub(crate) async fn connect(remote: &Remote) -> Result<(Channel, Option<Authoriz
     Ok((channel, authorization))
 }
 
-/// Carries the reason why a connection was not made through the transport library.
+/// Passes a connection error through the transport library.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.message)]
 struct DialError(UserError);
 
-/// Finds the dialer's own error in that of the transport library.
+/// Extracts the dialer's error from the transport library's error chain.
 fn explain(remote: &Remote, error: &tonic::transport::Error) -> UserError {
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -80,7 +80,7 @@ fn explain(remote: &Remote, error: &tonic::transport::Error) -> UserError {
     UserError::new(ErrorCode::Unreachable, format!("{remote} did not answer as jacod does")).with("reason", error)
 }
 
-/// Opens connections to the first server that answers.
+/// Opens connections to the first server that responds.
 struct Dialer {
     connector: Connector,
     servers: Vec<Server>,
@@ -92,7 +92,7 @@ impl Dialer {
         for server in &self.servers {
             match self.dial_server(server).await {
                 Ok(stream) => return Ok(stream),
-                // An unexpected server answers at this address. The user must learn of that, so no other server is tried.
+                // An unexpected server is at this address. The user must be told, so do not fail over.
                 Err(error) if error.code == ErrorCode::CaFingerprintMismatch => return Err(error),
                 Err(error) => failures.push(error),
             }
@@ -105,7 +105,8 @@ impl Dialer {
         }
     }
 
-    /// Connects to one server. Its name is verified for every kind of login, since requests may contain secrets besides the token.
+    /// Connects to one server. Its name is verified for all credential types, since requests may contain secrets
+    /// besides the token.
     async fn dial_server(&self, server: &Server) -> Result<TlsStream<TcpStream>, UserError> {
         let unreachable = |reason: String| {
             UserError::new(ErrorCode::Unreachable, format!("{server} cannot be reached ({reason})"))
@@ -121,7 +122,8 @@ impl Dialer {
     }
 }
 
-/// Explains to the user why a TLS handshake failed. A node that belongs to no cluster closes connections at once.
+/// Converts a TLS handshake failure to a user error. A node that has not joined a cluster closes connections
+/// immediately.
 pub(crate) fn handshake_error(server: &Server, error: &ConnectError) -> UserError {
     let inner = error.user_error();
     if let ConnectError::Refused(Refusal::OtherName { expected, found }) = error {
@@ -143,7 +145,7 @@ pub(crate) fn handshake_error(server: &Server, error: &ConnectError) -> UserErro
     UserError { message, ..inner }
 }
 
-/// The authority to trust, and its certificate if that is in a file.
+/// Returns the CA to trust, and its certificate if it comes from a file.
 async fn trust(trust: &RemoteTrust) -> Result<(Trust, Option<Certificate>), UserError> {
     let (path, expected) = match trust {
         RemoteTrust::Fingerprint(fingerprint) => return Ok((Trust::Pinned(*fingerprint), None)),
@@ -188,7 +190,8 @@ async fn credential(certificate: &Path, key: &Path, authority: Option<&Certifica
     let own = Certificate::from_pem(&text).map_err(|error| unusable(certificate, error.to_string()))?;
     let text = tokio::fs::read_to_string(key).await.map_err(|error| unusable(key, error.to_string()))?;
     let private = PrivateKey::from_pem(&text).map_err(|error| unusable(key, error.to_string()))?;
-    // A credential also contains the authority's certificate. Servers do not need that, so without it the client's own takes its place.
+    // A credential also includes the CA certificate. Servers do not need it, so fall back to the client's own
+    // certificate.
     let authority = authority.unwrap_or(&own);
     Credential::new(&own, &private, authority).map_err(|error| unusable(key, error.to_string()))
 }
@@ -199,7 +202,7 @@ mod tests {
     use crate::testing::TestNode;
     use crate::{Choice, Endpoint, RemoteChoice};
 
-    /// A remote endpoint with a token and the fingerprint of the node's authority.
+    /// Returns a remote endpoint with a token and the fingerprint of the node's CA.
     fn remote(node: &TestNode, servers: String, server_name: Option<&str>) -> Remote {
         let remote = RemoteChoice {
             servers,
@@ -230,7 +233,7 @@ mod tests {
         }
     }
 
-    /// An address where no server answers is skipped. One where an unexpected node answers is an error, of which the user must learn.
+    /// An unresponsive server is skipped, but an unexpected node is an error that the user must see.
     #[tokio::test]
     async fn after_a_node_of_another_name_no_other_server_is_tried() {
         let node = TestNode::start("n2", "10.0.0.2").await;

@@ -1,4 +1,4 @@
-//! Makes request ids, with which a change that is sent twice happens once.
+//! Generates request IDs, which deduplicate retried writes.
 
 use jaco_proto::v1::{ClusterStatusRequest, RequestId};
 use jaco_types::UserError;
@@ -6,8 +6,8 @@ use jaco_types::UserError;
 use crate::{Client, Deadline};
 
 impl Client {
-    /// A new request id for one change: the daemon's current log index, and 16 random bytes. The cluster remembers ids
-    /// for a limited number of log entries, and refuses older ones. So the index must be asked for.
+    /// Returns a new request ID for one write: the daemon's current Raft log index and 16 random bytes. The index is
+    /// queried because the cluster remembers IDs for a limited number of log entries and rejects older ones.
     pub async fn new_request_id(&self, deadline: Deadline) -> Result<RequestId, UserError> {
         let status = self.cluster_status(ClusterStatusRequest {}, deadline).await?;
         let mut token = vec![0; 16];

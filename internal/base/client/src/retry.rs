@@ -1,29 +1,29 @@
-//! Decides whether a failed call is sent again, and when. Pure.
+//! Decides whether and when to retry a failed call. Performs no I/O.
 
 use std::time::Duration;
 
 use jaco_types::ErrorCode;
 
-/// How long calls are repeated while there is no leader, before the user gets an error (documented: 15 s).
+/// How long calls are retried while there is no leader (documented as 15 s).
 pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
 
-/// The effect of sending a call twice.
+/// The effect of sending a call twice, which determines when it is safe to retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// It changes nothing.
+    /// The call is read-only or idempotent.
     Read,
-    /// The response is a stream, and only its start has a deadline. The call may make changes.
+    /// The response is a stream, and the deadline applies only to starting it. The call may write.
     Stream,
-    /// The call has a request id, so the change happens once.
+    /// The call has a request ID, so the write is applied only once.
     Deduplicated,
-    /// The change may happen twice, or fail because it has already happened.
+    /// The write may be applied twice, or fail because it has already been applied.
     NotIdempotent,
 }
 
-/// Whether a call that failed with `code` may be sent again, within [`PATIENCE`].
+/// Returns whether a call that failed with `code` may be retried within [`PATIENCE`].
 pub(crate) fn is_worth_repeating(repeat: Repeat, code: ErrorCode) -> bool {
     match repeat {
-        // The daemon answers no_leader before it does anything.
+        // The daemon returns no_leader before it does anything.
         Repeat::Read | Repeat::Stream | Repeat::NotIdempotent => code == ErrorCode::NoLeader,
         Repeat::Deduplicated => {
             matches!(code, ErrorCode::NoLeader | ErrorCode::Unreachable | ErrorCode::OutcomeUnknown)
@@ -31,8 +31,8 @@ pub(crate) fn is_worth_repeating(repeat: Repeat, code: ErrorCode) -> bool {
     }
 }
 
-/// The pause before repetition `attempt` (from 0): 100 ms, then half as much again each time, at most one second. An
-/// election takes a second or two, so it is usually over after a few short pauses.
+/// Returns the backoff before retry `attempt` (from 0): 100 ms, growing by a factor of 1.5 up to one second. An
+/// election takes a second or two, so a few short delays usually cover it.
 pub(crate) fn pause(attempt: u32) -> Duration {
     let millis = 100.0 * 1.5_f64.powi(attempt.min(10) as i32);
     Duration::from_millis(millis as u64).min(Duration::from_secs(1))

@@ -1,4 +1,4 @@
-//! Provides one method for each call of the API.
+//! Defines one client method for each API call.
 
 use jaco_proto::rpc;
 use jaco_proto::v1::*;
@@ -21,117 +21,117 @@ macro_rules! calls {
 }
 
 calls! {
-    /// Makes the node the first node of a new cluster.
+    /// Initializes a new cluster with this node as its first member.
     cluster_init = cluster::INIT(InitRequest) -> InitResponse, NotIdempotent;
-    /// The status of the cluster. A node that belongs to none answers as well.
+    /// Returns the cluster status. Also works on a node that has not joined a cluster.
     cluster_status = cluster::STATUS(ClusterStatusRequest) -> ClusterStatusResponse, Read;
-    /// Makes the node join the cluster of another node.
+    /// Joins the node to another node's cluster.
     node_join = cluster::NODE_JOIN(NodeJoinRequest) -> NodeJoinResponse, NotIdempotent;
-    /// Makes a copy of a node a machine that belongs to no cluster.
+    /// Resets a cloned node so that it belongs to no cluster.
     node_reset = cluster::NODE_RESET(NodeResetRequest) -> NodeOperationResponse, NotIdempotent;
-    /// Makes the nodes find each other at new addresses.
+    /// Reconnects the nodes at their new addresses.
     readdress = cluster::READDRESS(ReaddressRequest) -> ReaddressResponse, NotIdempotent;
-    /// The nodes of the cluster.
+    /// Lists the cluster's nodes.
     node_list = cluster::NODE_LIST(NodeListRequest) -> NodeListResponse, Read;
-    /// The progress of an operation on a node.
+    /// Returns the progress of a node operation.
     node_progress = cluster::NODE_PROGRESS(NodeProgressRequest) -> NodeProgressResponse, Read;
-    /// The tokens of all operators, including revoked ones, without their secrets.
+    /// Lists all operator tokens, including revoked ones, without their secrets.
     token_list = tokens::LIST(ListTokensRequest) -> ListTokensResponse, Read;
     /// Starts a sandbox.
     sandbox_create = sandboxes::CREATE(CreateSandboxRequest) -> Sandbox, NotIdempotent;
-    /// The sandboxes and the templates that the caller may see.
+    /// Lists the sandboxes and templates that the caller may see.
     sandbox_list = sandboxes::LIST(ListSandboxesRequest) -> SandboxList, Read;
-    /// One sandbox, with its tokens.
+    /// Returns a sandbox, with its tokens.
     sandbox_get = sandboxes::GET(SandboxRequest) -> Sandbox, Read;
-    /// Moves the deadline of a sandbox.
+    /// Extends a sandbox's deadline.
     sandbox_extend = sandboxes::EXTEND(ExtendSandboxRequest) -> Sandbox, NotIdempotent;
-    /// Ends a sandbox, and keeps its record.
+    /// Stops a sandbox and keeps its record.
     sandbox_stop = sandboxes::STOP(SandboxRequest) -> Sandbox, NotIdempotent;
-    /// Ends a sandbox, and deletes its record.
+    /// Stops a sandbox and deletes its record.
     sandbox_remove = sandboxes::REMOVE(SandboxRequest) -> Sandbox, NotIdempotent;
-    /// The caller's own identity.
+    /// Returns the caller's identity.
     own_token = tokens::GET_OWN(GetOwnTokenRequest) -> OperatorToken, Read;
-    /// Registers the code of a link to the dashboard.
+    /// Registers the code of a dashboard login link.
     issue_link = tokens::ISSUE_LINK(IssueLinkRequest) -> IssueLinkResponse, Deduplicated;
-    /// Ends the caller's logins at the dashboard's domain.
+    /// Ends the caller's login sessions on the dashboard domain.
     end_logins = tokens::END_LOGINS(EndLoginsRequest) -> EndLoginsResponse, Deduplicated;
-    /// Deployments, replicas and routes.
+    /// Returns the status of deployments, replicas and routes.
     status = deploy::STATUS(StatusRequest) -> StatusResponse, Read;
-    /// Every deployment.
+    /// Lists all deployments.
     get_deployments = deploy::GET_DEPLOYMENTS(GetDeploymentsRequest) -> GetDeploymentsResponse, Read;
-    /// One deployment, its manifests included.
+    /// Returns a deployment, including its manifests.
     get_deployment = deploy::GET_DEPLOYMENT(GetDeploymentRequest) -> GetDeploymentResponse, Read;
-    /// Replicas in detail.
+    /// Returns replica details.
     get_replicas = deploy::GET_REPLICAS(GetReplicasRequest) -> GetReplicasResponse, Read;
-    /// Every route.
+    /// Lists all routes.
     get_routes = deploy::GET_ROUTES(GetRoutesRequest) -> GetRoutesResponse, Read;
-    /// The routes of one domain.
+    /// Returns the routes of one domain.
     get_route = deploy::GET_ROUTE(GetRouteRequest) -> GetRouteResponse, Read;
-    /// The stored revisions of a deployment.
+    /// Lists the stored revisions of a deployment.
     history = deploy::HISTORY(HistoryRequest) -> HistoryResponse, Read;
-    /// The status of a node's daemon.
+    /// Returns the status of a node's daemon.
     node_status = node::STATUS(NodeStatusRequest) -> NodeStatusResponse, Read;
-    /// The resources that nodes and containers use now.
+    /// Returns the current resource usage of nodes and containers.
     usage = cluster::GET_USAGE(UsageRequest) -> UsageResponse, Read;
-    /// What nodes, services, volumes and routes have used in a period.
+    /// Returns the usage history of nodes, services, volumes and routes.
     usage_history = monitoring::GET_USAGE_HISTORY(UsageHistoryRequest) -> UsageHistory, Read;
-    /// Files that help to find a fault of a node.
+    /// Collects diagnostic files from a node.
     diagnose = node::DIAGNOSE(DiagnoseRequest) -> DiagnoseResponse, Read;
-    /// Sets the log level of the daemon until its next start.
+    /// Sets the daemon's log level until it restarts.
     set_log_level = node::SET_LOG_LEVEL(SetLogLevelRequest) -> SetLogLevelResponse, Read;
-    /// All networks, or one with its replicas.
+    /// Lists all networks, or one network with its replicas.
     network_list = networks::LIST(ListNetworksRequest) -> ListNetworksResponse, Read;
-    /// Measures the mesh from the answering node.
+    /// Probes the mesh from the responding node.
     check_mesh = networks::CHECK_MESH(CheckMeshRequest) -> CheckMeshResponse, Read;
-    /// Whether one replica may reach another, and whether it does.
+    /// Checks whether one replica is allowed to connect to another, and whether it can.
     explain_connection = networks::EXPLAIN_CONNECTION(ExplainConnectionRequest) -> ExplainConnectionResponse, Read;
-    /// The certificates of all domains.
+    /// Lists the certificates of all domains.
     certificate_list = certificates::LIST(ListCertificatesRequest) -> ListCertificatesResponse, Read;
-    /// The internal authority.
+    /// Returns the internal CA.
     get_authority = certificates::GET_AUTHORITY(GetAuthorityRequest) -> InternalAuthority, Read;
-    /// The settings of the cluster.
+    /// Returns the cluster settings.
     get_settings = settings::GET(GetSettingsRequest) -> SettingsResponse, Read;
-    /// The blobs that the node lacks.
+    /// Returns the blobs that are missing on the node.
     lacking_blobs = blobs::LACKING(BlobList) -> BlobList, Read;
-    /// Stores a piece of a blob. Repeating it does no harm.
+    /// Stores a chunk of a blob. Idempotent.
     write_blob = blobs::WRITE(BlobPiece) -> WriteBlobResponse, Read;
-    /// Copies blobs to a majority, or a part of them.
+    /// Replicates blobs to a quorum. One call may replicate only some of them.
     replicate_blobs = blobs::REPLICATE(BlobList) -> ReplicateResponse, Read;
-    /// The secrets of the cluster, without their values.
+    /// Lists the cluster's secrets, without their values.
     secret_list = secrets::LIST(ListRequest) -> ListSecretsResponse, Read;
-    /// The registry logins, without their passwords.
+    /// Lists the registry credentials, without their passwords.
     registry_list = registry::LIST(ListRequest) -> ListLoginsResponse, Read;
-    /// The images that revisions name by digest.
+    /// Lists the images that revisions reference by digest.
     image_list = images::LIST(ListImagesRequest) -> ListImagesResponse, Read;
-    /// Removes a text, or all lines, from the stored logs.
+    /// Removes a given text, or all lines, from the stored logs.
     purge_logs = deploy::PURGE_LOGS(PurgeLogsRequest) -> PurgeLogsResponse, NotIdempotent;
-    /// Removes the images that no kept revision needs.
+    /// Removes images that no retained revision uses.
     image_prune = images::PRUNE(PruneImagesRequest) -> PruneImagesResponse, NotIdempotent;
-    /// Forgets the images that were pushed under a tag.
+    /// Removes the records of the images pushed under a tag.
     image_remove = images::REMOVE(RemoveImageRequest) -> RemoveImageResponse, NotIdempotent;
-    /// The labels of a node.
+    /// Returns a node's labels.
     node_labels = node_labels::GET(NodeLabelsRequest) -> NodeLabelsResponse, Read;
-    /// The volumes of all nodes.
+    /// Lists the volumes on all nodes.
     volume_list = volumes::LIST(ListRequest) -> ListVolumesResponse, Read;
-    /// Gives up a valid copy of a volume.
+    /// Abandons a valid copy of a volume.
     volume_choose = volumes::CHOOSE(ChooseCopyRequest) -> ChooseCopyResponse, NotIdempotent;
-    /// The schedules and results of the backups in the repository.
+    /// Returns the schedules and results of repository backups.
     backup_status = backups::STATUS(BackupStatusRequest) -> BackupStatus, Read;
-    /// Changes those schedules. Repeating it does no harm.
+    /// Changes the backup schedules. Idempotent.
     change_backups = backups::CHANGE(ChangeBackupsRequest) -> BackupStatus, Read;
-    /// Why a replica is on its node, or on none.
+    /// Explains why a replica was placed on its node, or why it is unscheduled.
     explain = scheduler::EXPLAIN(ExplainRequest) -> ExplainResponse, Read;
-    /// Has a node install a release.
+    /// Requests that a node install a release.
     request_upgrade = upgrades::REQUEST(RequestUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
-    /// Takes the turn for an upgrade of the answering node.
+    /// Acquires the upgrade lock for the responding node.
     begin_upgrade = upgrades::BEGIN(BeginUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
-    /// Ends that turn.
+    /// Releases the upgrade lock.
     finish_upgrade = upgrades::FINISH(FinishUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
-    /// The latest upgrade of any node.
+    /// Returns the latest upgrade of any node.
     get_upgrade = upgrades::GET(GetUpgradeRequest) -> GetUpgradeResponse, Read;
-    /// The targets, the open alerts and the silences.
+    /// Lists alert targets, firing alerts and silences.
     alert_list = alerts::LIST(ListRequest) -> AlertList, Read;
-    /// Sends a test message to targets of alerts.
+    /// Sends a test notification to alert targets.
     alert_test = alerts::TEST(TestAlertsRequest) -> TestAlertsResponse, NotIdempotent;
 }
 
@@ -141,7 +141,8 @@ macro_rules! changes {
             $(
                 $(#[$doc])*
                 ///
-                /// A request without an id gets one here.
+                ///
+                /// Generates a request ID if the request has none.
                 pub async fn $name(&self, mut request: $request, deadline: Deadline) -> Result<$response, UserError> {
                     if request.request_id.is_none() {
                         request.request_id = Some(self.new_request_id(deadline).await?);
@@ -158,33 +159,33 @@ changes! {
     secret_set = secrets::SET(SetSecretRequest) -> SetSecretResponse;
     /// Pauses, resumes or aborts rollouts.
     command_rollout = scheduler::COMMAND_ROLLOUT(CommandRolloutRequest) -> SchedulerResponse;
-    /// Starts a run of a job.
+    /// Starts a job run.
     run_job = scheduler::RUN_JOB(RunJobRequest) -> RunJobResponse;
-    /// Keeps new replicas off a node.
+    /// Stops scheduling new replicas on a node.
     cordon = scheduler::CORDON(CordonRequest) -> SchedulerResponse;
     /// Removes a secret.
     secret_remove = secrets::REMOVE(RemoveRequest) -> RemoveResponse;
-    /// Adds a target of alerts.
+    /// Adds an alert target.
     alert_add = alerts::ADD(AddAlertTargetRequest) -> AlertTarget;
-    /// Removes a target of alerts.
+    /// Removes an alert target.
     alert_remove = alerts::REMOVE(RemoveRequest) -> RemoveResponse;
-    /// Begins or ends a silence of alerts.
+    /// Creates or ends an alert silence.
     alert_silence = alerts::SILENCE(SilenceAlertsRequest) -> AlertSilence;
-    /// Stores a registry login.
+    /// Stores registry credentials.
     registry_login = registry::LOGIN(LoginRequest) -> RegistryLogin;
-    /// Removes a registry login.
+    /// Removes registry credentials.
     registry_logout = registry::LOGOUT(RemoveRequest) -> RemoveResponse;
-    /// Changes the labels of a node.
+    /// Changes a node's labels.
     label_node = node_labels::CHANGE(NodeLabelsRequest) -> NodeLabelsResponse;
     /// Adds a custom certificate.
     certificate_add = certificates::ADD(AddCertificateRequest) -> AddCertificateResponse;
     /// Removes a custom certificate.
     certificate_remove = certificates::REMOVE(ChangeCertificateRequest) -> ChangeCertificateResponse;
-    /// Ends the backoff after a failed order.
+    /// Clears the backoff after a failed certificate order.
     certificate_retry = certificates::RETRY(ChangeCertificateRequest) -> ChangeCertificateResponse;
-    /// Creates the internal authority.
+    /// Creates the internal CA.
     create_authority = certificates::CREATE_AUTHORITY(CreateAuthorityRequest) -> InternalAuthority;
-    /// Changes settings of the cluster.
+    /// Changes cluster settings.
     set_settings = settings::SET(SetSettingsRequest) -> SettingsResponse;
     /// Creates an external network.
     network_create = networks::CREATE(ChangeNetworkRequest) -> ChangeNetworkResponse;
@@ -192,19 +193,19 @@ changes! {
     network_remove = networks::REMOVE(ChangeNetworkRequest) -> ChangeNetworkResponse;
     /// Registers a join token, by the hash of its secret.
     issue_join_token = cluster::ISSUE_JOIN_TOKEN(IssueJoinTokenRequest) -> IssueJoinTokenResponse;
-    /// Starts to drain a node. [`Client::node_progress`] reports the progress.
+    /// Starts draining a node. [`Client::node_progress`] reports the progress.
     node_drain = cluster::NODE_DRAIN(NodeDrainRequest) -> NodeOperationResponse;
-    /// Lets a node take replicas again.
+    /// Makes a node schedulable again.
     node_uncordon = cluster::NODE_UNCORDON(NodeUncordonRequest) -> NodeOperationResponse;
-    /// Lets the replicas of a node that was put back start on the data that it has now.
+    /// Allows the replicas of a node restored from a snapshot to start with the node's current data.
     node_accept_data = cluster::NODE_ACCEPT_DATA(NodeAcceptDataRequest) -> NodeOperationResponse;
-    /// Starts to drain a node and to remove it from the cluster. [`Client::node_progress`] reports the progress.
+    /// Starts draining a node and removing it from the cluster. [`Client::node_progress`] reports the progress.
     node_remove = cluster::NODE_REMOVE(NodeRemoveRequest) -> NodeOperationResponse;
     /// Registers an operator's token by its hash, and signs a client certificate if one is requested.
     token_issue = tokens::ISSUE(IssueTokenRequest) -> IssueTokenResponse;
     /// Revokes an operator's token and certificates.
     token_revoke = tokens::REVOKE(RevokeTokenRequest) -> RevokeTokenResponse;
-    /// Starts to replace the certificate authority. A preview only lists the tokens and certificates that would become invalid.
+    /// Starts a CA rotation. A preview only lists the tokens and certificates that would become invalid.
     rotate_ca = cluster::ROTATE_CA(RotateCaRequest) -> RotateCaResponse;
     /// Scales, restarts, stops or starts services of a deployment.
     change_services = deploy::CHANGE_SERVICES(ChangeServicesRequest) -> ApplyResponse;
@@ -218,7 +219,8 @@ macro_rules! streams {
             $(
                 $(#[$doc])*
                 ///
-                /// The deadline is for the start of the stream only.
+                ///
+                /// The deadline applies only to starting the stream.
                 pub async fn $name(&self, request: $request, deadline: Deadline) -> Result<Events<$response>, UserError> {
                     self.server_streaming(&rpc::$service::$method, &request, deadline).await
                 }
@@ -228,42 +230,42 @@ macro_rules! streams {
 }
 
 streams! {
-    /// The blobs of an image that exists only in the cluster.
+    /// Streams the blobs of an image that exists only in the cluster.
     image_export = images::EXPORT(ExportImageRequest) -> ExportedPiece;
-    /// Log lines; with `follow`, the stream continues until it is dropped.
+    /// Streams log lines. With `follow`, the stream continues until it is dropped.
     logs = deploy::LOGS(LogsRequest) -> LogsResponse;
-    /// The same for the sandbox whose id is the request's `replica_id`.
+    /// Like [`Client::logs`], for the sandbox whose ID is the request's `replica_id`.
     sandbox_logs = sandboxes::LOGS(LogsRequest) -> LogsResponse;
-    /// Events of the audit log; with `follow`, the stream continues until it is dropped.
+    /// Streams audit log events. With `follow`, the stream continues until it is dropped.
     audit = audit::QUERY(AuditQueryRequest) -> AuditQueryResponse;
-    /// The status at once, and again whenever it has changed, until the stream is dropped.
+    /// Streams the current status and every change to it, until the stream is dropped.
     watch_status = deploy::WATCH_STATUS(StatusRequest) -> StatusResponse;
-    /// The progress of a drain or removal, in the same way as [`Client::watch_status`].
+    /// Streams the progress of a drain or removal, like [`Client::watch_status`].
     watch_node_progress = cluster::WATCH_NODE_PROGRESS(NodeProgressRequest) -> NodeProgressResponse;
-    /// Changes of the store, until the stream is dropped.
+    /// Streams changes to the cluster state until the stream is dropped.
     subscribe = watch::SUBSCRIBE(SubscribeRequest) -> SubscribeResponse;
-    /// Gives the cluster a backup repository.
+    /// Sets up the cluster's backup repository.
     init_repository = backups::INIT(InitRepositoryRequest) -> BackupEvent;
-    /// The backups in the repository.
+    /// Lists the backups in the repository.
     list_backups = backups::LIST(ListBackupsRequest) -> BackupEvent;
-    /// Makes a backup, a drill or a prune.
+    /// Runs a backup, a restore test or a prune.
     run_backup_task = backups::RUN(BackupTaskRequest) -> BackupEvent;
     /// Restores volumes from the repository.
     restore_backup = backups::RESTORE(RestoreBackupRequest) -> BackupEvent;
-    /// The archive of a volume.
+    /// Streams an archive of a volume.
     volume_backup = volumes::BACKUP(VolumeOnNode) -> VolumeEvent;
-    /// The archives of volumes as of one moment.
+    /// Streams archives of several volumes, all taken at the same point in time.
     volume_backup_frozen = volumes::BACKUP_FROZEN(FrozenBackupRequest) -> VolumeEvent;
     /// Moves a volume with its services.
     volume_move = volumes::MOVE(MoveVolumeRequest) -> VolumeEvent;
-    /// Copies a volume of docker compose.
+    /// Copies a Docker Compose volume.
     volume_copy_from_compose = volumes::COPY_FROM_COMPOSE(ComposeVolume) -> VolumeEvent;
     /// Deletes a volume.
     volume_remove = volumes::REMOVE(VolumeOnNode) -> VolumeEvent;
 }
 
 impl Client {
-    /// Applies a deployment, or only shows the differences (`dry_run`). The request id is made here.
+    /// Applies a deployment, or only returns the diff (`dry_run`). Generates the request ID.
     pub async fn apply(&self, mut request: ApplyRequest, deadline: Deadline) -> Result<ApplyResponse, UserError> {
         if request.dry_run {
             return self.unary(&rpc::deploy::APPLY, Repeat::Read, &request, deadline).await;
@@ -272,7 +274,8 @@ impl Client {
         self.unary(&rpc::deploy::APPLY, Repeat::Deduplicated, &request, deadline).await
     }
 
-    /// Makes a stored revision the active one, or only shows the differences (`dry_run`). A request without an id gets one here.
+    /// Activates a stored revision, or only returns the diff (`dry_run`). Generates a request ID if the request has
+    /// none.
     pub async fn rollback(
         &self,
         mut request: RollbackRequest,
@@ -287,12 +290,13 @@ impl Client {
         self.unary(&rpc::deploy::ROLLBACK, Repeat::Deduplicated, &request, deadline).await
     }
 
-    /// A backup in parts; the last part has its size and hash. The deadline is for the first part only.
+    /// Streams a backup in chunks, the last of which carries its size and hash. The deadline applies only to the first
+    /// chunk.
     pub async fn backup(&self, deadline: Deadline) -> Result<Events<BackupResponse>, UserError> {
         self.server_streaming(&rpc::cluster::BACKUP, &BackupRequest {}, deadline).await
     }
 
-    /// Makes a new data key. The request id is made here.
+    /// Rotates the data key. Generates the request ID.
     pub async fn rotate_key(&self, deadline: Deadline) -> Result<RotateKeyResponse, UserError> {
         let request = RotateKeyRequest { request_id: Some(self.new_request_id(deadline).await?) };
         self.unary(&rpc::cluster::ROTATE_KEY, Repeat::Deduplicated, &request, deadline).await

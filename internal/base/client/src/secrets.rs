@@ -1,40 +1,41 @@
-//! Makes tokens and keys on the client, so that the daemon need not know the secrets to register them.
+//! Generates tokens and keys on the client, so that the daemon can register them without seeing the secrets.
 //!
-//! The daemon gets the hash of a token, the public half of a recovery key, and the request for a certificate.
+//! The daemon receives only a token's hash, the public recovery key, or a certificate signing request (CSR).
 
 use jaco_identity::{Certificate, CertificateRequest, Fingerprint, PrivateKey, RequestNames, Subject};
 use jaco_types::{ErrorCode, UserError};
 
 pub use jaco_identity::{LoginCode, OperatorToken, RecoveryKey};
 
-/// A new operator token: `reveal` gives its 64 hexadecimal digits, `hash` the hash to store. Also used as the secret half of a join token.
+/// Generates an operator token. `reveal` returns its 64 hex digits, and `hash` the hash to store. Also used as the
+/// secret part of a join token.
 ///
 /// # Errors
-/// `internal`: the system gave no random bytes.
+/// `internal` if the system random number generator fails.
 pub fn new_token() -> Result<OperatorToken, UserError> {
     OperatorToken::generate().map_err(|error| UserError::internal("no token can be made", error))
 }
 
-/// A new code for a link to the dashboard.
+/// Generates a code for a dashboard login link.
 ///
 /// # Errors
-/// `internal`: the system gave no random bytes.
+/// `internal` if the system random number generator fails.
 pub fn new_login_code() -> Result<LoginCode, UserError> {
     LoginCode::generate().map_err(|error| UserError::internal("no code can be made", error))
 }
 
-/// A new recovery key.
+/// Generates a recovery key.
 ///
 /// # Errors
-/// `internal`: the system gave no random bytes.
+/// `internal` if the system random number generator fails.
 pub fn new_recovery_key() -> Result<RecoveryKey, UserError> {
     RecoveryKey::generate().map_err(|error| UserError::internal("no recovery key can be made", error))
 }
 
-/// The text of a join token: `<secret>.<fingerprint of the cluster's authority>`.
+/// Formats a join token as `<secret>.<cluster CA fingerprint>`.
 ///
 /// # Errors
-/// `version_incompatible`: the daemon's fingerprint is not valid.
+/// `version_incompatible` if the daemon's fingerprint is invalid.
 pub fn join_token(secret: &OperatorToken, fingerprint: &str) -> Result<String, UserError> {
     let fingerprint: Fingerprint = fingerprint.parse().map_err(|error| {
         UserError::new(ErrorCode::VersionIncompatible, format!("the daemon's CA fingerprint is not one: {error}"))
@@ -42,17 +43,17 @@ pub fn join_token(secret: &OperatorToken, fingerprint: &str) -> Result<String, U
     Ok(format!("{}.{fingerprint}", secret.reveal().as_str()))
 }
 
-/// The operator and the expiry of a client certificate.
+/// The operator identity and expiry of a client certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// The operator.
+    /// The operator's name.
     pub identity: String,
-    /// Last moment at which it is valid, milliseconds since the Unix epoch.
+    /// End of the validity period, in milliseconds since the Unix epoch.
     pub not_after_ms: u64,
 }
 
 impl ClientCertificate {
-    /// Reads a PEM text; `None` if it is not an operator's certificate.
+    /// Parses a PEM certificate. Returns `None` if it is not an operator certificate.
     pub fn read(pem: &str) -> Option<ClientCertificate> {
         let certificate = Certificate::from_pem(pem).ok()?;
         let facts = certificate.facts();
@@ -65,7 +66,7 @@ impl ClientCertificate {
     }
 }
 
-/// A new key with a request for its client certificate. The request contains no name; the daemon puts the identity into the certificate.
+/// A new key and the CSR for its client certificate. The CSR contains no name; the daemon sets the identity.
 #[derive(Debug)]
 pub struct PendingCertificate {
     key: PrivateKey,
@@ -73,10 +74,10 @@ pub struct PendingCertificate {
 }
 
 impl PendingCertificate {
-    /// Makes a new key and its request.
+    /// Generates a key and its CSR.
     ///
     /// # Errors
-    /// `internal`: the key or the request could not be made.
+    /// `internal` if either cannot be generated.
     pub fn new() -> Result<PendingCertificate, UserError> {
         let failed =
             |error: jaco_identity::KeyError| UserError::internal("no client certificate can be asked for", error);
@@ -85,12 +86,12 @@ impl PendingCertificate {
         Ok(PendingCertificate { key, request })
     }
 
-    /// The certificate request, DER.
+    /// Returns the DER-encoded CSR.
     pub fn request(&self) -> Vec<u8> {
         self.request.der().to_vec()
     }
 
-    /// The private key, PEM. Store it only in a file of mode 0600.
+    /// Returns the PEM-encoded private key. Store it only in a file with mode 0600.
     pub fn key_pem(&self) -> String {
         self.key.to_pem().to_string()
     }

@@ -1,4 +1,4 @@
-//! Notes whether a daemon's answers may be out of date, because it has no contact with a majority of its cluster.
+//! Tracks whether a daemon's responses may be stale because it has lost contact with a quorum.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,19 +7,19 @@ use std::time::Duration;
 use jaco_proto::STALE_HEADER;
 use tonic::metadata::MetadataMap;
 
-/// How out of date the last answer of a client's daemon may be. Clones share one value.
+/// How stale the daemon's last response may be. Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub struct Staleness(Arc<AtomicU64>);
 
 impl Staleness {
-    /// How long the daemon had been without a majority when it last answered; `None` if it had one, or if the answer does
-    /// not depend on it.
+    /// Returns how long the daemon had been without a quorum when it last responded, or `None` if it had a quorum or
+    /// the response does not depend on one.
     pub fn get(&self) -> Option<Duration> {
         let millis = self.0.load(Ordering::Relaxed);
         (millis > 0).then(|| Duration::from_millis(millis))
     }
 
-    /// Notes the header of an answer.
+    /// Records the staleness header of a response.
     pub(crate) fn note(&self, headers: &MetadataMap) {
         let millis =
             headers.get(STALE_HEADER).and_then(|value| value.to_str().ok()).map(|text| text.parse().unwrap_or(1));

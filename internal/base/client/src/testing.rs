@@ -1,4 +1,4 @@
-//! Provides a node's port for tests, which checks that a client sends it nothing secret.
+//! Provides a test node that checks that a client sends it no secrets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use jaco_types::{Hostname, NodeId};
 use tokio::net::TcpListener;
 use tokio_util::io::InspectReader;
 
-/// A node of a cluster, with its own authority.
+/// A cluster node with its own CA.
 pub(crate) struct TestNode {
     pub(crate) fingerprint: Fingerprint,
     pub(crate) options: ServerOptions,
@@ -19,7 +19,7 @@ pub(crate) struct TestNode {
 }
 
 impl TestNode {
-    /// Listens on a port of 127.0.0.1, with a certificate for this host name and this address.
+    /// Listens on 127.0.0.1, with a certificate for this hostname and address.
     pub(crate) async fn start(hostname: &str, address: &str) -> TestNode {
         let now_ms = SystemWallClock.now_ms();
         let authority = Authority::generate("c0ffee", now_ms).unwrap();
@@ -49,8 +49,8 @@ impl TestNode {
         self.listener.local_addr().unwrap().to_string()
     }
 
-    /// Accepts one connection, which the client must end in the handshake, before it has sent any data. After the
-    /// client's hello, only an alert and a change of ciphers may arrive, which together are shorter than any token.
+    /// Accepts one connection, and asserts that the client aborts the handshake before sending any data. After the
+    /// ClientHello, only an alert and a ChangeCipherSpec may arrive, which together are shorter than any token.
     pub(crate) async fn is_sent_nothing(&self) {
         let (stream, _) = self.listener.accept().await.unwrap();
         let mut received = Vec::new();

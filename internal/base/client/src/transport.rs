@@ -1,4 +1,4 @@
-//! Carries the requests of a client: over a connection, or to the services of its own process.
+//! Sends a client's requests over a connection, or directly to services in the same process.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Error};
 use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt};
 
-/// The API of the own process. It must know the caller by itself, as a client sends it no credentials.
+/// The API services of this process. They must identify the caller themselves, since the client sends no credentials.
 pub type OwnServices = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 #[derive(Debug, Clone)]

@@ -10,7 +10,7 @@ use std::path::Path;
 pub struct Owner(u32, u32);
 
 impl Owner {
-    /// The owner of a file or directory.
+    /// Returns the owner of a file or directory.
     pub fn of(path: &Path) -> io::Result<Owner> {
         fs::metadata(path).map(|metadata| Owner(metadata.uid(), metadata.gid()))
     }

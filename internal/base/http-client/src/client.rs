@@ -1,4 +1,4 @@
-//! Sends one request on a connection of its own, so that no task outlives it.
+//! Sends each request on its own connection, so that no task outlives it.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -19,38 +19,39 @@ use crate::pause::retry_after;
 use crate::proxy::{Proxies, proxy_error, tunnel};
 use crate::text::cause;
 
-/// Time for a whole request, from the lookup of the name on. One dead name server alone costs 5 s.
+/// Timeout for a whole request, including the DNS lookup. A single dead DNS server costs 5 s.
 pub const TIME_LIMIT: Duration = Duration::from_secs(20);
-/// The status is known by then. A server that has taken a message must not get it again because its last words are late.
+/// Timeout for the response body. The status is already known, and a slow body must not cause an accepted message to be
+/// sent again.
 const BODY_TIME_LIMIT: Duration = Duration::from_secs(2);
 /// The maximum size of a response body.
 const ANSWER_BYTES: usize = 64 << 10;
-/// After this time the system's roots are read again.
+/// How long the system's root certificates are cached.
 const ROOTS_LIFE: Duration = Duration::from_mins(10);
-/// Each set of roots has its own copy of the system's.
+/// Each CA set has its own copy of the system CAs.
 const MAX_ROOT_SETS: usize = 8;
 /// Shorter than the timeouts of all callers, so that the error for an unresponsive proxy names the proxy.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A request. It has no `Debug`, as its URL and headers are secrets.
+/// An HTTP request. It does not implement `Debug`, because its URL and headers are secret.
 pub struct Request {
     /// `GET` or `POST`.
     pub method: Method,
-    /// A user and a password in it are sent as `Authorization: Basic`.
+    /// A username and password in the URL are sent as `Authorization: Basic`.
     pub url: Url,
-    /// Beside `Host` and `User-Agent`.
+    /// Headers in addition to `Host` and `User-Agent`.
     pub headers: HeaderMap,
     /// Empty for a `GET`.
     pub body: Bytes,
 }
 
 impl Request {
-    /// A `GET`.
+    /// Creates a `GET` request.
     pub fn get(url: Url) -> Request {
         Request { method: Method::GET, url, headers: HeaderMap::new(), body: Bytes::new() }
     }
 
-    /// A `POST`.
+    /// Creates a `POST` request.
     pub fn post(url: Url, content_type: &'static str, body: impl Into<Bytes>) -> Request {
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(content_type))]);
         Request { method: Method::POST, url, headers, body: body.into() }
@@ -66,18 +67,19 @@ impl Request {
     }
 }
 
-/// The answer of a server.
+/// An HTTP response.
 pub struct Reply {
-    /// Its status.
+    /// The status code.
     pub status: StatusCode,
-    /// Its `Retry-After`.
+    /// The delay from the `Retry-After` header.
     pub pause: Option<Duration>,
-    /// Empty if it was too long, late or broken. It must not be shown: the server may be one that users cannot reach themselves.
+    /// Empty if the body was too large, timed out or was interrupted. Never show it: the server may be one that users
+    /// cannot access themselves.
     pub body: Bytes,
 }
 
 impl Reply {
-    /// The status in our own words, such as `it answers 404 Not Found`.
+    /// Describes the status without quoting the server, such as `the server returned 404 Not Found`.
     pub fn status_text(&self) -> String {
         let name = self.status.canonical_reason().map(|name| format!(" {name}")).unwrap_or_default();
         let redirect = if self.status.is_redirection() { ", and redirects are not followed" } else { "" };
@@ -85,12 +87,12 @@ impl Reply {
     }
 }
 
-/// Why a request has got no answer. It may have arrived all the same.
+/// Why a request received no response. The server may still have received the request.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct NoReply(String);
 
-/// Sends requests, and keeps the roots that it has read.
+/// Sends requests, and caches the root certificates.
 #[derive(Default)]
 pub struct Client {
     proxies: Proxies,
@@ -104,7 +106,7 @@ impl Client {
         Client { proxies, connectors: Mutex::default() }
     }
 
-    /// Sends a request. Beside the roots of the system it trusts those in `extra_roots`, which is PEM or empty.
+    /// Sends a request. Trusts the system's root certificates and those in `extra_roots`, which is PEM or empty.
     pub async fn send(&self, mut request: Request, extra_roots: &str) -> Result<Reply, NoReply> {
         let sent = async {
             request.headers.remove(USER_AGENT);

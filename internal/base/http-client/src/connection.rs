@@ -1,4 +1,4 @@
-//! Reads the URL of a server, and connects to it.
+//! Parses server URLs and connects to them.
 
 use std::io;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use tokio::time::timeout;
 use tower::ServiceExt;
 use url::{Position, Url};
 
-/// Time for the addresses of a host together.
+/// Total timeout across all addresses of a host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_URL_BYTES: usize = 2048;
 
-/// Reads a URL with a host and one of these schemes. The error does not repeat the text.
+/// Parses a URL that has a host and one of these schemes. Errors do not quote the input.
 pub fn parse_url(text: &str, schemes: [&str; 2]) -> Result<Url, String> {
     if text.len() > MAX_URL_BYTES {
         return Err(format!("the URL has more than {MAX_URL_BYTES} bytes"));
     }
-    // The parser would drop line breaks, and so join two URLs.
+    // The parser strips line breaks, which would concatenate two URLs.
     if text.contains(|letter: char| letter.is_whitespace() || letter.is_control()) {
         return Err("the URL has a space or a line break; write a space as %20".to_owned());
     }
@@ -38,17 +38,17 @@ pub fn parse_url(text: &str, schemes: [&str; 2]) -> Result<Url, String> {
     Ok(url)
 }
 
-/// The part of a URL that may be shown.
+/// Returns the part of a URL that is safe to show.
 pub fn host_and_port(url: &Url) -> &str {
     &url[Position::BeforeHost..Position::AfterPort]
 }
 
-/// The name that the server's certificate must have.
+/// Returns the name expected in the server certificate.
 pub fn server_name(url: &Url) -> &str {
     url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// The user and the password in a URL. One of them may be empty.
+/// Returns the username and password in a URL. One of them may be empty.
 pub fn login(url: &Url) -> Option<(String, String)> {
     let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let has_login = !url.username().is_empty() || url.password().is_some();
@@ -61,9 +61,9 @@ pub(crate) fn socket_uri(url: &Url, scheme: &str) -> io::Result<Uri> {
     format!("{scheme}://{host}:{port}").parse().map_err(io::Error::other)
 }
 
-/// Connects to the host and port of a URL. The caller sets the deadline for the lookup of its name.
+/// Connects to the host and port of a URL. The caller is responsible for the DNS lookup timeout.
 pub async fn connect(url: &Url) -> io::Result<TcpStream> {
-    // It tries IPv6 and IPv4 side by side: a host often has an IPv6 route that leads nowhere.
+    // This connector races IPv6 and IPv4 (Happy Eyeballs), because hosts often have a broken IPv6 route.
     let mut tcp = HttpConnector::new();
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
     tcp.set_nodelay(true);

@@ -1,4 +1,4 @@
-//! Reads the pause that a server asks for.
+//! Parses the `Retry-After` header.
 
 use std::num::IntErrorKind;
 use std::time::{Duration, SystemTime};
@@ -6,10 +6,11 @@ use std::time::{Duration, SystemTime};
 use http::HeaderMap;
 use http::header::{DATE, RETRY_AFTER};
 
-/// The longest `Retry-After` that is believed: the period of Docker Hub's pull limit.
+/// The longest `Retry-After` that is honored: the window of Docker Hub's pull rate limit.
 const LONGEST_PAUSE: Duration = Duration::from_hours(6);
 
-/// At least a second. A date is compared with the server's own clock, if the answer has that.
+/// Returns the requested delay, which is at least one second. A date is compared with the response's `Date` header, if
+/// present.
 pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let date = |name| httpdate::parse_http_date(headers.get(name)?.to_str().ok()?).ok();
     let pause = match headers.get(RETRY_AFTER)?.to_str().ok()?.parse::<u64>() {

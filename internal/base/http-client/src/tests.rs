@@ -1,4 +1,4 @@
-//! Tests requests against servers on loopback that answer with fixed bytes.
+//! Tests requests against loopback servers that send canned responses.
 
 mod proxy;
 
@@ -11,7 +11,7 @@ use crate::{Client, NoReply, Reply, Request, TIME_LIMIT, parse_url};
 
 const WEB: [&str; 2] = ["https", "http"];
 
-/// Returns the reply, and the request as the server has read it. The server keeps its connection open.
+/// Returns the reply, and the request as the server received it. The server keeps the connection open.
 async fn ask(url: &str, answer: &str) -> (Result<Reply, NoReply>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = parse_url(&url.replace("HOST", &listener.local_addr().unwrap().to_string()), WEB).unwrap();

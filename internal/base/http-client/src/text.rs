@@ -1,19 +1,19 @@
-//! Makes the words of other servers fit for a message.
+//! Sanitizes text from external servers for use in messages.
 
 use std::error::Error;
 use std::io;
 
-/// The innermost error. The outer ones say only "connect error" and the like.
+/// Returns the root cause of an error. The outer errors only say "connect error" or similar.
 pub fn cause(error: &io::Error) -> String {
     let mut innermost: &dyn Error = error;
     while let Some(source) = innermost.source() {
         innermost = source;
     }
-    // A refused certificate is quoted with its names, which the server chose.
+    // A certificate error quotes the certificate's names, which the server controls.
     printable(&innermost.to_string())
 }
 
-/// A text of a server as one short line that cannot steer a terminal.
+/// Reduces untrusted text to one short line without terminal control characters.
 pub fn printable(text: &str) -> String {
     const MAX_CHARACTERS: usize = 200;
     let turns_text = |c: char| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

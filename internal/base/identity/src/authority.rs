@@ -1,6 +1,6 @@
-//! Makes the cluster's certificate authority, and signs the certificates of nodes and operators with it.
+//! Creates the cluster's certificate authority (CA), and signs node and operator certificates.
 //!
-//! The authority signs them directly: there are no intermediate certificates.
+//! The CA signs them directly, without intermediate certificates.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -23,65 +23,65 @@ use crate::subject::{Subject, is_cluster_id};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Validity of the authority: 20 years.
+/// Validity of the CA certificate: 20 years.
 pub const AUTHORITY_VALIDITY: Duration = Duration::from_secs(20 * 365 * DAY.as_secs() + 5 * DAY.as_secs());
 
-/// Longest validity of a node's or an operator's certificate: one year.
+/// Maximum validity of a node or operator certificate: one year.
 pub const MAX_VALIDITY: Duration = Duration::from_secs(365 * DAY.as_secs());
 
-/// How long before its signature a certificate becomes valid, at least: machines whose clocks are a little behind accept it then.
+/// Minimum time by which a certificate is backdated, so that machines whose clocks are slightly behind accept it.
 pub const BACK_DATING: Duration = Duration::from_secs(60 * 60);
 
-/// How long before it was made the authority becomes valid: the clock of the first node may have been ahead.
+/// How far the CA certificate is backdated, in case the first node's clock was ahead.
 const AUTHORITY_BACK_DATING: Duration = MAX_VALIDITY;
 
-/// Maximum number of addresses in one node's certificate, and of names.
+/// Maximum number of addresses in a node certificate. The same limit applies to names.
 const MAX_ADDRESSES: usize = 64;
 
-/// The year 2500. A clock beyond it is wrong, and dates could overflow.
+/// The year 2500. A later time means that the clock is wrong, and dates could overflow.
 pub(crate) const LATEST_MS: u64 = 16_725_225_600_000;
 
-/// The content of a node's certificate. The cluster is that of the authority.
+/// The contents of a node certificate. The cluster ID comes from the CA.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeGrant {
-    /// The node.
+    /// The node ID.
     pub node_id: NodeId,
-    /// The present incarnation of the cluster.
+    /// The cluster's current incarnation.
     pub incarnation: u64,
-    /// Its host name.
+    /// The node's hostname.
     pub hostname: Hostname,
-    /// Other names that clients reach it by, at most 64.
+    /// Additional DNS names, at most 64.
     pub names: Vec<Hostname>,
-    /// The addresses that it is reached at, at most 64.
+    /// IP addresses, at most 64.
     pub addresses: Vec<IpAddr>,
     /// How long the certificate is valid from now, at most [`MAX_VALIDITY`].
     pub validity: Duration,
 }
 
-/// The content of an operator's certificate.
+/// The contents of an operator certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperatorGrant {
-    /// The identity.
+    /// The operator's name.
     pub identity: OperatorName,
-    /// Its role at this moment.
+    /// The operator's current role.
     pub role: Role,
     /// How long the certificate is valid from now, at most [`MAX_VALIDITY`].
     pub validity: Duration,
 }
 
-/// The authority could not be made or read.
+/// Why the CA could not be created or loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
-    /// A certificate cannot contain this cluster id.
+    /// The cluster ID is not valid in a certificate.
     #[error("the cluster id {given:?} is not 1 to 64 letters, digits and hyphens")]
     ClusterId {
-        /// The cluster id, cut to 80 characters.
+        /// The cluster ID, truncated to 80 characters.
         given: String,
     },
-    /// The clock is beyond any date a certificate can have.
+    /// The clock is too far in the future for a certificate.
     #[error("the system clock is wrong: it says {now_ms} ms since 1970")]
     Clock {
-        /// Its time.
+        /// The time that the clock reported.
         now_ms: u64,
     },
     /// The private key is not valid.
@@ -90,27 +90,27 @@ pub enum AuthorityError {
     /// The certificate is not valid.
     #[error("the authority's certificate cannot be read")]
     Certificate(#[from] CertificateError),
-    /// The certificate is not an authority's, or belongs to another key.
+    /// The certificate is not a CA certificate, or does not match the key.
     #[error("the authority's certificate and key do not belong together")]
     Mismatch,
-    /// No random bytes.
+    /// The random number generator failed.
     #[error(transparent)]
     Random(#[from] RandomError),
-    /// The library refused.
+    /// The certificate library returned an error.
     #[error("the authority's certificate could not be made: {reason}")]
     Library {
-        /// Why.
+        /// The library's error message.
         reason: String,
     },
 }
 
-/// A certificate was not signed.
+/// Why a certificate could not be signed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    /// The request was refused.
+    /// The CSR was rejected.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// A validity of zero or of more than a year.
+    /// The validity is zero or longer than a year.
     #[error("a certificate is valid for at most 365 days, and for more than no time; {asked:?} was asked for")]
     Validity {
         /// The requested validity.
@@ -119,24 +119,24 @@ pub enum SignError {
     /// Too many names or addresses.
     #[error("a node's certificate has at most {MAX_ADDRESSES} names and {MAX_ADDRESSES} addresses; {found} were given")]
     Addresses {
-        /// The larger of the two numbers.
+        /// The larger of the two counts.
         found: usize,
     },
-    /// The authority itself is not valid now, or the clock is wrong.
+    /// The CA is outside its validity period, or the clock is wrong.
     #[error("the cluster's certificate authority is not valid at this time: check the clock of this node")]
     AuthorityNotValid,
-    /// No random bytes.
+    /// The random number generator failed.
     #[error(transparent)]
     Random(#[from] RandomError),
-    /// The library refused.
+    /// The certificate library returned an error.
     #[error("the certificate could not be made: {reason}")]
     Library {
-        /// Why.
+        /// The library's error message.
         reason: String,
     },
 }
 
-/// The authority with its private key. Its `Debug` shows the certificate only.
+/// The CA and its private key. `Debug` shows only the certificate.
 pub struct Authority {
     certificate: Certificate,
     key: PrivateKey,
@@ -144,7 +144,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Makes a new authority for a cluster, valid for [`AUTHORITY_VALIDITY`] from `now_ms`.
+    /// Generates a CA for a cluster, valid for [`AUTHORITY_VALIDITY`] from `now_ms`.
     pub fn generate(cluster_id: &str, now_ms: u64) -> Result<Authority, AuthorityError> {
         if !is_cluster_id(cluster_id) {
             return Err(AuthorityError::ClusterId { given: cluster_id.chars().take(80).collect() });
@@ -164,7 +164,7 @@ impl Authority {
         Authority::assemble(Certificate::from_der(certificate.der())?, key)
     }
 
-    /// Reads the two PEM texts, and checks that they belong together.
+    /// Parses a PEM certificate and key, and checks that they match.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Authority, AuthorityError> {
         Authority::assemble(Certificate::from_pem(certificate)?, PrivateKey::from_pem(key)?)
     }
@@ -179,31 +179,31 @@ impl Authority {
         Ok(Authority { certificate, key, issuer })
     }
 
-    /// The certificate; its PEM form is `ca.crt`.
+    /// Returns the CA certificate, which is stored as `ca.crt`.
     pub fn certificate(&self) -> &Certificate {
         &self.certificate
     }
 
-    /// The private key in PEM form. It must be sealed before it is stored or sent.
+    /// Returns the PEM-encoded private key. It must be encrypted before it is stored or sent.
     pub fn key_pem(&self) -> Zeroizing<String> {
         self.key.to_pem()
     }
 
-    /// SHA-256 of the certificate's DER form.
+    /// Returns the SHA-256 fingerprint of the DER-encoded certificate.
     pub fn fingerprint(&self) -> Fingerprint {
         self.certificate.fingerprint()
     }
 
-    /// UUID of the cluster.
+    /// Returns the cluster's UUID.
     pub fn cluster_id(&self) -> &str {
         self.certificate.facts().subject.cluster_id()
     }
 
-    /// Signs a node's certificate, with which it can be a server and a client. The request may contain only names and
-    /// addresses of the grant. The certificate contains all names and addresses of the grant.
+    /// Signs a node certificate for server and client authentication. The CSR may contain only names and addresses from
+    /// the grant. The certificate contains all of the grant's names and addresses.
     ///
-    /// The certificate is back-dated as far as [`MAX_VALIDITY`] permits. So it stays valid if the signer's clock was
-    /// ahead and is corrected later.
+    /// The certificate is backdated as far as [`MAX_VALIDITY`] permits, so that it stays valid if the signer's clock
+    /// was ahead and is corrected later.
     pub fn sign_node(
         &self,
         request: &CertificateRequest,
@@ -233,7 +233,7 @@ impl Authority {
         self.sign(request, params, usages)
     }
 
-    /// Signs an operator's certificate, with which it can be a client only. The request must not contain names.
+    /// Signs an operator certificate, for client authentication only. The CSR must not contain names.
     pub fn sign_operator(
         &self,
         request: &CertificateRequest,
@@ -251,7 +251,7 @@ impl Authority {
         self.sign(request, params, vec![ExtendedKeyUsagePurpose::ClientAuth])
     }
 
-    /// The period in which a certificate that is signed now is valid. It never exceeds that of the authority.
+    /// Returns the validity period of a certificate signed now, clamped to that of the CA.
     fn period(&self, validity: Duration, back_dating: Duration, now_ms: u64) -> Result<Period, SignError> {
         if validity < Duration::from_secs(1) || validity > MAX_VALIDITY {
             return Err(SignError::Validity { asked: validity });
@@ -287,7 +287,7 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// When a certificate is valid, in seconds since the Unix epoch.
+/// A validity period, in seconds since the Unix epoch.
 #[derive(Debug, Clone, Copy)]
 struct Period {
     not_before: u64,
@@ -310,7 +310,7 @@ fn library(error: rcgen::Error) -> SignError {
     SignError::Library { reason: error.to_string() }
 }
 
-/// The parameters that all certificates need: validity, serial number, and names, of which the subject's URI is the first.
+/// Returns the parameters common to all certificates: validity, serial number, and SANs, starting with the subject URI.
 fn parameters(
     subject: &Subject,
     name: &str,
@@ -330,7 +330,7 @@ fn parameters(
     Ok(params)
 }
 
-/// A random serial number: positive, and without a zero byte at the start (RFC 5280, 4.1.2.2).
+/// Returns a random serial number that is positive and has no leading zero byte (RFC 5280, 4.1.2.2).
 pub(crate) fn serial() -> Result<SerialNumber, RandomError> {
     let mut bytes = random::bytes::<16>()?;
     bytes[0] = bytes[0] & 0x7f | 0x40;

@@ -1,4 +1,4 @@
-//! Parses the certificates of JACO clusters: holder, public key, serial number, validity and names.
+//! Parses JACO cluster certificates: subject, public key, serial number, validity and SANs.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -11,38 +11,38 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::hash::{Fingerprint, PublicKeyHash};
 use crate::subject::Subject;
 
-/// Longer input is not parsed. Peers choose what they send, and no certificate of a JACO cluster is that large.
+/// Larger input is not parsed. Peers control what they send, and no JACO certificate is this large.
 const MAX_BYTES: usize = 16 * 1024;
 
-/// The content of a certificate.
+/// The parsed fields of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
-    /// The holder that it names.
+    /// The certificate's subject.
     pub subject: Subject,
-    /// Hash of the holder's public key.
+    /// Hash of the subject's public key.
     pub public_key: PublicKeyHash,
-    /// Its serial number, lower-case hexadecimal; unique within the authority.
+    /// Serial number in lowercase hex, unique per CA.
     pub serial: String,
-    /// First moment at which it is valid, milliseconds since the Unix epoch.
+    /// Start of the validity period, in milliseconds since the Unix epoch.
     pub not_before_ms: u64,
-    /// Last moment at which it is valid, milliseconds since the Unix epoch.
+    /// End of the validity period, in milliseconds since the Unix epoch.
     pub not_after_ms: u64,
-    /// Its DNS names.
+    /// DNS names.
     pub names: Vec<String>,
-    /// Its IP addresses.
+    /// IP addresses.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Bytes that are not a certificate of a JACO cluster.
+/// Why the input is not a JACO cluster certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// Not PEM, not DER, too large, or with bytes after its end.
+    /// The input is not valid PEM or DER, is too large, or has trailing bytes.
     #[error("it is not a certificate: {reason}")]
     Malformed {
         /// What is wrong.
         reason: String,
     },
-    /// A certificate, but not one that a JACO cluster issued.
+    /// The certificate was not issued by a JACO cluster.
     #[error("it is a certificate that no JACO cluster issued: {reason}")]
     Foreign {
         /// What is missing or wrong.
@@ -50,9 +50,9 @@ pub enum CertificateError {
     },
 }
 
-/// A certificate that names an authority, a node or an operator of a JACO cluster.
+/// The certificate of a JACO cluster's CA, node or operator.
 ///
-/// Its signature is not checked here. The TLS side checks it, against the authority.
+/// The signature is not checked here. The TLS code verifies it against the CA.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Certificate {
     der: CertificateDer<'static>,
@@ -60,20 +60,20 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    /// Reads the DER form.
+    /// Parses a DER-encoded certificate.
     pub fn from_der(der: &[u8]) -> Result<Certificate, CertificateError> {
         let facts = read(der)?;
         Ok(Certificate { der: CertificateDer::from(der.to_vec()), facts })
     }
 
-    /// Reads the first certificate of a PEM text.
+    /// Parses the first certificate in a PEM text.
     pub fn from_pem(text: &str) -> Result<Certificate, CertificateError> {
         let der = CertificateDer::from_pem_slice(text.as_bytes())
             .map_err(|error| CertificateError::Malformed { reason: error.to_string() })?;
         Certificate::from_der(&der)
     }
 
-    /// Reads every certificate of a PEM text, in their order; there is at least one.
+    /// Parses all certificates in a PEM text, in order. Fails if there are none.
     pub fn all_from_pem(text: &str) -> Result<Vec<Certificate>, CertificateError> {
         let malformed = |reason: String| CertificateError::Malformed { reason };
         let all = CertificateDer::pem_slice_iter(text.as_bytes())
@@ -82,7 +82,7 @@ impl Certificate {
         if all.is_empty() { Err(malformed("there is none in the text".to_owned())) } else { Ok(all) }
     }
 
-    /// The DER form.
+    /// Returns the DER encoding.
     pub fn der(&self) -> &[u8] {
         &self.der
     }
@@ -91,17 +91,17 @@ impl Certificate {
         &self.der
     }
 
-    /// The PEM form, ending with a newline.
+    /// Returns the PEM encoding, with a trailing newline.
     pub fn to_pem(&self) -> String {
         crate::key::pem("CERTIFICATE", &self.der).to_string()
     }
 
-    /// SHA-256 of the DER form.
+    /// Returns the SHA-256 fingerprint of the DER encoding.
     pub fn fingerprint(&self) -> Fingerprint {
         Fingerprint::of_der(&self.der)
     }
 
-    /// Its content.
+    /// Returns the parsed fields.
     pub fn facts(&self) -> &Facts {
         &self.facts
     }
@@ -160,7 +160,7 @@ fn addresses_of(certificate: &X509Certificate<'_>) -> Vec<IpAddr> {
         .collect()
 }
 
-/// Reads the holder from the certificate's only URI.
+/// Parses the subject from the certificate's only URI SAN.
 fn subject_of(certificate: &X509Certificate<'_>) -> Result<Subject, CertificateError> {
     let foreign = |reason: String| CertificateError::Foreign { reason };
     let names = certificate

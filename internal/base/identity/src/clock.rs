@@ -1,4 +1,4 @@
-//! Provides the wall time by which certificates are checked. Tests set it.
+//! Provides the wall clock used to check certificate validity, so that tests can replace it.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 ///
 /// Every `Fn() -> u64` implements it, so that callers can pass clocks of their own types.
 pub trait WallClock: Send + Sync + 'static {
-    /// Milliseconds since the Unix epoch.
+    /// Returns the milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 }
 
@@ -16,7 +16,7 @@ impl<F: Fn() -> u64 + Send + Sync + 'static> WallClock for F {
     }
 }
 
-/// The machine's clock.
+/// The system clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemWallClock;
 

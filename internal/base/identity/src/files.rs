@@ -1,9 +1,9 @@
-//! Reads and writes a node's own files in `<data_dir>/node/`: keys, certificates, and the record of its join.
+//! Reads and writes a node's keys, certificates and join record in `<data_dir>/node/`.
 //!
-//! A certificate and its key are two files, and a crash may come between the two writes. So a new key is first written
-//! beside the old one (`node.next.key`), and moved into place only after its certificate was written. Reading uses the
-//! key that belongs to the certificate. A join has the same order: the key is on disk before the token is used, so if the
-//! answer is lost, the request can be repeated with the same key.
+//! A certificate and its key are separate files, and a crash can occur between the two writes. A new key is therefore
+//! first written next to the old one (`node.next.key`), and renamed only after its certificate is written. Loading
+//! picks the key that matches the certificate. A join uses the same order: the key is on disk before the token is used,
+//! so if the response is lost, the request can be retried with the same key.
 
 use std::fs;
 use std::io;
@@ -29,81 +29,81 @@ const AUTHORITY: &str = "ca.crt";
 const JOIN: &str = "join.json";
 const SEAL_KEY: &str = "seal.key";
 
-/// The group may enter the directory to read `ca.crt`, but not list it. Files that are not for the group have mode 0600.
+/// The group may traverse the directory to read `ca.crt`, but not list it. Private files have mode 0600.
 pub(crate) const DIRECTORY: u32 = 0o710;
 const SECRET: u32 = 0o600;
 const GROUP_READABLE: u32 = 0o640;
 
 const JOIN_FORMAT: u32 = 1;
 
-/// A file of the node cannot be read or written.
+/// Why a node file could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// The disk failed, or the permissions do not allow it.
+    /// An I/O or permission error.
     #[error("cannot use {}", path.display())]
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The content is not valid, or does not belong in this file.
+    /// The content is invalid, or does not belong in this file.
     #[error("{} is damaged: {reason}; nothing was changed: restore the file, or let this node join anew", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong; never the content.
+        /// What is wrong. Never includes the content.
         reason: String,
     },
-    /// No private key belongs to the certificate.
+    /// No private key matches the certificate.
     #[error("{} belongs to none of the keys beside it; nothing was changed: restore the key, or let this node join anew", path.display())]
     KeyMissing {
         /// The certificate.
         path: PathBuf,
     },
-    /// A key could not be made.
+    /// Key generation failed.
     #[error("a key for {} could not be made: {reason}", path.display())]
     Key {
-        /// The file it was for.
+        /// The key file.
         path: PathBuf,
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
 }
 
-/// A node's certificate, with the key and the authority that belong to it.
+/// A node certificate with its key and CA.
 #[derive(Debug)]
 pub struct Installed {
     /// The node's certificate.
     pub certificate: Certificate,
-    /// Its key.
+    /// The private key.
     pub key: PrivateKey,
-    /// The authority that signed it.
+    /// The CA that signed the certificate.
     pub authority: Certificate,
-    /// All authorities that the node trusts, including `authority`.
+    /// All CAs that the node trusts, including `authority`.
     pub authorities: Vec<Certificate>,
 }
 
-/// The record of the join or the `cluster init` that made this a node of its cluster. Stored as JSON; contains no secret.
+/// Records the join or `cluster init` that made this node a cluster member. Stored as JSON; contains no secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRecord {
     /// UUID of the cluster.
     pub cluster_id: String,
     /// This node.
     pub node_id: NodeId,
-    /// The name it joined with.
+    /// The hostname that the node joined with.
     pub hostname: Hostname,
     /// The incarnation of the cluster that it joined.
     pub incarnation: u64,
-    /// SHA-256 of the authority's certificate, 64 hexadecimal digits.
+    /// SHA-256 fingerprint of the CA certificate, as 64 hex digits.
     pub ca_fingerprint: String,
-    /// `host:port` of the nodes that it knew after the join; empty on the first node of a cluster.
+    /// `host:port` of the nodes known at join time. Empty on a cluster's first node.
     pub peers: Vec<String>,
-    /// The nodes that the answer to its join named. It accepts consensus from these without a check, until its copy of
-    /// the store contains its own join.
+    /// The nodes listed in the join response. This node accepts Raft traffic from them without a check until its copy
+    /// of the cluster state includes its own join.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<JoinedNode>,
-    /// The cluster's `serves_ipv6`. The node opens its ports before it has a copy of the store.
+    /// The cluster's `serves_ipv6` setting, which the node needs to open its ports before it has the cluster state.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub serves_ipv6: bool,
 }
@@ -111,9 +111,9 @@ pub struct JoinRecord {
 /// A node that was in the cluster when this node joined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedNode {
-    /// The node.
+    /// The node ID.
     pub node_id: NodeId,
-    /// SHA-256 of the public keys that its certificates may have, lower-case hex.
+    /// SHA-256 hashes of the public keys that its certificates may use, in lowercase hex.
     pub public_keys: Vec<String>,
     /// `host:port` of its cluster port.
     pub address: String,
@@ -131,7 +131,7 @@ struct StoredFormat {
     format: u32,
 }
 
-/// The directory `<data_dir>/node`, mode 0710. One process uses it at a time: the holder of the data directory's lock.
+/// The directory `<data_dir>/node`, mode 0710. Only the process that holds the data directory lock uses it.
 #[derive(Debug, Clone)]
 pub struct NodeDirectory {
     path: PathBuf,
@@ -147,17 +147,18 @@ impl NodeDirectory {
         Ok(NodeDirectory { path, owner })
     }
 
-    /// The path of the directory.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The path of the authority's certificate, whether or not the file exists.
+    /// Returns the path of the CA certificate, whether or not the file exists.
     pub fn authority_path(&self) -> PathBuf {
         self.path.join(AUTHORITY)
     }
 
-    /// The key for the next certificate: that of an unfinished earlier request, or a new one. It is on disk when this returns.
+    /// Returns the key for the next certificate: the key of an unfinished request, or a new one. The key is on disk
+    /// when this returns.
     pub fn pending_key(&self) -> Result<PrivateKey, FileError> {
         if let Some(key) = self.read_key(NEXT_KEY)? {
             return Ok(key);
@@ -168,18 +169,18 @@ impl NodeDirectory {
         Ok(key)
     }
 
-    /// Stores the authorities that the node trusts after its next start, in place of the earlier ones.
+    /// Replaces the CAs that the node trusts from its next start.
     pub fn trust(&self, authorities: &[Certificate]) -> Result<(), FileError> {
         let text: String = authorities.iter().map(Certificate::to_pem).collect();
         self.write(AUTHORITY, text.as_bytes(), GROUP_READABLE)
     }
 
-    /// Installs a new certificate for the present key. A trusted authority must have signed it.
+    /// Installs a renewed certificate for the current key. It must be signed by a trusted CA.
     pub fn renew(&self, certificate: &Certificate) -> Result<(), FileError> {
         self.write(CERTIFICATE, certificate.to_pem().as_bytes(), GROUP_READABLE)
     }
 
-    /// Installs a certificate for the pending or the present key. The node then trusts only `authority`, which signed it.
+    /// Installs a certificate for the pending or current key. The node then trusts only `authority`, which signed it.
     pub fn install(&self, certificate: &Certificate, authority: &Certificate) -> Result<(), FileError> {
         let public_key = certificate.facts().public_key;
         let pending = self.read_key(NEXT_KEY)?.is_some_and(|key| key.public_key() == public_key);
@@ -191,7 +192,7 @@ impl NodeDirectory {
         if pending { self.adopt_pending_key() } else { Ok(()) }
     }
 
-    /// Reads the installed certificate; `None` if there is none. Completes an installation that a crash interrupted.
+    /// Loads the installed certificate, if any. Completes an installation that a crash interrupted.
     pub fn load(&self) -> Result<Option<Installed>, FileError> {
         let Some(certificate) = self.read_certificate(CERTIFICATE)? else { return Ok(None) };
         let Some(authorities) = self.read_authorities()? else { return Ok(None) };
@@ -226,7 +227,7 @@ impl NodeDirectory {
         Ok(())
     }
 
-    /// Writes the record of the node's join.
+    /// Writes the join record.
     pub fn write_join(&self, record: &JoinRecord) -> Result<(), FileError> {
         let mut text = serde_json::to_string_pretty(&StoredJoin { format: JOIN_FORMAT, record })
             .map_err(|error| self.damaged(JOIN, error.to_string()))?;
@@ -234,7 +235,7 @@ impl NodeDirectory {
         self.write(JOIN, text.as_bytes(), SECRET)
     }
 
-    /// Reads the record of the node's join; `None` if it never joined.
+    /// Reads the join record, or returns `None` if the node never joined.
     pub fn read_join(&self) -> Result<Option<JoinRecord>, FileError> {
         let Some(bytes) = self.read(JOIN)? else { return Ok(None) };
         let damaged = |reason: String| self.damaged(JOIN, reason);
@@ -247,7 +248,7 @@ impl NodeDirectory {
         Ok(Some(record))
     }
 
-    /// The node's sealing key, created at the first call. It never leaves this directory.
+    /// Returns the node's key-encryption key, generating it on first use. It never leaves this directory.
     pub fn seal_key(&self) -> Result<SealSecretKey, FileError> {
         if let Some(bytes) = self.read(SEAL_KEY)? {
             let text = std::str::from_utf8(&bytes).map_err(|_| self.damaged(SEAL_KEY, "it is not text".to_owned()))?;
@@ -259,8 +260,9 @@ impl NodeDirectory {
         Ok(key)
     }
 
-    /// Deletes all files of a node that was removed from its cluster, or that gives up a join. The certificate is deleted
-    /// first: a node without it does not start as a node of the cluster, even if a crash leaves other files behind.
+    /// Deletes all files of a node that was removed from its cluster or abandons a join. The certificate is deleted
+    /// first, because without it the node does not start as a cluster member, even if a crash leaves other files
+    /// behind.
     pub fn clear(&self) -> Result<(), FileError> {
         for name in [CERTIFICATE, JOIN, KEY, NEXT_KEY, SEAL_KEY, AUTHORITY] {
             let path = self.path.join(name);

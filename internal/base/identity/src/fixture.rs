@@ -1,4 +1,4 @@
-//! Makes an authority, certificates of nodes and operators, and a settable clock for tests.
+//! Provides test fixtures: a CA, node and operator certificates, and a settable clock.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

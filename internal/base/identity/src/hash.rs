@@ -1,4 +1,4 @@
-//! Hashes certificates and public keys, by which they are recognised.
+//! Computes the hashes that identify certificates and public keys.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,17 +7,17 @@ use sha2::{Digest, Sha256};
 
 use crate::hexadecimal::{self, InvalidHex};
 
-/// SHA-256 of a certificate's DER form, as in join tokens and `--ca-fingerprint`. 64 hexadecimal digits as text.
+/// SHA-256 of a DER-encoded certificate, as used in join tokens and `--ca-fingerprint`. Formatted as 64 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// The fingerprint of a certificate in DER form.
+    /// Computes the fingerprint of a DER-encoded certificate.
     pub fn of_der(der: &[u8]) -> Fingerprint {
         Fingerprint(Sha256::digest(der).into())
     }
 
-    /// The 32 bytes.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -38,19 +38,19 @@ impl fmt::Debug for Fingerprint {
 impl FromStr for Fingerprint {
     type Err = InvalidHex;
 
-    /// 64 hexadecimal digits in either case.
+    /// Parses 64 hex digits, ignoring case.
     fn from_str(text: &str) -> Result<Self, InvalidHex> {
         hexadecimal::parse(text).map(|bytes| Fingerprint(*bytes))
     }
 }
 
-/// SHA-256 of a public key in its `SubjectPublicKeyInfo` form (DER). A node of the cluster is recognised by it and the
-/// node id. 64 hexadecimal digits as text.
+/// SHA-256 of a DER-encoded `SubjectPublicKeyInfo`. Together with the node ID, it identifies a node. Formatted as 64
+/// hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKeyHash([u8; 32]);
 
 impl PublicKeyHash {
-    /// The hash of a key in DER form.
+    /// Hashes a DER-encoded public key.
     pub(crate) fn of_der(der: &[u8]) -> PublicKeyHash {
         PublicKeyHash(Sha256::digest(der).into())
     }
@@ -71,7 +71,7 @@ impl fmt::Debug for PublicKeyHash {
 impl FromStr for PublicKeyHash {
     type Err = InvalidHex;
 
-    /// 64 hexadecimal digits in either case.
+    /// Parses 64 hex digits, ignoring case.
     fn from_str(text: &str) -> Result<Self, InvalidHex> {
         hexadecimal::parse(text).map(|bytes| PublicKeyHash(*bytes))
     }

@@ -1,27 +1,27 @@
-//! Parses the hexadecimal text form of keys, hashes and fingerprints.
+//! Parses hex-encoded keys, hashes and fingerprints.
 
 use zeroize::Zeroizing;
 
-/// A text that does not have the expected number of hexadecimal digits. The error never contains the text, which may be a secret.
+/// The input is not the expected number of hex digits. The error never includes the input, which may be a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidHex {
-    /// The wrong number of characters.
+    /// The length is wrong.
     #[error("it has {found} characters, and {expected} hexadecimal digits are expected")]
     Length {
-        /// How many there should be.
+        /// The expected number of digits.
         expected: usize,
-        /// How many there are.
+        /// The actual number of characters.
         found: usize,
     },
-    /// A character that is no hexadecimal digit.
+    /// A character is not a hex digit.
     #[error("character {position} is not a hexadecimal digit")]
     Digit {
-        /// Its position, counted from 1.
+        /// The character's 1-based position.
         position: usize,
     },
 }
 
-/// Reads exactly `N` bytes, from digits in either case. The bytes are wiped when dropped, since they may be a secret.
+/// Parses exactly `N` bytes, ignoring case. The bytes are zeroized on drop, since they may be a secret.
 pub(crate) fn parse<const N: usize>(text: &str) -> Result<Zeroizing<[u8; N]>, InvalidHex> {
     if let Some(position) = text.chars().position(|c| !c.is_ascii_hexdigit()) {
         return Err(InvalidHex::Digit { position: position + 1 });

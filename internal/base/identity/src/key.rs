@@ -1,7 +1,7 @@
-//! Generates, reads and writes the private keys of nodes, operators and the authority.
+//! Generates, parses and encodes the private keys of nodes, operators and the CA.
 //!
-//! New keys are ECDSA on P-256, the certificate library's default: every TLS stack verifies them, and a signature takes
-//! some tens of microseconds.
+//! New keys are ECDSA P-256, the certificate library's default: every TLS stack supports them, and signing takes tens
+//! of microseconds.
 
 use std::fmt;
 
@@ -14,46 +14,46 @@ use zeroize::Zeroizing;
 
 use crate::hash::PublicKeyHash;
 
-/// A private key could not be made or read.
+/// Why a private key could not be generated or parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// Not a PKCS #8 private key in PEM form.
+    /// The input is not a PEM-encoded PKCS #8 private key.
     #[error("it is not a private key in PKCS #8 PEM form")]
     Malformed,
-    /// A damaged key, or a kind of key that the certificate library does not support.
+    /// The key is corrupt, or the certificate library does not support its type.
     #[error("the private key cannot be used: {reason}")]
     Unusable {
-        /// The library's reason; never the key.
+        /// The library's error message. Never includes the key.
         reason: String,
     },
 }
 
-/// A private key. It is wiped when dropped, and `Debug` does not show it.
+/// A private key. It is zeroized on drop, and `Debug` does not show it.
 ///
-/// The signing libraries keep copies while they sign; those are not wiped.
+/// Copies that the signing libraries keep are not zeroized.
 pub struct PrivateKey {
     der: Zeroizing<Vec<u8>>,
     public: PublicKeyHash,
 }
 
 impl PrivateKey {
-    /// A new random key.
+    /// Generates a random key.
     pub fn generate() -> Result<PrivateKey, KeyError> {
         PrivateKey::from_pair(&KeyPair::generate().map_err(unusable)?)
     }
 
-    /// Reads the PKCS #8 PEM form.
+    /// Parses a PEM-encoded PKCS #8 key.
     pub fn from_pem(text: &str) -> Result<PrivateKey, KeyError> {
         let key = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(|_| KeyError::Malformed)?;
         PrivateKey::from_pair(&KeyPair::try_from(&key).map_err(unusable)?)
     }
 
-    /// The PKCS #8 PEM form, ending with a newline. It is as secret as the key.
+    /// Returns the PKCS #8 PEM encoding, with a trailing newline. Treat it as secret.
     pub fn to_pem(&self) -> Zeroizing<String> {
         pem("PRIVATE KEY", &self.der)
     }
 
-    /// Hash of the public half.
+    /// Returns the hash of the public key.
     pub fn public_key(&self) -> PublicKeyHash {
         self.public
     }
@@ -63,12 +63,12 @@ impl PrivateKey {
         Ok(PrivateKey { der: Zeroizing::new(pair.serialize_der()), public })
     }
 
-    /// The form that the certificate library signs with.
+    /// Converts the key for the certificate library.
     pub(crate) fn pair(&self) -> Result<KeyPair, KeyError> {
         KeyPair::try_from(&PrivatePkcs8KeyDer::from(self.der.as_slice())).map_err(unusable)
     }
 
-    /// The form that the TLS library signs with. The library keeps it as long as it may sign.
+    /// Converts the key for the TLS library, which keeps it for as long as it may need to sign.
     pub(crate) fn pki_der(&self) -> PrivateKeyDer<'static> {
         PrivateKeyDer::from(PrivatePkcs8KeyDer::from(self.der.to_vec()))
     }
@@ -89,7 +89,7 @@ fn unusable(error: rcgen::Error) -> KeyError {
 /// Encodes bytes as PEM (RFC 7468), with 64 characters per line.
 pub(crate) fn pem(label: &str, der: &[u8]) -> Zeroizing<String> {
     let digits = Zeroizing::new(BASE64.encode(der));
-    // Allocated at full size: a growing string would leave partial copies of a secret in memory.
+    // Preallocate, because reallocation would leave partial copies of a secret in memory.
     let mut text = Zeroizing::new(String::with_capacity(digits.len() * 66 / 64 + 2 * label.len() + 64));
     text.push_str("-----BEGIN ");
     text.push_str(label);

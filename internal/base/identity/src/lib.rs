@@ -1,16 +1,17 @@
-//! Makes and verifies the cluster's certificates, tokens and sealed secrets, and makes every TLS configuration.
+//! Creates and verifies the cluster's certificates and tokens, encrypts secrets, and builds every TLS configuration.
 //!
 //! Invariants:
-//! - No other crate makes a TLS configuration; `clippy.toml` and a policy test enforce that. Every configuration for the
-//!   cluster's own connections verifies the remote end against the cluster's authority. The types named `Web…` are for the ingress and ACME.
-//! - Private keys, tokens and data keys are wiped from memory when dropped, and no `Debug` or `Display` shows them. The
-//!   TLS and certificate libraries keep copies while they sign; those are not wiped.
-//! - This crate does not decide about membership or permission. A [`RemoteIdentity`] only names the holder of a verified
-//!   certificate: at every call, the caller compares node id, public key, incarnation and expiry with the store.
-//! - The clock is a parameter ([`WallClock`]); pure functions take `now_ms`, milliseconds since the Unix epoch.
+//! - No other crate builds a TLS configuration; `clippy.toml` and a policy test enforce this. Every configuration for
+//!   cluster connections verifies the peer against the cluster CA. The `Web…` types are for the ingress and ACME.
+//! - Private keys, tokens and data keys are zeroized on drop, and never appear in `Debug` or `Display` output. Copies
+//!   that the TLS and certificate libraries keep for signing are not zeroized.
+//! - This crate makes no membership or authorization decisions. A [`RemoteIdentity`] only identifies the subject of a
+//!   verified certificate: on every call, the caller checks the node ID, public key, incarnation and expiry against the
+//!   cluster state.
+//! - The clock is a parameter ([`WallClock`]); pure functions take `now_ms`, in milliseconds since the Unix epoch.
 //!
-//! The crate has no tasks and no channels. Handshakes have a deadline. [`NodeDirectory`] blocks its thread for a few disk
-//! syncs, so it belongs at start-up or on a blocking thread.
+//! The crate has no tasks or channels. Handshakes have a timeout. [`NodeDirectory`] blocks for a few disk syncs, so use
+//! it only during startup or on a blocking thread.
 
 mod authority;
 mod certificate;

@@ -1,4 +1,4 @@
-//! Makes and reads the code of a link to the dashboard. It is short enough to be typed on a phone.
+//! Generates and parses the code of a dashboard login link. It is short enough to type on a phone.
 
 use zeroize::Zeroizing;
 
@@ -14,14 +14,14 @@ const LENGTH: usize = 16;
 pub struct LoginCode(Zeroizing<String>);
 
 impl LoginCode {
-    /// A new random code.
+    /// Generates a random code.
     pub fn generate() -> Result<LoginCode, RandomError> {
         let bytes = random::bytes::<LENGTH>()?;
         let letters = bytes.iter().map(|byte| char::from(ALPHABET[usize::from(*byte) % ALPHABET.len()]));
         Ok(LoginCode(Zeroizing::new(letters.collect())))
     }
 
-    /// Reads a code as a person may have typed it; `None` if it is none.
+    /// Parses a code, tolerating common typing variations. Returns `None` if it is invalid.
     pub fn parse(text: &str) -> Option<LoginCode> {
         let letters = text.chars().filter(|letter| *letter != '-' && !letter.is_whitespace());
         let letters = letters.map(|letter| match letter.to_ascii_uppercase() {
@@ -33,12 +33,12 @@ impl LoginCode {
         (code.len() == LENGTH && code.bytes().all(|byte| ALPHABET.contains(&byte))).then_some(LoginCode(code))
     }
 
-    /// The text to show, in groups of four.
+    /// Returns the code for display, in groups of four characters.
     pub fn reveal(&self) -> String {
         Vec::from_iter(self.0.as_bytes().chunks(4).map(String::from_utf8_lossy)).join("-")
     }
 
-    /// The hash to store.
+    /// Returns the hash to store.
     pub fn hash(&self) -> TokenHash {
         TokenHash::of_text(&self.0)
     }

@@ -1,6 +1,6 @@
-//! Reads and creates the node's id: 64 random bits, stored in the data directory.
+//! Reads and creates the node ID: 64 random bits, stored in the data directory.
 //!
-//! The id stays the same when the node's host name or address changes. A new disk gets a new id.
+//! The ID stays the same when the node's hostname or address changes. A new disk gets a new ID.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use jaco_types::NodeId;
 use crate::files::DIRECTORY;
 use crate::replace;
 
-/// Why the node's id could not be read or created.
+/// Why the node ID could not be read or created.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeIdError {
     /// The file cannot be read or written.
@@ -18,11 +18,11 @@ pub enum NodeIdError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// The file does not contain a node id.
+    /// The file does not contain a node ID.
     #[error(
         "{path} does not hold a node id; nothing was changed: restore the file, or move the data directory away and join anew"
     )]
@@ -32,10 +32,10 @@ pub enum NodeIdError {
     },
 }
 
-/// The node's id; `None` before the first start of a daemon on this data directory.
+/// Returns the node ID, or `None` if no daemon has started with this data directory yet.
 ///
 /// # Errors
-/// The file cannot be read, or does not contain a node id.
+/// The file cannot be read, or does not contain a node ID.
 pub fn load_node_id(data_dir: &Path) -> Result<Option<NodeId>, NodeIdError> {
     let path = data_dir.join("node/id");
     match std::fs::read_to_string(&path) {
@@ -45,10 +45,10 @@ pub fn load_node_id(data_dir: &Path) -> Result<Option<NodeId>, NodeIdError> {
     }
 }
 
-/// The node's id. If there is none yet, `fresh` is stored as the id; it must be random.
+/// Returns the node ID. If there is none yet, stores `fresh` as the ID; it must be random.
 ///
 /// # Errors
-/// The file cannot be read or written, or does not contain a node id.
+/// The file cannot be read or written, or does not contain a node ID.
 pub fn load_or_create_node_id(data_dir: &Path, fresh: u64) -> Result<NodeId, NodeIdError> {
     if let Some(id) = load_node_id(data_dir)? {
         return Ok(id);

@@ -2,14 +2,14 @@
 
 use zeroize::Zeroizing;
 
-/// The kernel gave no random bytes.
+/// The kernel's random number generator failed.
 #[derive(Debug, thiserror::Error)]
 #[error("the system gave no random bytes: {reason}")]
 pub struct RandomError {
     reason: String,
 }
 
-/// `N` random bytes, wiped when dropped.
+/// Returns `N` random bytes, zeroized on drop.
 pub(crate) fn bytes<const N: usize>() -> Result<Zeroizing<[u8; N]>, RandomError> {
     let mut bytes = Zeroizing::new([0; N]);
     getrandom::fill(bytes.as_mut_slice()).map_err(|error| RandomError { reason: error.to_string() })?;

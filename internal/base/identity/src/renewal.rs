@@ -5,16 +5,16 @@ use std::time::Duration;
 /// Why a node's certificate must be renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RenewalReason {
-    /// At most a third of the usual validity is left.
+    /// At most a third of the normal validity period remains.
     Age,
-    /// It has expired.
+    /// The certificate has expired.
     Expired,
-    /// It is not valid yet: it was signed while a clock was far ahead.
+    /// The certificate is not yet valid, because it was signed while a clock was far ahead.
     NotYetValid,
 }
 
 impl RenewalReason {
-    /// Whether other nodes refuse the certificate in new connections.
+    /// Returns whether other nodes reject the certificate on new connections.
     pub fn is_refused(self) -> bool {
         match self {
             RenewalReason::Expired | RenewalReason::NotYetValid => true,
@@ -23,11 +23,11 @@ impl RenewalReason {
     }
 }
 
-/// Why a certificate with this first and last valid moment must be renewed now; `None` if it need not be. New
-/// certificates are valid for `validity` from their signature.
+/// Returns why a certificate with this validity period must be renewed now, or `None` if no renewal is due. New
+/// certificates are valid for `validity` from the time of signing.
 ///
-/// The age is measured from the end, because the beginning is back-dated. A certificate that ends later than a new one
-/// would is kept: this clock may be behind, and a new certificate would already have expired by the right time.
+/// Age is measured from the expiry, because the start is backdated. A certificate that expires later than a new one
+/// would is kept: this clock may be behind, in which case a new certificate might already be expired.
 pub fn renewal_reason(
     (not_before_ms, not_after_ms): (u64, u64),
     validity: Duration,

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use jaco_fs::{AtomicFile, Durability, Owner, create_directory};
 
-/// Creates a directory if it is missing, and sets its mode and owner in any case.
+/// Creates a directory if it is missing, and always sets its mode and owner.
 pub(crate) fn directory(path: &Path, mode: u32, owner: Owner) -> io::Result<()> {
     create_directory(path, mode)?;
     let directory = File::open(path)?;
@@ -18,7 +18,7 @@ pub(crate) fn directory(path: &Path, mode: u32, owner: Owner) -> io::Result<()> 
     Ok(())
 }
 
-/// Replaces a file. After a crash at any moment it has either the old content or the new, never a part.
+/// Replaces a file atomically. After a crash it has either the complete old content or the complete new content.
 pub(crate) fn file(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Result<()> {
     let temporary = AtomicFile::create(&path.with_added_extension("tmp"), mode & 0o600)?;
     owner.apply_to(temporary.as_file())?;

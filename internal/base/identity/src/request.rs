@@ -1,4 +1,4 @@
-//! Makes certificate requests, and checks them before the authority signs a certificate.
+//! Creates certificate signing requests (CSRs), and validates them before the CA signs a certificate.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -15,56 +15,56 @@ use x509_parser::prelude::FromDer;
 use crate::hash::PublicKeyHash;
 use crate::key::{KeyError, PrivateKey};
 
-/// Longer input is not parsed. Callers choose what they send, and no honest request is that large.
+/// Larger input is not parsed. Callers control what they send, and no legitimate CSR is this large.
 const MAX_BYTES: usize = 16 * 1024;
 
-/// The names that a request asks for.
+/// The names requested in a CSR.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RequestNames {
-    /// The host name, also used as the common name. An operator's request has none.
+    /// The hostname, also used as the common name. An operator's CSR has none.
     pub hostname: Option<Hostname>,
-    /// Other names that clients reach the host by.
+    /// Additional DNS names.
     pub names: Vec<Hostname>,
-    /// Its addresses.
+    /// IP addresses.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Why a request is refused. Users see the code `csr_invalid`.
+/// Why a CSR was rejected. Users see the code `csr_invalid`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// Not a certificate request, or too large.
+    /// The input is not a CSR, or is too large.
     #[error("the certificate request cannot be read: {reason}")]
     Malformed {
         /// What is wrong.
         reason: String,
     },
-    /// It was not signed by the key it names.
+    /// The CSR was not signed with its own key.
     #[error("the certificate request was not signed by the key that it names")]
     NotProven,
-    /// It contains a name or an address that is not the caller's.
+    /// The CSR contains a name or address that does not belong to the caller.
     #[error(
         "the certificate request names {name}, which is not the caller: it may name the caller's own host name and addresses only"
     )]
     OtherName {
-        /// The name it should not have.
+        /// The disallowed name.
         name: String,
     },
-    /// It asks for rights that are never given.
+    /// The CSR requests privileges that are never granted.
     #[error("the certificate request asks for {what}, which is never given")]
     Rights {
-        /// What it asks for.
+        /// The requested privileges.
         what: &'static str,
     },
 }
 
 impl RequestError {
-    /// The error as users see it.
+    /// Converts this to a user-facing error.
     pub fn user_error(&self) -> UserError {
         UserError::new(ErrorCode::CsrInvalid, self.to_string())
     }
 }
 
-/// A certificate request with a valid signature, which proves that its sender has the private key.
+/// A CSR with a valid signature, which proves that its sender holds the private key.
 #[derive(Clone)]
 pub struct CertificateRequest {
     der: Vec<u8>,
@@ -73,7 +73,7 @@ pub struct CertificateRequest {
 }
 
 impl CertificateRequest {
-    /// Makes a request for a key.
+    /// Creates a CSR for a key.
     pub fn new(key: &PrivateKey, names: &RequestNames) -> Result<CertificateRequest, KeyError> {
         let unusable = |error: rcgen::Error| KeyError::Unusable { reason: error.to_string() };
         let mut params = CertificateParams::default();
@@ -87,7 +87,7 @@ impl CertificateRequest {
             .map_err(|error| KeyError::Unusable { reason: format!("its own request is not accepted: {error}") })
     }
 
-    /// Reads the DER form and checks its signature.
+    /// Parses a DER-encoded CSR and verifies its signature.
     pub fn from_der(der: &[u8]) -> Result<CertificateRequest, RequestError> {
         let malformed = |reason: String| RequestError::Malformed { reason };
         if der.len() > MAX_BYTES {
@@ -102,20 +102,20 @@ impl CertificateRequest {
             other => malformed(other.to_string()),
         })?;
         let key = raw.certification_request_info.subject_pki.raw;
-        // The library takes the kind of key from the signature's algorithm. If the two differ, it would sign a
-        // certificate for another key than the one that signed the request.
+        // The library infers the key type from the signature algorithm. If the two differ, it would issue a certificate
+        // for a different key than the one that signed the CSR.
         if parsed.public_key.subject_public_key_info() != key {
             return Err(malformed("its key and its signature are of different kinds".to_owned()));
         }
         Ok(CertificateRequest { der: der.to_vec(), public_key: PublicKeyHash::of_der(key), parsed })
     }
 
-    /// The DER form, for the wire.
+    /// Returns the DER encoding.
     pub fn der(&self) -> &[u8] {
         &self.der
     }
 
-    /// Hash of the key that the certificate is requested for.
+    /// Returns the hash of the CSR's public key.
     pub fn public_key(&self) -> PublicKeyHash {
         self.public_key
     }
@@ -124,8 +124,8 @@ impl CertificateRequest {
         &self.parsed.public_key
     }
 
-    /// Refuses a request that contains a name or an address other than the caller's, or asks for the rights of an
-    /// authority. The request need not contain all names of the caller.
+    /// Rejects a CSR that contains a name or address other than the caller's, or that requests CA privileges. The CSR
+    /// need not contain all of the caller's names.
     pub fn check(&self, caller: &RequestNames) -> Result<(), RequestError> {
         let params = &self.parsed.params;
         if matches!(params.is_ca, IsCa::Ca(_)) {
@@ -146,7 +146,7 @@ impl CertificateRequest {
             let allowed = match name {
                 SanType::DnsName(name) => own(name.as_str()),
                 SanType::IpAddress(address) => caller.addresses.contains(address),
-                // The library's enum is open. No node has names of another kind.
+                // The library's enum is non-exhaustive. Nodes have no other kinds of names.
                 _ => false,
             };
             if !allowed {
@@ -163,15 +163,15 @@ impl fmt::Debug for CertificateRequest {
     }
 }
 
-/// The names in the form of the certificate library.
+/// Converts the names to the certificate library's SAN type.
 pub(crate) fn alternative_names(names: &RequestNames) -> Result<Vec<SanType>, rcgen::Error> {
     let hosts = names.hostname.iter().chain(&names.names);
     let hosts = hosts.map(|host| Ok(SanType::DnsName(Ia5String::try_from(host.as_str())?)));
     hosts.chain(names.addresses.iter().map(|address| Ok(SanType::IpAddress(*address)))).collect()
 }
 
-/// Cuts a name to the 64 characters that a common name may have (X.520 `ub-common-name`); a host name may have 253. TLS
-/// compares the alternative names only, which are complete.
+/// Truncates a name to the 64 characters allowed in a common name (X.520 `ub-common-name`); a hostname may have 253.
+/// TLS matches only the SANs, which are not truncated.
 pub(crate) fn common_name(text: &str) -> String {
     text.chars().take(64).collect()
 }

@@ -1,14 +1,14 @@
-//! Seals secrets with the cluster's data key before they enter the store.
+//! Encrypts secrets with the cluster's data key before they enter the cluster state.
 //!
-//! - The data key itself is stored only as copies, each sealed to one node's own key or to the recovery key.
-//! - A secret is sealed with XChaCha20-Poly1305 and a random nonce of 192 bits. Random nonces of 96 bits would be safe
-//!   for a limited number of messages only, which the nodes would have to count together.
-//! - The place of a secret (kind and key of its record) is authenticated with it: a sealed value that is copied to
-//!   another record does not open.
-//! - A copy of the data key is sealed to an X25519 key with a fresh key pair and HKDF-SHA256. Each derived key seals a
-//!   single message, so its nonce can be constant.
-//! - A rotation makes a data key with the next epoch. A [`Keyring`] seals with the newest key and opens with all that it
-//!   has, while a loop seals the old values again.
+//! - The data key itself is stored only as copies, each encrypted to one node's key or to the recovery key.
+//! - Secrets are encrypted with XChaCha20-Poly1305 and a random 192-bit nonce. Random 96-bit nonces would be safe only
+//!   for a limited number of messages, which the nodes would have to count together.
+//! - A secret's context (the kind and key of its record) is authenticated with it, so an encrypted value that is copied
+//!   to another record cannot be decrypted.
+//! - A copy of the data key is encrypted to an X25519 key using an ephemeral key pair and HKDF-SHA256. Each derived key
+//!   encrypts a single message, so its nonce can be constant.
+//! - Key rotation generates a data key with the next epoch. A [`Keyring`] encrypts with the newest key and decrypts
+//!   with any of its keys, while a control loop re-encrypts the old values.
 
 mod copy;
 mod data_key;

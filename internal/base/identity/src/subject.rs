@@ -1,11 +1,11 @@
-//! Writes and reads the URI by which a certificate names its holder: the authority, a node or an operator.
+//! Formats and parses the URI that identifies a certificate's subject: the CA, a node or an operator.
 //!
 //! - `jaco://<cluster id>/authority`
 //! - `jaco://<cluster id>/node/<node id>?incarnation=<16 hexadecimal digits>`
 //! - `jaco://<cluster id>/operator/<identity>?role=<role>`
 //!
-//! Issued certificates contain this form, so it never changes. It is parsed strictly; a new kind of holder gets a new
-//! word after the cluster id.
+//! Issued certificates contain this format, so it must never change. Parsing is strict; a new kind of subject gets a
+//! new path segment after the cluster ID.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,10 +14,10 @@ use jaco_types::{NodeId, OperatorName, Role};
 
 const SCHEME: &str = "jaco://";
 
-/// The holder that a certificate names.
+/// The subject of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Subject {
-    /// The authority of the cluster.
+    /// The cluster CA.
     Authority {
         /// UUID of the cluster.
         cluster_id: String,
@@ -26,7 +26,7 @@ pub enum Subject {
     Node {
         /// UUID of the cluster.
         cluster_id: String,
-        /// The node.
+        /// The node ID.
         node_id: NodeId,
         /// The incarnation of the cluster that the certificate was issued in.
         incarnation: u64,
@@ -35,23 +35,23 @@ pub enum Subject {
     Operator {
         /// UUID of the cluster.
         cluster_id: String,
-        /// The identity.
+        /// The operator's name.
         identity: OperatorName,
-        /// Its role when the certificate was signed. The present role is in the identity's record.
+        /// The role at the time of signing. The current role is in the operator's record.
         role: Role,
     },
 }
 
-/// A text that does not name a holder in this form.
+/// The input is not a valid subject URI.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{given:?} is not the name of an authority, a node or an operator")]
 pub struct InvalidSubject {
-    /// The text, cut to 200 characters.
+    /// The input, truncated to 200 characters.
     pub given: String,
 }
 
 impl Subject {
-    /// UUID of the cluster that the holder belongs to.
+    /// Returns the UUID of the subject's cluster.
     pub fn cluster_id(&self) -> &str {
         match self {
             Subject::Authority { cluster_id }
@@ -61,7 +61,7 @@ impl Subject {
     }
 }
 
-/// Whether a text can be the cluster id in a certificate: 1 to 64 letters, digits and hyphens.
+/// Returns whether `text` is a valid cluster ID for a certificate: 1 to 64 letters, digits and hyphens.
 pub(crate) fn is_cluster_id(text: &str) -> bool {
     (1..=64).contains(&text.len()) && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
@@ -85,7 +85,7 @@ impl FromStr for Subject {
 
     fn from_str(text: &str) -> Result<Self, InvalidSubject> {
         let subject = parse(text).ok_or_else(|| InvalidSubject { given: text.chars().take(200).collect() })?;
-        // Each subject has one spelling only: a sign, upper-case digits or missing zeros are refused.
+        // Accept only the canonical form: reject a sign, uppercase digits or missing leading zeros.
         if subject.to_string() == text {
             Ok(subject)
         } else {

@@ -1,20 +1,21 @@
-//! Makes the TLS configurations of all connections. No other module may.
+//! Builds the TLS configurations for all connections. No other module may do so.
 //!
-//! [`web`] has those of the ingress and of ACME. For the cluster's own connections:
-//! - Connections use TLS 1.3 and HTTP/2 (ALPN `h2`) only. Both sides are verified against the cluster's authority; only
-//!   on the API port may a client have no certificate (bearer token, join).
-//! - A client names the node that it expects ([`ExpectedNode`]). Nodes expect each other by id, so they can use addresses
-//!   that are not in the certificates. A client with a token expects a name or an address, which must be in the
-//!   certificate: otherwise a stolen node key would be enough to pose as any node, and to receive the token.
-//! - Sessions are never resumed: a resumed session would keep the identity of its first certificate after that was
-//!   renewed or had expired. Connections last long, so the cost of full handshakes does not matter.
-//! - Each handshake takes the certificate from a [`LiveCredential`]. So a renewal applies to new connections, and open ones continue.
-//! - The trusted authorities can be replaced ([`LiveAuthorities`]). While a cluster replaces its authority, it trusts
-//!   both. Once the old one is not trusted any more, the connections that were verified against it end.
-//! - In TLS 1.3, a client completes the handshake before the server has checked the client's certificate. A client that
-//!   is refused learns of it at its first read.
+//! [`web`] has the configurations for the ingress and ACME. For cluster connections:
+//! - Only TLS 1.3 and HTTP/2 (ALPN `h2`) are allowed. Both sides are verified against the cluster CA. A client may omit
+//!   its certificate only on the API port (bearer token, join).
+//! - A client specifies the node that it expects ([`ExpectedNode`]). Nodes verify each other by ID, so they can use
+//!   addresses that are not in the certificates. A client with a token verifies a name or address, which must be in the
+//!   certificate: otherwise a stolen node key would be enough to impersonate any node and capture the token.
+//! - Sessions are never resumed, because a resumed session would keep the identity of its original certificate after
+//!   renewal or expiry. Connections are long-lived, so the cost of full handshakes is negligible.
+//! - Each handshake reads the certificate from a [`LiveCredential`], so a renewal applies to new connections without
+//!   affecting open ones.
+//! - The trusted CAs can be replaced ([`LiveAuthorities`]). During a CA rotation, the cluster trusts both. Once the old
+//!   CA is no longer trusted, connections that were verified against it are closed.
+//! - In TLS 1.3, a client completes the handshake before the server has checked the client certificate. A rejected
+//!   client finds out on its first read.
 
-#![allow(clippy::disallowed_methods)] // Here, and nowhere else, TLS configurations are made.
+#![allow(clippy::disallowed_methods)] // The only place where TLS configurations are built.
 
 mod accept;
 mod any_server;
@@ -53,29 +54,30 @@ use crate::clock::WallClock;
 /// The application protocol of every connection: HTTP/2.
 const ALPN: &[u8] = b"h2";
 
-/// Why a TLS configuration could not be made.
+/// Why a TLS configuration could not be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// The certificate given as the authority's belongs to a node or an operator.
+    /// The supposed CA certificate belongs to a node or an operator.
     #[error("the certificate of {subject} cannot be trusted as that of a cluster's authority")]
     NotAnAuthority {
-        /// The holder of the certificate.
+        /// The certificate's subject.
         subject: String,
     },
-    /// The TLS library refused.
+    /// The TLS library returned an error.
     #[error("the TLS configuration cannot be made: {reason}")]
     Library {
-        /// Why.
+        /// The library's error message.
         reason: String,
     },
 }
 
-/// The cryptography of every connection. Each configuration gets it explicitly; there is no default of the process.
+/// Returns the crypto provider for all connections. Each configuration receives it explicitly; there is no process-wide
+/// default.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// Our clock, in the form that the TLS library takes.
+/// Adapts our clock to the TLS library's interface.
 struct Time(Arc<dyn WallClock>);
 
 impl TimeProvider for Time {

@@ -1,6 +1,6 @@
-//! Makes, parses and hashes operator tokens and join tokens.
+//! Generates, parses and hashes operator tokens and join tokens.
 //!
-//! The client makes a token and shows it once. The cluster stores only its hash.
+//! The client generates a token and prints it once. The cluster stores only its hash.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,15 +13,16 @@ use crate::hash::Fingerprint;
 use crate::hexadecimal::{self, InvalidHex};
 use crate::random::{self, RandomError};
 
-/// SHA-256 of a token, the only part of it that is stored. The text form has 64 hexadecimal digits, so it can be a key in the store.
+/// SHA-256 of a token, which is all that is stored. Formatted as 64 hex digits, so it can be a key in the cluster
+/// state.
 ///
-/// A token is 32 random bytes. It cannot be found by trying, so its hash needs no salt.
+/// A token is 32 random bytes and cannot be brute-forced, so the hash needs no salt.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TokenHash([u8; 32]);
 
 impl TokenHash {
     fn of(secret: &[u8; 32]) -> TokenHash {
-        // Hashes the lower-case text form, so that users can compute the same hash with `sha256sum`.
+        // Hash the lowercase text form, so that users can compute the same hash with `sha256sum`.
         TokenHash::of_text(&Zeroizing::new(hex::encode(secret)))
     }
 
@@ -49,39 +50,39 @@ impl FromStr for TokenHash {
     }
 }
 
-/// A text that is not a bearer token. The error never contains the text.
+/// The input is not a valid bearer token. The error never includes the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the token is not valid: {0}")]
 pub struct InvalidToken(#[from] pub InvalidHex);
 
 impl InvalidToken {
-    /// The error as users see it.
+    /// Converts this to a user-facing error.
     pub fn user_error(&self) -> UserError {
         UserError::new(ErrorCode::TokenInvalid, self.to_string())
     }
 }
 
-/// An operator's bearer token: 64 hexadecimal digits. Wiped when dropped, never shown by `Debug`.
+/// An operator's bearer token: 64 hex digits. Zeroized on drop, and never shown by `Debug`.
 #[derive(Clone)]
 pub struct OperatorToken(Zeroizing<[u8; 32]>);
 
 impl OperatorToken {
-    /// A new random token.
+    /// Generates a random token.
     pub fn generate() -> Result<OperatorToken, RandomError> {
         random::bytes().map(OperatorToken)
     }
 
-    /// Reads 64 hexadecimal digits in either case, and ignores blanks around them.
+    /// Parses 64 hex digits, ignoring case and surrounding whitespace.
     pub fn parse(text: &str) -> Result<OperatorToken, InvalidToken> {
         Ok(OperatorToken(hexadecimal::parse(text.trim())?))
     }
 
-    /// The text to show once, or to send.
+    /// Returns the token text, to print once or to send.
     pub fn reveal(&self) -> Zeroizing<String> {
         Zeroizing::new(hex::encode(self.0.as_slice()))
     }
 
-    /// The hash to store.
+    /// Returns the hash to store.
     pub fn hash(&self) -> TokenHash {
         TokenHash::of(&self.0)
     }
@@ -93,22 +94,22 @@ impl fmt::Debug for OperatorToken {
     }
 }
 
-/// The secret half of a join token. It is sent to the cluster only after the cluster's authority was verified.
+/// The secret part of a join token. It is sent only after the cluster CA has been verified.
 #[derive(Clone)]
 pub struct JoinSecret(Zeroizing<[u8; 32]>);
 
 impl JoinSecret {
-    /// Reads 64 hexadecimal digits in either case.
+    /// Parses 64 hex digits, ignoring case.
     pub fn parse(text: &str) -> Result<JoinSecret, InvalidJoinToken> {
         hexadecimal::parse(text).map(JoinSecret).map_err(InvalidJoinToken::Secret)
     }
 
-    /// The text to send.
+    /// Returns the text to send.
     pub fn reveal(&self) -> Zeroizing<String> {
         Zeroizing::new(hex::encode(self.0.as_slice()))
     }
 
-    /// The hash to store.
+    /// Returns the hash to store.
     pub fn hash(&self) -> TokenHash {
         TokenHash::of(&self.0)
     }
@@ -120,10 +121,10 @@ impl fmt::Debug for JoinSecret {
     }
 }
 
-/// A text that is not a join token. The error never contains the text.
+/// Why the input is not a valid join token. The error never includes the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidJoinToken {
-    /// No dot, or more than one.
+    /// The input does not contain exactly one dot.
     #[error("the join token has not the form <secret>.<CA fingerprint>: copy it whole")]
     Form,
     /// The part before the dot is not valid.
@@ -135,13 +136,13 @@ pub enum InvalidJoinToken {
 }
 
 impl InvalidJoinToken {
-    /// The error as users see it.
+    /// Converts this to a user-facing error.
     pub fn user_error(&self) -> UserError {
         UserError::new(ErrorCode::JoinTokenInvalid, self.to_string())
     }
 }
 
-/// A join token: `<64 digits secret>.<64 digits fingerprint of the authority>`.
+/// A join token: `<64-digit secret>.<64-digit CA fingerprint>`.
 #[derive(Debug, Clone)]
 pub struct JoinToken {
     secret: JoinSecret,
@@ -149,12 +150,12 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    /// A new random token for the cluster with this authority.
+    /// Generates a random token for the cluster with this CA fingerprint.
     pub fn generate(fingerprint: Fingerprint) -> Result<JoinToken, RandomError> {
         Ok(JoinToken { secret: JoinSecret(random::bytes()?), fingerprint })
     }
 
-    /// Reads the text form, and ignores blanks around it.
+    /// Parses a token, ignoring surrounding whitespace.
     pub fn parse(text: &str) -> Result<JoinToken, InvalidJoinToken> {
         let (secret, fingerprint) = text.trim().split_once('.').ok_or(InvalidJoinToken::Form)?;
         if fingerprint.contains('.') {
@@ -164,17 +165,17 @@ impl JoinToken {
         Ok(JoinToken { secret: JoinSecret::parse(secret)?, fingerprint })
     }
 
-    /// The secret half. It may be sent only over a connection that is pinned to [`JoinToken::fingerprint`].
+    /// Returns the secret part. Send it only over a connection pinned to [`JoinToken::fingerprint`].
     pub fn secret(&self) -> &JoinSecret {
         &self.secret
     }
 
-    /// Fingerprint of the authority that the cluster must have.
+    /// Returns the expected fingerprint of the cluster CA.
     pub fn fingerprint(&self) -> Fingerprint {
         self.fingerprint
     }
 
-    /// The text to show once.
+    /// Returns the token text, to print once.
     pub fn reveal(&self) -> Zeroizing<String> {
         Zeroizing::new(format!("{}.{}", self.secret.reveal().as_str(), self.fingerprint))
     }

@@ -1,4 +1,4 @@
-//! Reads, requests and issues the certificates of web sites. Their roots are separate from the authority that signs for nodes.
+//! Parses, requests and issues website certificates. Their root CAs are separate from the cluster CA.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use crate::authority::{BACK_DATING, LATEST_MS, serial};
 use crate::certificate::{dns_names_of, milliseconds};
 use crate::key::pem;
 
-/// Maximum number of bytes of a chain. Every node keeps it in memory, and sends it in each full handshake.
+/// Maximum size of a chain. Every node keeps it in memory, and sends it in each full handshake.
 const MAX_CHAIN_BYTES: usize = 32 * 1024;
 const ROOT_LIFE: Duration = Duration::from_hours(20 * 365 * 24);
 const LEAF_LIFE: Duration = Duration::from_hours(30 * 24);
 
-/// Why a certificate cannot be used or made. The text is for users, and never has a key in it.
+/// Why a certificate cannot be used or created. The message is user-facing and never includes a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct WebError(pub(crate) String);
@@ -39,7 +39,7 @@ impl WebError {
     }
 }
 
-/// A chain and its private key, both PEM.
+/// A certificate chain and its private key, both PEM-encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebCertificate {
     /// The certificate, followed by its intermediates.
@@ -48,22 +48,22 @@ pub struct WebCertificate {
     pub key: SecretText,
 }
 
-/// The content of a chain's first certificate.
+/// The parsed fields of a chain's leaf certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebFacts {
-    /// The chain without anything else that stood in its text, such as a private key.
+    /// The chain, stripped of anything else in the input, such as a private key.
     pub chain: String,
-    /// Its DNS names.
+    /// DNS names.
     pub domains: Vec<Domain>,
-    /// The name of its issuer.
+    /// The issuer's name.
     pub issuer: String,
-    /// Its serial number, lower-case hex.
+    /// Serial number in lowercase hex.
     pub serial: String,
-    /// The start of its life, milliseconds since the Unix epoch.
+    /// Start of the validity period, in milliseconds since the Unix epoch.
     pub not_before_ms: u64,
-    /// The end of its life.
+    /// End of the validity period, in milliseconds since the Unix epoch.
     pub not_after_ms: u64,
-    /// The issuer's key id and the serial number as ARI writes them (RFC 9773, 4.1).
+    /// The issuer's key ID and the serial number, in ARI format (RFC 9773, 4.1).
     pub renewal_id: Option<(String, String)>,
 }
 
@@ -106,7 +106,7 @@ fn parse<'a>(chain: &'a [CertificateDer<'_>]) -> Result<Vec<X509Certificate<'a>>
 }
 
 impl WebFacts {
-    /// Reads a chain in PEM form.
+    /// Parses a PEM chain.
     pub fn read(text: &str) -> Result<Self, WebError> {
         let chain = read_chain(text)?;
         let parsed = parse(&chain)?;
@@ -131,7 +131,7 @@ impl WebFacts {
 }
 
 impl WebCertificate {
-    /// Checks that the key belongs to the certificate, and that intermediates, if there are any, include its issuer.
+    /// Checks that the key matches the certificate, and that any intermediates include its issuer.
     pub fn check(&self) -> Result<WebFacts, WebError> {
         certified_key(self)?;
         if let [first, rest @ ..] = parse(&read_chain(&self.chain)?)?.as_slice()
@@ -143,13 +143,13 @@ impl WebCertificate {
         WebFacts::read(&self.chain)
     }
 
-    /// A new root that can sign only for these domains and those below them.
+    /// Generates a root CA that can sign only for these domains and their subdomains.
     pub fn new_root(name: &str, domains: &[Domain], now_ms: u64) -> Result<Self, WebError> {
         let mut params = parameters(None, now_ms, ROOT_LIFE)?;
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        // A constraint binds only its own kind of name, so addresses are excluded separately.
+        // A name constraint applies only to its own name type, so IP addresses are excluded separately.
         let every_address = [IpAddr::from([0u8; 4]), IpAddr::from([0u8; 16])];
         params.name_constraints = Some(NameConstraints {
             permitted_subtrees: domains.iter().map(|domain| GeneralSubtree::DnsName(domain.to_string())).collect(),
@@ -160,7 +160,7 @@ impl WebCertificate {
         with_new_key(|key| params.self_signed(key))
     }
 
-    /// A new certificate for 30 days, signed by this root.
+    /// Issues a 30-day certificate signed by this root CA.
     pub fn issue(&self, domain: &Domain, now_ms: u64) -> Result<Self, WebError> {
         let issuer = Issuer::from_ca_cert_pem(&self.chain, key_pair(&self.key)?).map_err(WebError::of)?;
         let mut params = parameters(Some(domain), now_ms, LEAF_LIFE)?;
@@ -171,19 +171,19 @@ impl WebCertificate {
         with_new_key(|key| params.signed_by(key, &issuer))
     }
 
-    /// A certificate for no name. It lets the ingress answer a request for an unknown host with 404.
+    /// Generates a certificate with no DNS names, so that the ingress can respond to an unknown host with 404.
     pub fn placeholder(now_ms: u64) -> Result<Self, WebError> {
         let mut params = parameters(None, now_ms, ROOT_LIFE)?;
         params.distinguished_name.push(DnType::CommonName, "JACO has no certificate for this name");
         with_new_key(|key| params.self_signed(key))
     }
 
-    /// A new private key.
+    /// Generates a private key.
     pub fn new_key() -> Result<SecretText, WebError> {
         Ok(KeyPair::generate().map_err(WebError::of)?.serialize_pem().into())
     }
 
-    /// The request for a certificate with this key, DER.
+    /// Returns a DER-encoded CSR for this domain and key.
     pub fn request(domain: &Domain, key: &SecretText) -> Result<Vec<u8>, WebError> {
         let mut params = CertificateParams::new([domain.to_string()]).map_err(WebError::of)?;
         params.distinguished_name = DistinguishedName::new();

@@ -3,29 +3,29 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A source of numbers in `0.0..1.0` that spread waiting times.
+/// A source of numbers in `0.0..1.0` that randomize retry delays.
 pub(crate) type Jitter = Arc<dyn Fn() -> f64 + Send + Sync>;
 
-/// Exponential backoff: the wait doubles with each failure in a row, up to a longest one.
+/// Exponential backoff: the delay doubles with each consecutive failure, up to a maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
-    /// Wait after the first failure.
+    /// The delay after the first failure.
     pub initial: Duration,
-    /// Longest wait.
+    /// The maximum delay.
     pub max: Duration,
 }
 
 impl Backoff {
-    /// A backoff from `initial` to `max`.
+    /// Creates a backoff that grows from `initial` to `max`.
     pub const fn new(initial: Duration, max: Duration) -> Self {
         Backoff { initial, max }
     }
 
-    /// The wait after this many failures in a row, between half of the exponential value and all of it.
+    /// Returns the delay after this many consecutive failures: between half of the exponential value and all of it.
     ///
-    /// `jitter` is a number in `0.0..1.0` that spreads half of the wait evenly, so that tasks that failed together do not
-    /// all try again together ("equal jitter" in the AWS architecture blog's comparison of exponential backoffs). No
-    /// failure means no wait.
+    /// `jitter` is a number in `0.0..1.0` that randomizes half of the delay, so that tasks that failed together do not
+    /// all retry together ("equal jitter" in the AWS architecture blog's comparison of exponential backoffs). The delay
+    /// is zero if there was no failure.
     pub fn delay(&self, failures: u32, jitter: f64) -> Duration {
         if failures == 0 {
             return Duration::ZERO;

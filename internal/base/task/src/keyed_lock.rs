@@ -5,17 +5,17 @@ use std::sync::{Arc, PoisonError};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// A lock for each key. A key takes memory only while it is used.
+/// A per-key lock. A key uses memory only while it is in use.
 #[derive(Debug, Default)]
 pub struct KeyedLock(std::sync::Mutex<HashMap<String, Arc<Mutex<()>>>>);
 
 impl KeyedLock {
-    /// Waits for the key.
+    /// Waits for the lock on this key.
     pub async fn lock(&self, key: &str) -> OwnedMutexGuard<()> {
         self.mutex(key).lock_owned().await
     }
 
-    /// `None` while another task has the key.
+    /// Takes the lock on this key, or returns `None` if another task holds it.
     pub fn try_lock(&self, key: &str) -> Option<OwnedMutexGuard<()>> {
         self.mutex(key).try_lock_owned().ok()
     }

@@ -1,19 +1,21 @@
 //! Runs the daemon's long-running tasks: wakes them, restarts them after failures, and stops them in order.
 //!
 //! A [`Supervisor`] owns all tasks. There are two kinds:
-//! - A *loop* ([`Supervisor::spawn_loop`]) runs its body once at the start, then whenever its [`Wake`] is notified (debounced, with
-//!   a longest wait) and on a slow safety tick. A wake-up does not say what has changed, so the body makes a full pass each time
-//!   and is idempotent.
-//! - A *service* ([`Supervisor::spawn_service`]) is one long future. When it ends, the node stops or the service is restarted.
+//! - A *control loop* ([`Supervisor::spawn_loop`]) runs its body once at startup, then whenever its [`Wake`] is
+//!   notified (debounced, with a maximum wait) and on a slow periodic tick. A wake-up does not say what changed, so the
+//!   body runs a full, idempotent pass each time.
+//! - A *service* ([`Supervisor::spawn_service`]) is one long-running future. When it exits, the node stops or the
+//!   service is restarted.
 //!
 //! Invariants:
-//! - no task fails silently: an error or a panic is counted, shown in [`Supervisor::status`], logged (at the start, at a change, and
-//!   every ten minutes while it lasts) and followed by a restart with backoff, or by the end of the node;
-//! - a wake-up that arrives while the body runs leads to another run;
-//! - [`Supervisor::stalled`] lists the tasks that hang, and not those that merely wait;
-//! - a stop does not interrupt a body: its [`CancellationToken`] asks it to end, and it is aborted only if it still runs after its share
-//!   of the stop's deadline;
-//! - dropping the last `Supervisor` aborts all tasks that still run.
+//! - No task fails silently. An error or a panic is counted, shown in [`Supervisor::status`], and logged (at first,
+//!   when it changes, and every ten minutes while it persists). The task is then restarted with backoff, or the node
+//!   stops.
+//! - A wake-up that arrives while the body is running causes another run.
+//! - [`Supervisor::stalled`] lists the tasks that hang, but not those that are merely waiting.
+//! - Shutdown does not interrupt a body. Its [`CancellationToken`] asks it to return, and it is aborted only if it is
+//!   still running after its share of the shutdown timeout.
+//! - Dropping the last `Supervisor` aborts all tasks that are still running.
 //!
 //! Time comes from tokio and jitter is a parameter, so that a simulation can control both.
 

@@ -1,45 +1,46 @@
-//! Limits how often a loop makes a pass over the whole cluster, without delaying the few passes of one change.
+//! Rate-limits a control loop's passes over the whole cluster, without delaying the few passes that a single change
+//! needs.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Passes that may follow each other without a pause.
+/// The number of passes that may run back to back without a delay.
 const BURST: u32 = 4;
-/// About a hundred times the cost of a replica in such a pass.
+/// About a hundred times the time that such a pass spends on one replica.
 const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(500);
 
-/// Allows one pass for each interval, and saves up a few. The interval grows with the cluster, as do the cost of a pass and the
-/// number of changes.
+/// A token bucket that allows one pass per interval, plus a small burst. The interval grows with the cluster size, as
+/// do the cost of a pass and the number of changes.
 #[derive(Debug, Clone)]
 pub struct Pace {
     longest_interval: Duration,
-    /// When the passes so far are paid for.
+    /// When the bucket is full again.
     paid_at: Instant,
 }
 
 impl Pace {
-    /// The longest interval of the loops for routes and for names.
+    /// The maximum interval for the routing and DNS control loops.
     pub const OF_TRAFFIC: Duration = Duration::from_millis(150);
 
-    /// No pass waits for longer than `longest_interval`, however large the cluster is.
+    /// Creates a limiter that delays no pass by more than `longest_interval`, however large the cluster is.
     pub fn new(longest_interval: Duration) -> Self {
         Pace { longest_interval, paid_at: Instant::now() }
     }
 
-    /// The longest wait of a pass over this many replicas.
+    /// Returns the maximum delay of a pass over this many replicas.
     pub fn interval(&self, replicas: usize) -> Duration {
         INTERVAL_PER_REPLICA.saturating_mul(u32::try_from(replicas).unwrap_or(u32::MAX)).min(self.longest_interval)
     }
 
-    /// Waits until a pass over this many replicas may begin.
+    /// Waits until a pass over this many replicas may start.
     pub async fn turn(&mut self, replicas: usize) {
         let interval = self.interval(replicas);
         let now = Instant::now();
         let debt = self.paid_at.saturating_duration_since(now).min(interval * BURST);
         self.paid_at = now + debt + interval;
         let wait = debt.saturating_sub(interval * (BURST - 1));
-        // Even a wait of zero would last until the timer's next millisecond.
+        // Even a zero-length sleep would last until the timer's next millisecond.
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Time after which a failure that has not changed is logged again.
+/// How often an unchanged failure is logged again.
 const REMIND_AFTER: Duration = Duration::from_secs(600);
 
-/// Decides which of several failures in a row are logged: the first, each that differs from the one before, and one every ten minutes.
+/// Decides which consecutive failures are logged: the first, each that differs from the previous one, and one every ten
+/// minutes.
 ///
 /// It logs nothing itself, so code outside of tasks can use it for its own repeated failures.
 #[derive(Debug, Default)]
@@ -23,17 +24,17 @@ struct Current {
     count: u64,
 }
 
-/// What the log line about a failure should contain beside its text.
+/// The details to log with a failure, in addition to its message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailureReport {
-    /// How often this failure has happened in a row, including this time.
+    /// The number of consecutive occurrences of this failure, including this one.
     pub count: u64,
-    /// How long it has lasted.
+    /// How long the failure has persisted.
     pub lasting: Duration,
 }
 
 impl FailureLog {
-    /// Takes note of a failure; `Some` when it should be logged now.
+    /// Records a failure. Returns `Some` if it should be logged now.
     pub fn failed(&mut self, text: &str, now: Instant) -> Option<FailureReport> {
         match &mut self.current {
             Some(current) if current.text == text => {
@@ -51,7 +52,7 @@ impl FailureLog {
         }
     }
 
-    /// Takes note of a success; `Some` when it ends a failure, which should be logged.
+    /// Records a success. Returns `Some` if it ends a series of failures, which should be logged.
     pub fn recovered(&mut self, now: Instant) -> Option<FailureReport> {
         let current = self.current.take()?;
         Some(FailureReport { count: current.count, lasting: now.duration_since(current.since) })

@@ -1,4 +1,4 @@
-//! Runs loops and services, and restarts them after failures.
+//! Runs control loops and services, and restarts them after failures.
 
 use std::any::Any;
 use std::fmt::Display;
@@ -15,23 +15,24 @@ use crate::backoff::{Backoff, Jitter};
 use crate::status::{Pulse, TaskRecord, TaskState};
 use crate::wake::Wake;
 
-/// The name of a loop, and when it runs.
+/// The name and timing of a control loop.
 #[derive(Debug, Clone)]
 pub struct LoopSpec {
-    /// Name in the status and in logs.
+    /// The name shown in the status and in logs.
     pub name: String,
-    /// Safety tick: longest time between the end of a run and the next one, unless [`LoopBody::period`] gives another.
+    /// The periodic tick: the maximum time between the end of one run and the next, unless [`LoopBody::period`]
+    /// overrides it.
     pub period: Duration,
-    /// Quiet time after a wake-up before the run begins; zero runs at once.
+    /// The quiet time between a wake-up and the run. Zero runs immediately.
     pub debounce: Duration,
-    /// Longest time by which further wake-ups may delay a run.
+    /// The maximum time by which further wake-ups may delay a run.
     pub max_wait: Duration,
-    /// Waits after failures.
+    /// The retry delays after failures.
     pub backoff: Backoff,
 }
 
 impl LoopSpec {
-    /// A loop with this safety tick, a debounce of 20 ms, a longest wait of 200 ms and the default backoff.
+    /// Creates a spec with this tick period, a 20 ms debounce, a 200 ms maximum wait, and the default backoff.
     pub fn new(name: impl Into<String>, period: Duration) -> Self {
         LoopSpec {
             name: name.into(),
@@ -42,7 +43,7 @@ impl LoopSpec {
         }
     }
 
-    /// Sets the debounce and the longest wait.
+    /// Sets the debounce and the maximum wait.
     #[must_use]
     pub fn debounce(mut self, quiet: Duration, max_wait: Duration) -> Self {
         self.debounce = quiet;
@@ -58,29 +59,31 @@ impl LoopSpec {
     }
 }
 
-/// What happens when a service ends.
+/// What happens when a service exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnExit {
-    /// The node cannot go on without it: [`crate::Supervisor::fatal`] completes.
+    /// The node cannot continue without the service: [`crate::Supervisor::fatal`] completes.
     StopNode,
-    /// It is started again after a wait. If it ran for longer than the backoff's longest wait, its earlier failures no longer count.
+    /// The service is restarted after a delay. If it ran for longer than the maximum backoff delay, its failure count
+    /// is reset.
     Restart(Backoff),
 }
 
-/// The context that a loop's body or a service gets from its supervisor.
+/// The context that the supervisor passes to a control loop body or a service.
 #[derive(Debug, Clone)]
 pub struct TaskContext {
-    /// Name of the task.
+    /// The task name.
     pub name: Arc<str>,
-    /// Cancelled when the task must stop. It then finishes or gives up its present work, and returns.
+    /// Canceled when the task must stop. The task then finishes or abandons its current work, and returns.
     pub shutdown: CancellationToken,
-    /// Shows that a service still works. Loops do not need it: the end of each pass shows the same.
+    /// Signals that a service is still making progress. Control loops do not need it, because each completed pass
+    /// signals the same.
     pub pulse: Pulse,
     next_run: Arc<Mutex<Option<Instant>>>,
 }
 
 impl TaskContext {
-    /// A context without a supervisor, for code that runs a single pass itself.
+    /// Creates a context without a supervisor, for code that runs a single pass itself.
     pub fn standalone(name: &str) -> Self {
         let shutdown = CancellationToken::new();
         let pulse = Pulse::default();
@@ -96,8 +99,8 @@ impl TaskContext {
         }
     }
 
-    /// For the body of a loop: asks for another pass at this time, if nothing wakes the loop before. Holds for this pass
-    /// only; a pass that asks twice gets the earlier time.
+    /// Schedules another pass of this control loop at `at`, unless the loop is woken earlier. The request applies to
+    /// the current pass only. If a pass calls this twice, the earlier time wins.
     pub fn run_again_at(&self, at: Instant) {
         let mut next = self.next_run.lock().unwrap_or_else(PoisonError::into_inner);
         *next = Some(next.map_or(at, |earlier| earlier.min(at)));
@@ -108,20 +111,22 @@ impl TaskContext {
     }
 }
 
-/// The code that a loop runs: a closure that takes a [`TaskContext`], or a struct with state of its own that implements this trait.
+/// The code that a control loop runs: a closure that takes a [`TaskContext`], or a stateful struct that implements this
+/// trait.
 pub trait LoopBody: Send + 'static {
     /// Why a pass failed.
     type Error: Display + Send;
 
-    /// A safety tick that replaces the one of the [`LoopSpec`] until the next pass. It is asked for after each pass that succeeds.
+    /// Returns a tick period that overrides the one in the [`LoopSpec`] until the next pass. Called after each
+    /// successful pass.
     fn period(&self) -> Option<Duration> {
         None
     }
 
-    /// Makes one full, idempotent pass.
+    /// Runs one full, idempotent pass.
     ///
-    /// It must end soon after `context.shutdown` is cancelled. If it does not, it is dropped in the middle when its share
-    /// of the stop's deadline is over.
+    /// It must return soon after `context.shutdown` is canceled. Otherwise it is dropped mid-pass when its share of the
+    /// shutdown timeout expires.
     fn run(&mut self, context: &TaskContext) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
@@ -138,10 +143,10 @@ where
     }
 }
 
-/// One run of a loop's body or of a service, with its error as text.
+/// One run of a control loop body or of a service, with its error as a string.
 type Run<'a> = BoxFuture<'a, Result<(), String>>;
 
-/// [`LoopBody`] as a trait object, so that the code around it is compiled once for all loops.
+/// [`LoopBody`] as a trait object, so that the surrounding code is compiled once for all control loops.
 pub(crate) trait DynLoopBody: Send {
     fn period(&self) -> Option<Duration>;
     fn run<'a>(&'a mut self, context: &'a TaskContext) -> Run<'a>;
@@ -160,10 +165,11 @@ impl<B: LoopBody> DynLoopBody for B {
 /// Starts one run of a service.
 pub(crate) type StartService = dyn FnMut(TaskContext) -> Run<'static> + Send;
 
-/// Starts the future that wakes a loop.
+/// Starts the future that wakes a control loop.
 pub(crate) type StartWaker = dyn FnMut(Wake) -> BoxFuture<'static, ()> + Send;
 
-/// The times at which the ticks of all loops come. An idle process spends its time on waking up, so they wake it together.
+/// The shared time grid to which the ticks of all control loops are aligned. Wake-ups dominate an idle process's CPU
+/// usage, so the loops wake it together.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Beat {
     pub(crate) first: Instant,
@@ -172,7 +178,7 @@ pub(crate) struct Beat {
 impl Beat {
     const INTERVAL: Duration = Duration::from_millis(500);
 
-    /// The last beat within this time from now. A shorter time than that between two beats is kept as it is.
+    /// Returns the last grid point within `time` from now. A time shorter than the grid interval is not aligned.
     fn last_within(self, time: Duration) -> Instant {
         let latest = Instant::now() + time;
         if time < Self::INTERVAL {
@@ -216,12 +222,13 @@ pub(crate) async fn run_loop(
             Err(text) => spec.backoff.delay(record.failed(&text), jitter()),
         };
         record.set_state(TaskState::Backoff);
-        // Wake-ups do not shorten the wait: a broken loop that is woken often would otherwise spin.
+        // Wake-ups do not shorten the delay. Otherwise a failing loop that is woken often would spin.
         let _ = tokio::time::timeout(wait, shutdown.cancelled()).await;
     }
 }
 
-/// Runs the future that wakes a loop. It is started again after a panic; until then the loop runs on its safety tick.
+/// Runs the future that wakes a control loop. It is restarted after a panic, and until then the loop relies on its
+/// periodic tick.
 pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Arc<TaskRecord>) {
     loop {
         let outcome = guarded(async {
@@ -234,7 +241,8 @@ pub(crate) async fn run_waker(mut start: Box<StartWaker>, wake: Wake, record: Ar
     }
 }
 
-/// Waits until no wake-up has come for the time of the debounce, but no longer than `max_wait` after the oldest unanswered one.
+/// Waits until no wake-up has arrived for the debounce time, but no longer than `max_wait` after the oldest pending
+/// one.
 async fn settle(spec: &LoopSpec, wake: &Wake, shutdown: &CancellationToken) {
     let latest = wake.pending_since().unwrap_or_else(Instant::now) + spec.max_wait;
     loop {
@@ -286,9 +294,10 @@ pub(crate) async fn run_service(
     }
 }
 
-/// Runs a future to its end, and returns an error or a panic as text.
+/// Runs a future to completion, and returns an error or a panic as a string.
 async fn guarded(future: impl Future<Output = Result<(), String>>) -> Result<(), String> {
-    // It is safe to go on after a panic: the body's next run makes a full pass, so it also sees state that the panic left half-changed.
+    // Continuing after a panic is safe: the next run is a full pass, so it also sees state that the panic left
+    // half-changed.
     match AssertUnwindSafe(future).catch_unwind().await {
         Ok(outcome) => outcome,
         Err(panic) => Err(format!("panic: {}", panic_text(panic.as_ref()))),

@@ -1,4 +1,4 @@
-//! Lets callers that all need the same full pass share one.
+//! Coalesces concurrent requests for the same full pass into one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,12 +8,12 @@ use tokio::sync::Mutex;
 #[derive(Debug, Default)]
 pub struct SharedPass {
     calls: AtomicU64,
-    /// The number of calls when the last pass began, if it has succeeded; otherwise 0.
+    /// The call count when the last pass started, or 0 if that pass did not succeed.
     served: Mutex<u64>,
 }
 
 impl SharedPass {
-    /// Returns when a pass that began after this call has succeeded, or when `pass` itself has failed.
+    /// Returns when a pass that started after this call has succeeded, or when `pass` itself has failed.
     pub async fn run<E>(&self, pass: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         let calls_before = self.calls.fetch_add(1, Ordering::SeqCst);
         let mut served = self.served.lock().await;
@@ -36,7 +36,7 @@ mod tests {
 
     use super::*;
 
-    /// The results of five calls, of which four arrive during the first pass, and the number of passes.
+    /// Returns the results of five calls, four of which arrive during the first pass, and the number of passes.
     async fn five_calls(failing_pass: Option<u32>) -> (Vec<bool>, u32) {
         let (shared, passes) = (SharedPass::default(), Cell::new(0));
         let pass = async || {

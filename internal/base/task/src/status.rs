@@ -1,4 +1,4 @@
-//! Records the state, failures and delays of each task.
+//! Records the state, failures and lag of each task.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use crate::wake::Wake;
 /// What a task is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TaskState {
-    /// A loop that waits for a wake-up or its tick.
+    /// A control loop that is waiting for a wake-up or its tick.
     Idle,
-    /// Its body runs.
+    /// The task body is running.
     Running,
-    /// It failed and waits before it tries again.
+    /// The task failed and is waiting to retry.
     Backoff,
-    /// It has ended.
+    /// The task has exited.
     Stopped,
 }
 
 impl TaskState {
-    /// The word used in output.
+    /// Returns the state name used in output.
     pub fn as_str(self) -> &'static str {
         match self {
             TaskState::Idle => "idle",
@@ -38,31 +38,31 @@ impl TaskState {
 /// One line of `jaco node status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskStatus {
-    /// Name given at the spawn.
+    /// The name that the task was spawned with.
     pub name: String,
-    /// What it is doing.
+    /// What the task is doing.
     pub state: TaskState,
-    /// Failures since its last success; panics are failures.
+    /// The number of failures since the last success, including panics.
     pub errors_in_a_row: u32,
-    /// Failures since its spawn.
+    /// The number of failures since the task was spawned.
     pub errors_total: u64,
-    /// Text of the last failure; a success does not clear it.
+    /// The last failure's message. A success does not clear it.
     pub last_error: Option<String>,
-    /// Runs begun since its spawn.
+    /// The number of runs started since the task was spawned.
     pub runs: u64,
-    /// Time since the last run began; `None` before the first.
+    /// The time since the last run started, or `None` before the first run.
     pub since_last_run: Option<Duration>,
-    /// How long the oldest unanswered wake-up has waited; if there is none, how long the last answered one had to wait.
+    /// How long the oldest pending wake-up has waited or, if there is none, how long the last handled one waited.
     pub lag: Duration,
 }
 
-/// Shows that a service still works. A service with a loop inside calls [`Pulse::beat`] in each pass. After its first
-/// beat it counts as stalled when no further beats come.
+/// Signals that a service is still making progress. A service with an internal loop calls [`Pulse::beat`] in each
+/// iteration. After its first heartbeat, the service counts as stalled if the heartbeats stop.
 #[derive(Debug, Clone, Default)]
 pub struct Pulse(Arc<Mutex<Option<Instant>>>);
 
 impl Pulse {
-    /// Reports that the service works.
+    /// Reports that the service is making progress.
     pub fn beat(&self) {
         self.set(Some(Instant::now()));
     }
@@ -81,7 +81,7 @@ impl Pulse {
 pub(crate) struct TaskRecord {
     pub(crate) name: String,
     pub(crate) shutdown: CancellationToken,
-    /// Cancelled when the task has ended, however it ended.
+    /// Canceled when the task has exited, for any reason.
     pub(crate) ended: CancellationToken,
     abort: OnceLock<AbortHandle>,
     wake: Option<Wake>,
@@ -160,7 +160,7 @@ impl TaskRecord {
         }
     }
 
-    /// Counts and logs a failure; returns the number of failures in a row.
+    /// Counts and logs a failure. Returns the number of consecutive failures.
     pub(crate) fn failed(&self, text: &str) -> u32 {
         let (failures, report) = self.with(|progress| {
             progress.errors_in_a_row = progress.errors_in_a_row.saturating_add(1);
@@ -175,12 +175,13 @@ impl TaskRecord {
         failures
     }
 
-    /// Forgets earlier failures of a service that has since run for long enough.
+    /// Resets the consecutive failure count of a service that has since run for long enough.
     pub(crate) fn forget_failures(&self) {
         self.with(|progress| progress.errors_in_a_row = 0);
     }
 
-    /// Whether it hangs: a loop has been in the same pass, or a service without a beat, for longer than `limit`.
+    /// Returns whether the task hangs: a control loop has been in the same pass, or a service has sent no heartbeat,
+    /// for longer than `limit`.
     pub(crate) fn is_stalled(&self, limit: Duration) -> bool {
         let (state, last_run) = self.with(|progress| (progress.state, progress.last_run));
         let is_loop = self.wake.is_some();
@@ -204,7 +205,7 @@ impl TaskRecord {
     }
 }
 
-/// Marks a task as ended when dropped, so that an aborted task is marked as well.
+/// Marks a task as exited when dropped, which also covers aborted tasks.
 pub(crate) struct EndMark(pub(crate) std::sync::Arc<TaskRecord>);
 
 impl Drop for EndMark {

@@ -7,16 +7,16 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::status::TaskRecord;
 
-/// The result of a stop.
+/// The result of stopping all tasks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StopReport {
-    /// Tasks that ended by themselves, on request or earlier.
+    /// The tasks that exited on their own, on request or earlier.
     pub joined: Vec<String>,
-    /// Tasks that were aborted, because they had not ended within their share of the time.
+    /// The tasks that were aborted because they did not exit within their share of the timeout.
     pub aborted: Vec<String>,
 }
 
-/// Groups tasks into the stages of a stop: one for each entry of the order, and a last one for those it does not name.
+/// Groups tasks into shutdown stages: one for each entry of `order`, and a final one for all other tasks.
 pub(crate) fn stages(tasks: Vec<Arc<TaskRecord>>, order: &[&str]) -> Vec<Vec<Arc<TaskRecord>>> {
     let mut rest = tasks;
     let mut stages = Vec::new();
@@ -34,7 +34,7 @@ fn matches(entry: &str, name: &str) -> bool {
     entry.strip_suffix('*').map_or(entry == name, |prefix| name.starts_with(prefix))
 }
 
-/// Asks the tasks of a stage to stop, and waits for them until `until`. Returns the tasks that still run.
+/// Asks the tasks of a stage to stop, and waits for them until `until`. Returns the tasks that are still running.
 pub(crate) async fn stop(stage: &[Arc<TaskRecord>], until: Instant) -> Vec<Arc<TaskRecord>> {
     for task in stage {
         task.shutdown.cancel();
@@ -48,12 +48,13 @@ pub(crate) async fn stop(stage: &[Arc<TaskRecord>], until: Instant) -> Vec<Arc<T
     late
 }
 
-/// The time until which a stage may take to stop. The last stage has all the time that is left, any other half of it: if
-/// a stage hangs, the following ones can still stop by themselves.
+/// Returns the deadline of a stage. The last stage may use all the remaining time and any other stage half of it, so
+/// that later stages can still stop gracefully if one hangs.
 pub(crate) fn stage_deadline(deadline: Instant, is_last: bool) -> Instant {
     let left = deadline.saturating_duration_since(Instant::now());
     if is_last { deadline } else { Instant::now() + left / 2 }
 }
 
-/// Longest wait for aborted tasks. A task ends at its next await point, which it never reaches if it blocks its thread.
+/// How long to wait for aborted tasks. A task exits at its next await point, which it never reaches if it blocks its
+/// thread.
 pub(crate) const ABORT_WAIT: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! Starts, watches and stops all tasks of the process.
+//! Starts, monitors and stops all tasks of the process.
 
 use std::fmt::{self, Display};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -16,12 +16,12 @@ use crate::status::{EndMark, TaskRecord, TaskStatus};
 use crate::stop::{self, StopReport};
 use crate::wake::Wake;
 
-/// The end of a service that the node needs to go on.
+/// The exit of a service that the node cannot run without.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FatalExit {
-    /// Name of the task.
+    /// The task name.
     pub task: String,
-    /// Why it ended.
+    /// Why the task exited.
     pub reason: String,
 }
 
@@ -31,7 +31,8 @@ impl Display for FatalExit {
     }
 }
 
-/// Owns every task of the process. Clones are handles to the same owner; a task that holds one keeps the owner alive until it ends.
+/// Owns every task of the process. Clones are handles to the same supervisor, and a task that holds one keeps the
+/// supervisor alive until it exits.
 #[derive(Clone)]
 pub struct Supervisor {
     inner: Arc<Inner>,
@@ -41,7 +42,7 @@ struct Inner {
     tasks: Mutex<Tasks>,
     fatal: watch::Sender<Option<FatalExit>>,
     jitter: Jitter,
-    /// Begins with the first loop, which is inside the runtime whose clock counts.
+    /// Initialized by the first control loop, because that runs inside the runtime whose clock applies.
     beat: OnceLock<run::Beat>,
 }
 
@@ -58,12 +59,12 @@ impl Default for Supervisor {
 }
 
 impl Supervisor {
-    /// A supervisor without tasks, with random jitter.
+    /// Creates a supervisor with no tasks and random jitter.
     pub fn new() -> Self {
         Supervisor::with_jitter(rand::random::<f64>)
     }
 
-    /// A supervisor whose jitter comes from `jitter`, which returns numbers in `0.0..1.0`.
+    /// Creates a supervisor whose jitter comes from `jitter`, which returns numbers in `0.0..1.0`.
     pub fn with_jitter(jitter: impl Fn() -> f64 + Send + Sync + 'static) -> Self {
         let tasks = Tasks { set: JoinSet::new(), records: Vec::new(), draining: false };
         let (fatal, _) = watch::channel(None);
@@ -76,13 +77,14 @@ impl Supervisor {
         *self.inner.beat.get_or_init(|| run::Beat { first: tokio::time::Instant::now() })
     }
 
-    /// Starts a loop: `body` runs at once, then on each `wake` and on the safety tick. Must be called inside a tokio runtime.
+    /// Starts a control loop: `body` runs immediately, then on each `wake` and on the periodic tick. Must be called
+    /// inside a tokio runtime.
     pub fn spawn_loop<B: LoopBody>(&self, spec: LoopSpec, wake: Wake, body: B) {
         self.start_loop(spec, wake, Box::new(body), Box::new(|_| Box::pin(std::future::pending())));
     }
 
-    /// Starts a loop together with the future that wakes it, for example by following the changes of a store. The future
-    /// ends with the loop. Must be called inside a tokio runtime.
+    /// Starts a control loop together with the future that wakes it, for example by watching a store. The future is
+    /// dropped when the loop exits. Must be called inside a tokio runtime.
     pub fn spawn_woken_loop<B, S, R>(&self, spec: LoopSpec, body: B, waker: S)
     where
         B: LoopBody,
@@ -99,7 +101,7 @@ impl Supervisor {
         self.own(record, |record| async move {
             let waker = run::run_waker(waker, wake.clone(), Arc::clone(&record));
             tokio::select! {
-                // The waker subscribes before the first pass looks, so that no change falls between the two.
+                // The waker subscribes before the first pass reads the state, so that no change is missed in between.
                 biased;
                 () = waker => {}
                 () = run::run_loop(spec, wake, body, record, jitter, beat) => {}
@@ -107,9 +109,9 @@ impl Supervisor {
         });
     }
 
-    /// Starts a service. The future that `start` returns must run until its context's `shutdown` is cancelled. If it ends
-    /// earlier, with or without an error, `on_exit` decides what happens. `start` is called again for each restart. Must
-    /// be called inside a tokio runtime.
+    /// Starts a service. The future that `start` returns must run until its context's `shutdown` is canceled. If it
+    /// exits earlier, with or without an error, `on_exit` decides what happens. `start` is called again for each
+    /// restart. Must be called inside a tokio runtime.
     pub fn spawn_service<S, R, E>(&self, name: impl Into<String>, on_exit: OnExit, mut start: S)
     where
         S: FnMut(TaskContext) -> R + Send + 'static,
@@ -162,14 +164,14 @@ impl Supervisor {
         self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state of every task, in the order in which they were spawned. A task that ended stays in the list until
-    /// another task with its name is spawned.
+    /// Returns the status of every task, in spawn order. A task that has exited stays in the list until another task
+    /// with its name is spawned.
     pub fn status(&self) -> Vec<TaskStatus> {
         self.tasks().records.iter().map(|record| record.status()).collect()
     }
 
-    /// Names of the tasks that hang: loops whose present pass has taken longer than `limit`, and services whose
-    /// [`Pulse`](crate::Pulse) stopped longer ago than that.
+    /// Returns the names of the tasks that hang: control loops whose current pass has taken longer than `limit`, and
+    /// services whose last [`Pulse`](crate::Pulse) is older than that.
     pub fn stalled(&self, limit: Duration) -> Vec<String> {
         self.tasks()
             .records
@@ -179,7 +181,7 @@ impl Supervisor {
             .collect()
     }
 
-    /// Completes when a service with [`OnExit::StopNode`] has ended; the first one is the reason.
+    /// Completes when a service with [`OnExit::StopNode`] has exited. Returns the first such exit.
     pub async fn fatal(&self) -> FatalExit {
         let mut exits = self.inner.fatal.subscribe();
         match exits.wait_for(Option::is_some).await.map(|exit| exit.clone()) {
@@ -189,12 +191,12 @@ impl Supervisor {
         }
     }
 
-    /// Stops every task: first those that `order` names, entry by entry, then all others. An entry is a name, or a prefix
-    /// followed by `*`.
+    /// Stops every task: first those that `order` names, entry by entry, then all others. An entry is a name, or a
+    /// prefix followed by `*`.
     ///
-    /// The tasks of an entry are asked to stop. Those that still run after half of the remaining time (for the last
-    /// entry: all of it) are aborted. From now on no task can be spawned. If the returned future is dropped, call it
-    /// again to finish the stop.
+    /// The tasks of an entry are asked to stop. Those that are still running after half of the remaining time (all of
+    /// it for the last entry) are aborted. No task can be spawned after this call. If the returned future is dropped,
+    /// call it again to finish the shutdown.
     pub async fn stop(&self, order: &[&str], deadline: Duration) -> StopReport {
         let deadline = Instant::now() + deadline;
         let stages = stop::stages(self.begin_stop(), order);

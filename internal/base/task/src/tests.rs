@@ -20,7 +20,7 @@ fn supervisor() -> Supervisor {
     Supervisor::with_jitter(|| 1.0)
 }
 
-/// A body that sends the time at which each of its runs begins.
+/// Returns a body that sends the start time of each run.
 fn reporting(runs: mpsc::UnboundedSender<Instant>) -> impl LoopBody {
     move |_context: TaskContext| {
         let _ = runs.send(Instant::now());
@@ -421,7 +421,7 @@ async fn hanging_tasks_are_stalled_and_waiting_ones_are_not() {
 #[tokio::test(start_paused = true)]
 async fn a_change_during_the_first_pass_wakes_the_loop() {
     let supervisor = supervisor();
-    // Many, as a random order of waker and pass would be right for half of them.
+    // Use many loops, because a random order of waker and pass would be correct half of the time.
     for number in 0..32 {
         let changes = tokio::sync::watch::Sender::new(());
         let watched = changes.clone();

@@ -1,4 +1,4 @@
-//! Wakes loops when something has changed.
+//! Wakes control loops when something has changed.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -6,10 +6,10 @@ use futures_util::FutureExt;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Wakes one loop. Every task that holds a clone can ask the loop to run again.
+/// Wakes one control loop. Every task that holds a clone can trigger another run.
 ///
-/// It is made before the loop, so that two loops can wake each other. Any number of calls before the loop's next run lead
-/// to a single run. One `Wake` belongs to one loop.
+/// It is created before the loop, so that two loops can wake each other. Any number of notifications before the loop's
+/// next run result in a single run. Each `Wake` belongs to one loop.
 #[derive(Debug, Clone, Default)]
 pub struct Wake {
     inner: Arc<Inner>,
@@ -18,17 +18,17 @@ pub struct Wake {
 #[derive(Debug, Default)]
 struct Inner {
     notify: Notify,
-    /// Time of the oldest call that no run has answered yet.
+    /// The time of the oldest notification that no run has handled yet.
     since: Mutex<Option<Instant>>,
 }
 
 impl Wake {
-    /// A `Wake` without any calls.
+    /// Creates a `Wake` with no pending notification.
     pub fn new() -> Self {
         Wake::default()
     }
 
-    /// Asks the loop to run again. Never blocks, and is cheap enough for every event.
+    /// Triggers another run of the loop. Never blocks, and is cheap enough to call for every event.
     pub fn notify(&self) {
         {
             let mut since = self.inner.since.lock().unwrap_or_else(PoisonError::into_inner);
@@ -39,19 +39,19 @@ impl Wake {
         self.inner.notify.notify_one();
     }
 
-    /// Completes when a call has come since the last answer.
+    /// Completes when a notification is pending.
     pub(crate) async fn notified(&self) {
         self.inner.notify.notified().await;
     }
 
-    /// Time of the oldest unanswered call.
+    /// Returns the time of the oldest pending notification.
     pub(crate) fn pending_since(&self) -> Option<Instant> {
         *self.inner.since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Marks all calls so far as answered by the run that begins now, and returns the time of the oldest.
+    /// Marks all notifications so far as handled by the run that is starting, and returns the time of the oldest.
     ///
-    /// The notification is cleared before the time. A call between these two steps then leads to an unneeded run at
+    /// The notification is cleared before the time. A notification between these two steps causes an unnecessary run at
     /// worst, and is never lost.
     pub(crate) fn answer(&self) -> Option<Instant> {
         let _ = self.inner.notify.notified().now_or_never();

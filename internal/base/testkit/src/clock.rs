@@ -1,4 +1,4 @@
-//! Provides a clock that stands still until a test moves it.
+//! Provides a clock that advances only when a test moves it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -18,12 +18,12 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// A clock at this wall time (milliseconds since the Unix epoch) and monotonic zero.
+    /// Creates a clock at this wall time (milliseconds since the Unix epoch) and monotonic time zero.
     pub fn new(wall_ms: u64) -> Self {
         ManualClock { times: Mutex::new(Times { wall_ms, monotonic: Duration::ZERO }) }
     }
 
-    /// Lets time pass: wall time and monotonic time both move, wall time by whole milliseconds.
+    /// Advances both wall time and monotonic time. Wall time moves by whole milliseconds.
     pub fn advance(&self, by: Duration) {
         let mut times = self.times();
         times.monotonic = times.monotonic.saturating_add(by);

@@ -1,6 +1,6 @@
-//! Runs whole clusters in one process: with stores and a network in memory, on simulated time.
+//! Runs whole clusters in one process, with in-memory stores and networking, on simulated time.
 //!
-//! Use it on a current-thread runtime with paused time. The seed alone then decides what happens.
+//! Use it on a current-thread runtime with paused time. The seed alone then determines what happens.
 
 mod log;
 mod network;
@@ -26,33 +26,33 @@ use crate::records::{INCARNATION, cluster_meta};
 /// The store of a node of a [`MemoryCluster`].
 pub type SeededStore = ReplicatedStore<SeededRuntime>;
 
-/// Why a cluster in memory could not be made.
+/// Why an in-memory cluster could not be created.
 #[derive(Debug)]
 pub enum ClusterError {
     /// A store did not open.
     Open(OpenError),
-    /// The first node could not be initialised.
+    /// The first node could not be initialized.
     Initialise(InitialiseError),
-    /// This did not happen in time.
+    /// The described event did not happen in time.
     TimedOut(&'static str),
 }
 
-/// The data that a node keeps when it is stopped.
+/// The data that a node keeps while it is stopped.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     /// Its log.
     pub log: Arc<MemoryLog>,
     /// Its snapshots.
     pub snapshots: Arc<MemorySnapshots>,
-    /// Its mark.
+    /// Its sequence number file.
     pub mark: Arc<MemoryMark>,
 }
 
 impl MemoryDisk {
-    /// Another disk with the content that this one has now.
+    /// Returns a snapshot of this disk's current content.
     ///
     /// # Errors
-    /// Those of a log in memory, which fails only if a test makes it.
+    /// Those of an in-memory log, which fails only if a test makes it fail.
     pub fn image(&self) -> std::io::Result<MemoryDisk> {
         Ok(MemoryDisk {
             log: Arc::new(log::duplicate(&self.log)?),
@@ -62,13 +62,13 @@ impl MemoryDisk {
     }
 }
 
-/// Nodes with stores in memory.
+/// A cluster of nodes with in-memory stores.
 pub struct MemoryCluster {
     /// The network that connects them.
     pub network: MemoryNetwork,
     /// The limits of nodes that are opened from now on.
     pub limits: Limits,
-    /// How far the wall clock of each node is ahead, if the node is opened from now on.
+    /// How far each node's wall clock is ahead. Applies to nodes that are opened from now on.
     pub ahead: BTreeMap<NodeId, Duration>,
     seed: u64,
     stores: BTreeMap<NodeId, SeededStore>,
@@ -76,7 +76,7 @@ pub struct MemoryCluster {
 }
 
 impl MemoryCluster {
-    /// A cluster without nodes.
+    /// Creates a cluster without nodes.
     pub fn new(seed: u64) -> Self {
         MemoryCluster {
             network: MemoryNetwork::new(seed),
@@ -88,7 +88,7 @@ impl MemoryCluster {
         }
     }
 
-    /// A cluster of this many voters with ids from 1; node 1 initialised it and leads.
+    /// Starts a cluster of this many voters, with IDs starting at 1. Node 1 initializes it and is the leader.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -98,7 +98,7 @@ impl MemoryCluster {
         Ok(cluster)
     }
 
-    /// Initialises a cluster as [`MemoryCluster::start`] does, with the present `limits` and `ahead`.
+    /// Initializes a cluster like [`MemoryCluster::start`], with the current `limits` and `ahead`.
     ///
     /// # Errors
     /// See [`ClusterError`].
@@ -118,7 +118,7 @@ impl MemoryCluster {
         Ok(())
     }
 
-    /// The options that a node is opened with. Its disk is created if it has none.
+    /// Returns the options that a node is opened with, and creates its disk if it has none.
     pub fn options(&mut self, node: NodeId) -> Options {
         let disk = self.disks.entry(node).or_default();
         let ahead = self.ahead.get(&node).copied().unwrap_or_default();
@@ -151,7 +151,7 @@ impl MemoryCluster {
         Ok(store)
     }
 
-    /// Stops a node in an orderly way. Its disk stays.
+    /// Stops a node gracefully. Its disk is kept.
     pub async fn stop(&mut self, node: NodeId) {
         if let Some(store) = self.stores.remove(&node) {
             store.shutdown().await;
@@ -159,7 +159,7 @@ impl MemoryCluster {
         }
     }
 
-    /// Stops a node as a power cut does: it sends nothing more, and data that was not synced is lost. Its disk stays.
+    /// Simulates a power failure on a node: it sends nothing more, and unsynced data is lost. Its disk is kept.
     pub async fn crash(&mut self, node: NodeId) {
         self.network.detach(node);
         if let Some(store) = self.stores.remove(&node) {
@@ -170,33 +170,34 @@ impl MemoryCluster {
         }
     }
 
-    /// The store of a running node.
+    /// Returns the store of a running node.
     pub fn store(&self, node: NodeId) -> Option<&SeededStore> {
         self.stores.get(&node)
     }
 
-    /// The stores of all running nodes.
+    /// Returns the stores of all running nodes.
     pub fn stores(&self) -> impl Iterator<Item = (NodeId, &SeededStore)> {
         self.stores.iter().map(|(node, store)| (*node, store))
     }
 
-    /// The disk of a node that was opened once.
+    /// Returns the disk of a node that has been opened at least once.
     pub fn disk(&self, node: NodeId) -> Option<&MemoryDisk> {
         self.disks.get(&node)
     }
 
-    /// Gives a stopped machine another disk, which belongs to `node`. With another id than the node's, the machine has another address.
+    /// Gives a stopped machine another disk, which belongs to `node`. If the machine's ID differs from the node's, it
+    /// has a different address.
     pub fn insert_disk(&mut self, machine: NodeId, node: NodeId, disk: MemoryDisk) {
         self.network.add_machine(machine, node);
         self.disks.insert(machine, disk);
     }
 
-    /// The leader, if there is one with a majority.
+    /// Returns the leader, if there is one with a quorum.
     pub fn leader(&self) -> Option<NodeId> {
         self.stores().find(|(_, store)| matches!(store.leadership(), Leadership::Leader { .. })).map(|(node, _)| node)
     }
 
-    /// Waits until the condition holds, at most a minute of simulated time.
+    /// Waits until the condition holds, for at most a minute of simulated time.
     ///
     /// # Errors
     /// [`ClusterError::TimedOut`] with `what`.
@@ -212,7 +213,7 @@ impl MemoryCluster {
     }
 }
 
-/// The address of a node of a [`MemoryCluster`].
+/// Returns the address of a node of a [`MemoryCluster`].
 pub fn target(node: NodeId) -> RaftTarget {
     RaftTarget { node_id: node, address: network::address(node) }
 }

@@ -1,4 +1,4 @@
-//! Wraps a store in memory, so that a test can overtake or refuse the proposals of the code under test.
+//! Wraps an in-memory store, so that a test can race or reject the proposals of the code under test.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -6,10 +6,10 @@ use jaco_state::{BoxFuture, Commit, MemoryStore, ProposeError, Store, Transactio
 
 use crate::store_wrapper::{AsStore, StoreWrapper};
 
-/// A [`Store`] whose proposals a test disturbs. Commits to the wrapped [`MemoryStore`] itself are not disturbed.
+/// A [`Store`] with fault injection for proposals. Commits to the wrapped [`MemoryStore`] itself are not affected.
 pub type DisturbedStore = AsStore<Disturber>;
 
-/// The wrapper of a [`DisturbedStore`].
+/// The store wrapper behind a [`DisturbedStore`].
 pub struct Disturber {
     store: Arc<MemoryStore>,
     disturbances: Mutex<Disturbances>,
@@ -27,15 +27,15 @@ struct Overtaking {
 }
 
 impl DisturbedStore {
-    /// Wraps a store. Nothing is disturbed yet.
+    /// Wraps a store, initially without faults.
     pub fn new(store: Arc<MemoryStore>) -> Arc<Self> {
         Arc::new(AsStore(Disturber { store, disturbances: Mutex::default() }))
     }
 }
 
 impl Disturber {
-    /// Makes `change` once, just before the first proposal for which `is_overtaken` holds. So the change comes between a decision and
-    /// its write.
+    /// Runs `change` once, just before the first proposal for which `is_overtaken` is true. The change therefore lands
+    /// between a decision and its write.
     pub fn overtake(&self, is_overtaken: fn(&Transaction) -> bool, change: impl FnOnce(&MemoryStore) + Send + 'static) {
         self.disturbances().overtaking = Some(Overtaking { is_overtaken, change: Box::new(change) });
     }
@@ -45,7 +45,7 @@ impl Disturber {
         self.disturbances().refusal = Some(error);
     }
 
-    /// Ends the refusal of proposals.
+    /// Stops rejecting proposals.
     pub fn accept_proposals(&self) {
         self.disturbances().refusal = None;
     }

@@ -1,7 +1,7 @@
-//! Provides tests with a clock that they set, valid records, and stores and whole clusters in memory.
+//! Provides test helpers: a manual clock, valid records, and in-memory stores and clusters.
 //!
-//! A dev-dependency only. Builders return plain records with public fields: a test changes the fields that it is about,
-//! and leaves the rest. Clusters need the feature `cluster`.
+//! This crate is only a dev-dependency. Builders return plain records with public fields, so a test changes only the
+//! fields that matter to it. Clusters require the `cluster` feature.
 
 mod clock;
 #[cfg(feature = "cluster")]

@@ -4,9 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use tokio::net::TcpSocket;
 
-/// An address on which nothing listens, until the test binds it with `SO_REUSEADDR`, as Rust's listeners do.
+/// Returns an address on which nothing listens, until the test binds it with `SO_REUSEADDR`, as Rust's listeners do.
 ///
-/// Its socket stays open for the life of the process. Otherwise the kernel could give the port to the listener of another test.
+/// Its socket stays open for the life of the process. Otherwise the kernel could assign the port to another test's
+/// listener.
 #[allow(clippy::unwrap_used)] // Only tests call it.
 pub fn dead_address() -> SocketAddr {
     let socket = TcpSocket::new_v4().unwrap();

@@ -1,6 +1,7 @@
-//! Skips tests whose external programs are not installed.
+//! Skips tests whose required executables are not installed.
 
-/// Whether all programs exist, by path or in `PATH`. If not, reports the running test as skipped; the caller then returns.
+/// Returns whether all executables exist, by path or in `PATH`. If not, reports the running test as skipped, and the
+/// caller should return.
 #[allow(clippy::print_stdout)] // The test runner counts this line.
 pub fn has_programs(programs: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Builds valid records for tests.
 //!
-//! Names come from the tests themselves, so an invalid one is a mistake in a test and panics.
+//! Names come from the tests themselves, so an invalid name is a bug in a test and panics.
 
 #![allow(clippy::unwrap_used)]
 
@@ -16,9 +16,9 @@ use jaco_types::{
     RestartMode, RevisionCounter, RevisionKind, Route, RouteTls, SealedValue, ServiceName, ServiceSpec,
 };
 
-/// Id of the cluster of [`cluster_meta`].
+/// The cluster ID in [`cluster_meta`].
 pub const CLUSTER_ID: &str = "5f0c1c9e-2f4d-4c53-9d0a-3f6a3c5b8e11";
-/// Its incarnation.
+/// The incarnation ID in [`cluster_meta`].
 pub const INCARNATION: u64 = 0x1ace;
 
 /// A deployment name.
@@ -31,12 +31,12 @@ pub fn service_name(text: &str) -> ServiceName {
     ServiceName::new(text).unwrap()
 }
 
-/// A host name.
+/// A hostname.
 pub fn hostname(text: &str) -> Hostname {
     Hostname::new(text).unwrap()
 }
 
-/// The record of an initialised cluster.
+/// Returns the record of an initialized cluster.
 pub fn cluster_meta() -> ClusterMeta {
     ClusterMeta {
         cluster_id: CLUSTER_ID.to_owned(),
@@ -51,14 +51,14 @@ pub fn cluster_meta() -> ClusterMeta {
     }
 }
 
-/// The records of a node that takes replicas.
+/// The records of a ready, schedulable node.
 #[derive(Debug, Clone)]
 pub struct ReadyNode {
     /// The node.
     pub node: Node,
     /// Its status: ready.
     pub status: NodeStatus,
-    /// Whether it takes replicas: yes.
+    /// Its schedulability: schedulable.
     pub schedulability: NodeSchedulability,
 }
 
@@ -69,7 +69,7 @@ impl ReadyNode {
     }
 }
 
-/// A ready node with this id and name; its addresses end with the last byte of the id.
+/// Returns a ready node with this ID and name. Its addresses end with the last byte of the ID.
 pub fn ready_node(id: u64, name: &str) -> ReadyNode {
     let id = NodeId(id);
     let address = format!("192.0.2.{}", id.0 & 0xff);
@@ -102,7 +102,7 @@ pub fn ready_node(id: u64, name: &str) -> ReadyNode {
     }
 }
 
-/// A service of `replicas` containers of this image, in the network `default`.
+/// Returns a service with `replicas` containers of this image, on the `default` network.
 pub fn service(image: &str, replicas: u32) -> ServiceSpec {
     let networks = BTreeMap::from([(NetworkName::new("default").unwrap(), NetworkAttachment::default())]);
     ServiceSpec {
@@ -138,7 +138,7 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
     }
 }
 
-/// A deployment of these services with the network `default`, without routes.
+/// Returns a deployment of these services, with the `default` network and no routes.
 pub fn deployment_spec<'a>(name: &str, services: impl IntoIterator<Item = (&'a str, ServiceSpec)>) -> DeploymentSpec {
     DeploymentSpec {
         name: deployment_name(name),
@@ -154,7 +154,7 @@ pub fn deployment_spec<'a>(name: &str, services: impl IntoIterator<Item = (&'a s
     }
 }
 
-/// A revision of a spec, applied on the socket.
+/// Returns a revision of a spec, applied through the control socket.
 pub fn revision_of(spec: DeploymentSpec, revision: u64) -> DeploymentRevision {
     DeploymentRevision {
         deployment: spec.name.clone(),
@@ -177,7 +177,7 @@ pub struct Deployed {
     pub deployment: Deployment,
     /// Revision 1.
     pub revision: DeploymentRevision,
-    /// The counter at 1.
+    /// The revision counter, at 1.
     pub counter: RevisionCounter,
 }
 
@@ -188,7 +188,7 @@ impl Deployed {
     }
 }
 
-/// The records after the first apply of this spec.
+/// Returns the records after the first apply of this spec.
 pub fn deployed(spec: DeploymentSpec) -> Deployed {
     let name = spec.name.clone();
     Deployed {
@@ -207,7 +207,8 @@ pub fn deployed(spec: DeploymentSpec) -> Deployed {
     }
 }
 
-/// Replica `index` of a service of this revision on this node, generation 1. The service must be in the spec.
+/// Returns replica `index` of a service of this revision on this node, at generation 1. The service must be in the
+/// spec.
 pub fn replica_desired(revision: &DeploymentRevision, service: &str, index: u32, node: &Node) -> ReplicaDesired {
     let service = service_name(service);
     let spec = revision.spec.services.get(&service).unwrap();
@@ -230,7 +231,7 @@ pub fn replica_desired(revision: &DeploymentRevision, service: &str, index: u32,
     }
 }
 
-/// What the replica's node reports when it is in this state; no endpoints, no container.
+/// Returns what a node reports for a replica in this state, with no endpoints and no container.
 pub fn replica_observed(desired: &ReplicaDesired, state: ReplicaState) -> ReplicaObserved {
     ReplicaObserved {
         id: desired.id.clone(),
@@ -258,13 +259,13 @@ pub fn replica_observed(desired: &ReplicaDesired, state: ReplicaState) -> Replic
     }
 }
 
-/// The first data key, with a copy for each of these nodes.
+/// Returns the first data key, with a copy for each of these nodes.
 pub fn data_key(nodes: impl IntoIterator<Item = NodeId>) -> DataKey {
     let copies = nodes.into_iter().map(|node| (node.to_string(), format!("for {node}"))).collect();
     DataKey { epoch: 1, copies, recovery: "recovery".to_owned() }
 }
 
-/// The catch-all route of a domain, plain HTTP.
+/// Returns a plain HTTP catch-all route for a domain.
 pub fn route(domain: &str, deployment: &str, service: &str, port: u16) -> Route {
     Route {
         domain: Domain::new(domain).unwrap(),
@@ -278,12 +279,12 @@ pub fn route(domain: &str, deployment: &str, service: &str, port: u16) -> Route 
     }
 }
 
-/// A claim of a deployment.
+/// Returns a claim owned by a deployment.
 pub fn claim(kind: ClaimKind, key: &str, owner: &str) -> Claim {
     Claim { kind, key: key.to_owned(), owner: deployment_name(owner), detail: String::new() }
 }
 
-/// The settings of a repository without a login, a node or a drill.
+/// Returns the backup settings for a repository without credentials, a node or a restore test.
 pub fn backup_settings(repository: &str) -> BackupSettings {
     BackupSettings {
         repository: repository.to_owned(),
@@ -299,7 +300,7 @@ pub fn backup_settings(repository: &str) -> BackupSettings {
     }
 }
 
-/// A running sandbox of the template `web` in revision 1. Its token opens with no key.
+/// Returns a running sandbox of the template `web` in revision 1. No key can decrypt its token.
 pub fn sandbox(id: &str, deployment: &str) -> jaco_types::Sandbox {
     jaco_types::Sandbox {
         id: id.parse().unwrap(),
@@ -320,7 +321,7 @@ pub fn sandbox(id: &str, deployment: &str) -> jaco_types::Sandbox {
     }
 }
 
-/// A certificate without a chain or a key, which expired at 1 ms.
+/// Returns a certificate without a chain or a key, which expired at 1 ms.
 pub fn blank_certificate() -> IssuedCertificate {
     IssuedCertificate {
         chain: String::new(),

@@ -1,4 +1,4 @@
-//! Makes stores in memory: an empty one, or one with the records of a cluster.
+//! Creates in-memory stores, either empty or with the records of a cluster.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use jaco_types::{Actor, Kind};
 use crate::clock::ManualClock;
 use crate::records::{cluster_meta, ready_node};
 
-/// A [`MemoryStore`] with the clock that stamps its entries.
+/// A [`MemoryStore`] with the clock that timestamps its entries.
 #[derive(Clone)]
 pub struct TestStore {
-    /// The store, ready to be handed on as `Arc<dyn Store>`.
+    /// The store, ready to be passed as `Arc<dyn Store>`.
     pub store: Arc<MemoryStore>,
     /// Its clock; starts at wall time 1,000,000 ms.
     pub clock: Arc<ManualClock>,
 }
 
 impl TestStore {
-    /// Fills a transaction of `system` and commits it.
+    /// Fills a transaction for the `system` actor and commits it.
     pub fn write(&self, fill: impl FnOnce(&mut Transaction)) -> Result<Commit, ProposeError> {
         let mut transaction = Transaction::new(Actor::System);
         fill(&mut transaction);
@@ -34,17 +34,17 @@ impl Deref for TestStore {
     }
 }
 
-/// A store without any transaction.
+/// Returns a store without any transactions.
 pub fn empty_store() -> TestStore {
     let clock = Arc::new(ManualClock::new(1_000_000));
     TestStore { store: Arc::new(MemoryStore::new(clock.clone())), clock }
 }
 
-/// The store of an initialised cluster with these nodes, all ready; their ids count from 1.
+/// Returns the store of an initialized cluster with these nodes, all ready. Their IDs start at 1.
 ///
 /// # Panics
-/// When a name is not a host name.
-#[allow(clippy::unwrap_used)] // The records fit any store: a failure is a mistake in this crate.
+/// If a name is not a valid hostname.
+#[allow(clippy::unwrap_used)] // The records fit any store, so a failure is a bug in this crate.
 pub fn cluster_store(hostnames: &[&str]) -> TestStore {
     let store = empty_store();
     let fill = |transaction: &mut Transaction| {
@@ -57,13 +57,14 @@ pub fn cluster_store(hostnames: &[&str]) -> TestStore {
     store
 }
 
-/// Deletes each record in turn and writes it back. `check` gets the view before the first step and after each, with a name of the step.
+/// Deletes each record in turn and restores it. `check` receives the view before the first step and after each step,
+/// with the step's name.
 ///
-/// For code that keeps results between views: it must notice a change of every record that it reads.
+/// Use it for code that caches results between views, which must notice a change to every record that it reads.
 ///
 /// # Panics
-/// When the store refuses a write, or has a record of an unknown kind.
-#[allow(clippy::unwrap_used)] // Either is a mistake in the test.
+/// If the store rejects a write, or has a record of an unknown kind.
+#[allow(clippy::unwrap_used)] // Either failure is a bug in the test.
 pub fn each_record_gone_and_back(store: &MemoryStore, mut check: impl FnMut(&View, &str)) {
     let whole = store.view();
     check(&whole, "at the start");

@@ -1,4 +1,4 @@
-//! Lets a test change how a store proposes and reads, and passes all other calls on to that store.
+//! Lets a test override how a store proposes and reads, and delegates all other calls to that store.
 
 use std::ops::Deref;
 
@@ -6,23 +6,24 @@ use jaco_state::{
     BoxFuture, Commit, Leadership, ProposeError, Store, TooManyWatchers, Transaction, View, WatchFrom, Watcher,
 };
 
-/// Stands in front of a store, and replaces some of its calls. [`AsStore`] makes a [`Store`] of it.
+/// Wraps a store and overrides some of its calls. [`AsStore`] turns it into a [`Store`].
 pub trait StoreWrapper: Send + Sync + 'static {
-    /// The store that gets every call which is not replaced.
+    /// Returns the store that receives every call that is not overridden.
     fn inner(&self) -> &dyn Store;
 
-    /// Takes the place of [`Store::propose`].
+    /// Overrides [`Store::propose`].
     fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
         self.inner().propose(transaction)
     }
 
-    /// Takes the place of [`Store::linearizable_view`].
+    /// Overrides [`Store::linearizable_view`].
     fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
         self.inner().linearizable_view()
     }
 }
 
-/// A [`StoreWrapper`] as a [`Store`]. The orphan rule forbids this crate to implement `Store` for the wrappers themselves.
+/// A [`StoreWrapper`] as a [`Store`]. The orphan rule prevents this crate from implementing `Store` for the wrappers
+/// themselves.
 pub struct AsStore<W>(pub W);
 
 impl<W> Deref for AsStore<W> {

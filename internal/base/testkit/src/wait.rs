@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// Longest wait for a condition.
+/// How long to wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Checks a condition again and again until it holds. Panics with `what` when that takes longer than 20 s.
+/// Polls a condition until it holds. Panics with `what` after 20 s.
 #[allow(clippy::panic)] // Only tests call it.
 pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let end = Instant::now() + PATIENCE;

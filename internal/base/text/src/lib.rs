@@ -1,4 +1,4 @@
-//! Writes and reads times, numbers and names for people, so that the command line and the dashboard do it alike.
+//! Formats and parses human-readable times, numbers and names, so that the CLI and the dashboard are consistent.
 
 mod order;
 mod time;
@@ -6,7 +6,7 @@ mod time;
 pub use order::natural;
 pub use time::{age, duration, now_ms, parse_duration, parse_time, timestamp, timestamp_seconds};
 
-/// A rate or a time in few digits. A few errors in a day must not read as none.
+/// Formats a rate or a time with few digits. A few errors per day must not be rounded to zero.
 pub fn number(value: f32) -> String {
     match value {
         ..=0.0 => "0".to_owned(),
@@ -16,7 +16,7 @@ pub fn number(value: f32) -> String {
     }
 }
 
-/// The path and the value of a search for a field of JSON, such as `http.status=500`. An error says what to write.
+/// Parses a JSON field filter, such as `http.status=500`, into its path and value. An error shows the expected format.
 pub fn parse_field(text: &str) -> Result<(&str, &str), &'static str> {
     let (path, value) = text.split_once('=').filter(|(path, _)| !path.is_empty()).ok_or("write it like level=error")?;
     if path.ends_with(['!', '<', '>']) {

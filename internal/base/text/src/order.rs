@@ -1,16 +1,16 @@
-//! Sorts names as people do.
+//! Sorts names in natural order.
 
 use std::cmp::Ordering;
 
-/// A part of a name that is compared as a whole.
+/// A run of digits or non-digits in a name, compared as a unit.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Piece<'t> {
-    /// The number of digits, and the digits without leading zeros. So a longer number is greater.
+    /// The digit count and the digits, without leading zeros, so that a longer number is greater.
     Number(usize, &'t str),
     Text(&'t str),
 }
 
-/// The order in which people count: `web-2` before `web-10`.
+/// Compares names in natural order: `web-2` before `web-10`.
 pub fn natural(left: &str, right: &str) -> Ordering {
     pieces(left).cmp(pieces(right)).then_with(|| left.cmp(right))
 }

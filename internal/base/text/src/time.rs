@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-/// Parses `300ms 30s 5m 1h30m 7d` and decimals such as `1.5h`. A bare number is refused, except 0.
+/// Parses `300ms 30s 5m 1h30m 7d` and decimals such as `1.5h`. A number without a unit is rejected, except 0.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let wrong = || format!("{text:?} is not a duration: write it like 300ms, 30s, 5m or 1h30m");
     if text == "0" {
@@ -43,7 +43,7 @@ pub fn parse_time(text: &str) -> Result<u64, String> {
     time.as_millisecond().try_into().map_err(|_| wrong())
 }
 
-/// A duration for people: `1h30m`, `45s`, `300ms`.
+/// Formats a duration: `1h30m`, `45s`, `300ms`.
 pub fn duration(length: Duration) -> String {
     let seconds = length.as_secs();
     if seconds == 0 {
@@ -53,7 +53,7 @@ pub fn duration(length: Duration) -> String {
     parts.iter().filter(|(number, _)| *number > 0).map(|(number, unit)| format!("{number}{unit}")).collect()
 }
 
-/// An age in one or two units: `45s`, `12m`, `3h12m`, `5d3h`, `40d`.
+/// Formats an age with one or two units: `45s`, `12m`, `3h12m`, `5d3h`, `40d`.
 pub fn age(length: Duration) -> String {
     let seconds = length.as_secs();
     let days = seconds / 86_400;
@@ -69,15 +69,16 @@ pub fn age(length: Duration) -> String {
     }
 }
 
-/// The last millisecond of the year 9999. RFC 3339 has no form for later times.
+/// The last millisecond of the year 9999. RFC 3339 cannot represent later times.
 const LAST_MILLISECOND: u64 = 253_402_300_799_999;
 
-/// The present time, from which ages are counted: milliseconds since the Unix epoch.
+/// Returns the current time in milliseconds since the Unix epoch. Ages are measured against it.
 pub fn now_ms() -> u64 {
     std::time::UNIX_EPOCH.elapsed().map_or(0, |passed| u64::try_from(passed.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// RFC 3339 in UTC, with milliseconds when there are any. A time beyond the year 9999 is given as that year's end.
+/// Formats a time as RFC 3339 in UTC, with milliseconds if they are nonzero. A time after the year 9999 is clamped to
+/// the end of that year.
 pub fn timestamp(ms: u64) -> String {
     let at = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MILLISECOND));
     if ms.is_multiple_of(1000) {
@@ -87,7 +88,7 @@ pub fn timestamp(ms: u64) -> String {
     }
 }
 
-/// The same without milliseconds, for tables.
+/// Like [`timestamp`], but without milliseconds, for tables.
 pub fn timestamp_seconds(ms: u64) -> String {
     timestamp(ms - ms % 1000)
 }

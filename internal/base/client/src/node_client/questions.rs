@@ -1,4 +1,4 @@
-//! Sends any [`Question`] to another node.
+//! Sends a typed request ([`Question`]) to another node.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::{Flow, NodeCallError, NodeClient, Purpose, failure, within};
 use crate::codec::{Encoded, Messages};
 
 impl NodeClient {
-    /// Asks the node at this address. It may still act on the question after `deadline` has passed.
+    /// Sends a request to the node at this address. The node may still process it after `deadline`.
     pub async fn ask<Q: Question>(
         &self,
         node: NodeId,
@@ -29,7 +29,7 @@ impl NodeClient {
         decode_answer::<Q>(answer).map_err(NodeCallError::Answered)
     }
 
-    /// [`NodeClient::ask`] for callers behind a trait object, which cannot be generic.
+    /// Like [`NodeClient::ask`], for callers behind a trait object, which cannot be generic.
     pub async fn ask_encoded(
         &self,
         node: NodeId,
@@ -47,8 +47,8 @@ impl NodeClient {
         within(address, deadline, call).await
     }
 
-    /// Opens a call that streams both ways, over a connection of its own: it may carry much, and pause for any time. The call ends when
-    /// the answers are dropped.
+    /// Opens a bidirectional stream on a dedicated connection, because it may carry a lot of data and stall
+    /// indefinitely. Dropping the response stream cancels the call.
     pub async fn open_encoded(
         &self,
         node: NodeId,

@@ -1,4 +1,4 @@
-//! Tests that calls reach a node again after it has lost power or was not called, with real TLS and HTTP/2 on loopback.
+//! Tests that calls reach a node again after a power failure or an idle period, using real TLS and HTTP/2 on loopback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -15,18 +15,18 @@ use tonic::transport::Server;
 use super::*;
 use crate::testing::TestNode;
 
-/// Longest time that the node is without power. No machine boots much faster.
+/// Maximum time that the node stays powered off. No machine boots much faster.
 const REBOOT: Duration = Duration::from_secs(10);
 const DEADLINE: Duration = Duration::from_secs(20);
-/// The node refuses every call with this text, which shows that the call has reached it.
+/// The node rejects every call with this message, which proves that the call reached it.
 const ANSWER: &str = "the node has answered";
 
-/// Answers the calls on one connection.
+/// Serves the calls on one connection.
 async fn answer_calls(mut connection: impl AsyncRead + AsyncWrite + Unpin) {
     let refusal = tower::service_fn(|_request| async {
         Ok::<_, Infallible>(jaco_proto::to_status(&UserError::new(ErrorCode::Internal, ANSWER)).into_http::<Body>())
     });
-    // The server accepts only some kinds of connections, and a pipe is one of them.
+    // The server accepts only certain connection types, and a pipe is one of them.
     let (mut near, far) = tokio::io::duplex(1 << 16);
     let incoming = futures_util::stream::iter([Ok::<_, Infallible>(far)]).chain(futures_util::stream::pending());
     tokio::select! {
@@ -35,8 +35,8 @@ async fn answer_calls(mut connection: impl AsyncRead + AsyncWrite + Unpin) {
     }
 }
 
-/// Serves the node's port until `calls` are done, and then cuts its power. Returns a second handle of each of its
-/// sockets. These keep the sockets from closing, as a machine without power tells its peers nothing.
+/// Serves the node's port until `calls` completes, then simulates a power failure. Returns a duplicate of each socket,
+/// which keeps it from closing, because a machine that loses power does not notify its peers.
 async fn run_until_power_cut(node: &TestNode, calls: impl Future<Output = ()>) -> Vec<TcpStream> {
     let acceptor = &Acceptor::nodes(node.options.clone()).unwrap();
     let mut calls = pin!(calls);
@@ -56,15 +56,15 @@ async fn run_until_power_cut(node: &TestNode, calls: impl Future<Output = ()>) -
     }
 }
 
-/// Drops everything that arrives, until the caller has given up all connections or the reboot is over.
+/// Discards all incoming data until the caller has closed every connection or the reboot is over.
 async fn stay_off(sockets: &mut [TcpStream]) {
     let closed = sockets.iter_mut().map(|socket| async move { tokio::io::copy(socket, &mut tokio::io::sink()).await });
     let _still_open = tokio::time::timeout(REBOOT, join_all(closed)).await;
 }
 
-/// Resets a connection from before the reboot when something arrives on it, as a kernel that does not know it does.
+/// Resets a pre-reboot connection when data arrives on it, as the rebooted kernel would.
 async fn reset_when_used(socket: TcpStream) {
-    // A socket that is closed with unread bytes sends a reset.
+    // Closing a socket with unread data sends a reset.
     let _arrived = socket.peek(&mut [0]).await;
 }
 
@@ -128,7 +128,7 @@ async fn the_first_calls_after_a_power_cut_reach_the_node() {
     run_until_power_cut(&node, every_call_is_answered(&client, &record, "after the reboot")).await;
 }
 
-/// The connections that a second round of calls must open anew, after a cleanup.
+/// Returns how many connections a second round of calls must reopen after idle connections were closed.
 async fn reopened(unused_for: Duration, has_session: bool, ready_for: &[NodeId]) -> usize {
     let node = TestNode::start("n1", "127.0.0.1").await;
     let (client, record) = (client_of(&node), record(&node));

@@ -26,7 +26,7 @@ fn a_fingerprint_is_64_digits() {
     assert!(print.to_string()[1..].parse::<Fingerprint>().is_err());
 }
 
-/// Made with the library, because our own code never makes such certificates.
+/// Uses the library directly, because our own code never creates such certificates.
 #[test]
 fn a_certificate_without_exactly_one_jaco_uri_is_foreign() {
     let uri = |text: &str| rcgen::SanType::URI(text.try_into().unwrap());

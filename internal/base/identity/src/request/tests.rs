@@ -10,7 +10,7 @@ use super::{CertificateRequest, RequestError, RequestNames};
 use crate::fixture;
 use crate::key::PrivateKey;
 
-/// Makes a request with the library, since our own code makes only valid ones.
+/// Creates a CSR with the library directly, since our own code creates only valid ones.
 fn foreign(change: impl FnOnce(&mut CertificateParams)) -> CertificateRequest {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -70,7 +70,7 @@ fn a_long_host_name_fits_in_a_request() {
     request.check(&names).unwrap();
 }
 
-/// Changes every signed byte in turn: the key and the names of a request cannot be replaced.
+/// Flips every signed byte in turn, to show that a CSR's key and names cannot be replaced.
 #[test]
 fn a_changed_request_is_refused() {
     let request = CertificateRequest::new(&PrivateKey::generate().unwrap(), &fixture::names()).unwrap();

@@ -1,4 +1,4 @@
-//! Seals copies of the data key, each to the X25519 key of one recipient, and opens them.
+//! Encrypts and decrypts copies of the data key, each for one recipient's X25519 key.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,48 +19,48 @@ use crate::random::{self, RandomError};
 /// The first bytes of every copy. The format version follows.
 const MAGIC: &[u8; 3] = b"JDK";
 const FORMAT: u8 = 1;
-/// Length of the sealed key with its tag.
+/// Length of the encrypted key, including its tag.
 const CIPHERTEXT: usize = 32 + 16;
 
 /// The first line of the file `seal.key`. Its number is the format version.
 const FILE_HEADER: &str = "jaco-seal-key 1";
 
-/// Why a copy of the data key could not be made or opened.
+/// Why a copy of the data key could not be encrypted or decrypted.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// The bytes do not have the form of a copy.
+    /// The input is not a well-formed copy.
     #[error("it is not a sealed data key, or a damaged one")]
     Malformed,
-    /// A newer version wrote it.
+    /// The copy was written by a newer version.
     #[error("the sealed data key has format {found}, and this version reads {FORMAT}: upgrade this node")]
     Format {
-        /// Its format.
+        /// The copy's format version.
         found: u8,
     },
-    /// Wrong key, wrong cluster, or changed bytes: the cipher does not distinguish them.
+    /// The key or cluster is wrong, or the data was modified. The cipher cannot distinguish these cases.
     #[error(
         "the sealed data key does not open with this key: it was made for another key or cluster, or it was changed"
     )]
     Refused,
-    /// The recipient's public key is weak: everybody could compute the shared secret.
+    /// The recipient's public key is weak: anyone could compute the shared secret.
     #[error("the recipient's public key is not usable")]
     WeakKey,
-    /// No random bytes.
+    /// The random number generator failed.
     #[error(transparent)]
     Random(#[from] RandomError),
 }
 
-/// The public key of a copy's recipient: 32 bytes, 64 hexadecimal digits as text.
+/// The public key of a copy's recipient: 32 bytes, formatted as 64 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SealPublicKey([u8; 32]);
 
 impl SealPublicKey {
-    /// The key with these bytes.
+    /// Creates a key from raw bytes.
     pub fn from_bytes(bytes: [u8; 32]) -> SealPublicKey {
         SealPublicKey(bytes)
     }
 
-    /// The 32 bytes.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -85,12 +85,12 @@ impl FromStr for SealPublicKey {
     }
 }
 
-/// The key that opens a copy: a node's own, or the recovery key. Wiped when dropped, never shown.
+/// The key that decrypts a copy: a node's own key, or the recovery key. Zeroized on drop and never displayed.
 #[derive(Clone)]
 pub struct SealSecretKey(Zeroizing<[u8; 32]>);
 
 impl SealSecretKey {
-    /// A new random key.
+    /// Generates a random key.
     pub fn generate() -> Result<SealSecretKey, RandomError> {
         random::bytes().map(SealSecretKey)
     }
@@ -103,7 +103,7 @@ impl SealSecretKey {
         &self.0
     }
 
-    /// Its public half.
+    /// Returns the public key.
     pub fn public(&self) -> SealPublicKey {
         SealPublicKey(PublicKey::from(&self.secret()).to_bytes())
     }
@@ -112,13 +112,13 @@ impl SealSecretKey {
         StaticSecret::from(*self.0)
     }
 
-    /// The content of the file `seal.key`.
+    /// Returns the contents of the file `seal.key`.
     pub(crate) fn to_file_text(&self) -> Zeroizing<String> {
         let digits = Zeroizing::new(hex::encode(self.0.as_slice()));
         Zeroizing::new(format!("{FILE_HEADER}\n{}\n", digits.as_str()))
     }
 
-    /// Reads the content of the file `seal.key`.
+    /// Parses the contents of the file `seal.key`.
     pub(crate) fn from_file_text(text: &str) -> Result<SealSecretKey, CopyError> {
         let digits =
             text.strip_prefix(FILE_HEADER).and_then(|rest| rest.strip_prefix('\n')).ok_or(CopyError::Malformed)?;
@@ -132,17 +132,17 @@ impl fmt::Debug for SealSecretKey {
     }
 }
 
-/// The data key, sealed to one recipient.
+/// The data key, encrypted to one recipient.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataKeyCopy {
     key_epoch: u64,
-    /// Public half of a key pair that was made for this copy only.
+    /// The public key of a key pair generated for this copy only.
     ephemeral: [u8; 32],
     ciphertext: [u8; CIPHERTEXT],
 }
 
 impl DataKeyCopy {
-    /// Seals a data key to a recipient. The copy opens only with the same cluster id.
+    /// Encrypts a data key to a recipient. Decryption requires the same cluster ID.
     pub fn seal(key: &DataKey, recipient: &SealPublicKey, cluster_id: &str) -> Result<DataKeyCopy, CopyError> {
         DataKeyCopy::seal_with(&SealSecretKey::generate()?, key, recipient, cluster_id)
     }
@@ -155,7 +155,7 @@ impl DataKeyCopy {
     ) -> Result<DataKeyCopy, CopyError> {
         let public = ephemeral.public();
         let shared = ephemeral.secret().diffie_hellman(&PublicKey::from(recipient.0));
-        // With a public key of small order, everybody would know the shared secret.
+        // With a small-order public key, anyone would know the shared secret.
         if !shared.was_contributory() {
             return Err(CopyError::WeakKey);
         }
@@ -167,7 +167,7 @@ impl DataKeyCopy {
         Ok(DataKeyCopy { key_epoch: key.epoch(), ephemeral: public.0, ciphertext })
     }
 
-    /// Opens a copy that was sealed to this key, in this cluster.
+    /// Decrypts a copy that was encrypted to this key for this cluster.
     pub fn open(&self, recipient: &SealSecretKey, cluster_id: &str) -> Result<DataKey, CopyError> {
         let ephemeral = SealPublicKey(self.ephemeral);
         let shared = recipient.secret().diffie_hellman(&PublicKey::from(self.ephemeral));
@@ -187,12 +187,13 @@ impl DataKeyCopy {
         Ok(DataKey::from_parts(self.key_epoch, bytes))
     }
 
-    /// The epoch of the data key inside.
+    /// Returns the epoch of the encrypted data key.
     pub fn key_epoch(&self) -> u64 {
         self.key_epoch
     }
 
-    /// The stored form: `JDK`, format (1 byte), epoch (8 bytes, little-endian), ephemeral key (32 bytes), ciphertext (48 bytes).
+    /// Returns the stored form: `JDK`, format (1 byte), epoch (8 bytes, little-endian), ephemeral key (32 bytes),
+    /// ciphertext (48 bytes).
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.push(FORMAT);
@@ -202,17 +203,17 @@ impl DataKeyCopy {
         bytes
     }
 
-    /// The stored form in base64, as a record of the store contains it.
+    /// Returns the stored form in base64, as used in cluster state records.
     pub fn to_text(&self) -> String {
         BASE64.encode(self.to_bytes())
     }
 
-    /// Reads the base64 of the stored form.
+    /// Parses the base64-encoded stored form.
     pub fn from_text(text: &str) -> Result<DataKeyCopy, CopyError> {
         DataKeyCopy::from_bytes(&BASE64.decode(text).map_err(|_| CopyError::Malformed)?)
     }
 
-    /// Reads the stored form.
+    /// Parses the stored form.
     pub fn from_bytes(bytes: &[u8]) -> Result<DataKeyCopy, CopyError> {
         let rest = bytes.strip_prefix(MAGIC).ok_or(CopyError::Malformed)?;
         let (&format, rest) = rest.split_first().ok_or(CopyError::Malformed)?;
@@ -226,7 +227,7 @@ impl DataKeyCopy {
     }
 }
 
-/// Purpose, format, epoch and cluster of a copy. They are part of the key derivation, and authenticated.
+/// Encodes a copy's purpose, format, epoch and cluster. These feed the key derivation and are authenticated.
 fn context(epoch: u64, cluster_id: &str) -> Vec<u8> {
     let mut info = b"jaco data key copy".to_vec();
     info.push(FORMAT);
@@ -235,7 +236,8 @@ fn context(epoch: u64, cluster_id: &str) -> Vec<u8> {
     info
 }
 
-/// The cipher for one copy. Its key is derived from both public keys, so a copy cannot be changed to fit another recipient.
+/// Returns the cipher for one copy. Its key is derived from both public keys, so a copy cannot be retargeted to another
+/// recipient.
 fn cipher(
     shared: &[u8; 32],
     ephemeral: &SealPublicKey,

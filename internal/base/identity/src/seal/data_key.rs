@@ -1,4 +1,4 @@
-//! Seals and opens values with the cluster's data key.
+//! Encrypts and decrypts values with the cluster's data key.
 
 use std::fmt;
 
@@ -11,14 +11,14 @@ use zeroize::Zeroizing;
 
 use crate::random::{self, RandomError};
 
-/// The first bytes of every sealed value. The format version follows.
+/// The first bytes of every encrypted value. The format version follows.
 const MAGIC: &[u8; 3] = b"JSV";
 const FORMAT: u8 = 1;
 const NONCE: usize = 24;
 const HEADER: usize = 3 + 1 + 8 + NONCE;
 const TAG: usize = 16;
 
-/// The record that a sealed value belongs to.
+/// The record that an encrypted value is bound to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SealedFor<'a> {
     /// The kind of the record, for example `Authority`.
@@ -27,19 +27,19 @@ pub struct SealedFor<'a> {
     pub key: &'a str,
 }
 
-/// Why a value could not be sealed or opened. No error reveals the content.
+/// Why a value could not be encrypted or decrypted. No error reveals the content.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
-    /// The bytes do not have the form of a sealed value.
+    /// The input is not a well-formed encrypted value.
     #[error("it is not a sealed value, or a damaged one")]
     Malformed,
-    /// A newer version wrote it.
+    /// The value was written by a newer version.
     #[error("the sealed value has format {found}, and this version reads {FORMAT}: upgrade this node")]
     Format {
-        /// Its format.
+        /// The value's format version.
         found: u8,
     },
-    /// This node does not have the data key that the value was sealed with.
+    /// This node does not have the data key that encrypted the value.
     #[error("the sealed value needs data key {epoch}, which this node does not have")]
     UnknownEpoch {
         /// The epoch of that key.
@@ -48,18 +48,18 @@ pub enum SealError {
     /// This node has no data key at all.
     #[error("this node has no data key yet")]
     NoKey,
-    /// Wrong key, wrong place, or changed bytes: the cipher does not distinguish them.
+    /// The key or context is wrong, or the data was modified. The cipher cannot distinguish these cases.
     #[error("the sealed value does not open: it was changed, or it belongs to another record")]
     Refused,
     /// The value is too large for the cipher.
     #[error("the value is too large to be sealed")]
     TooLarge,
-    /// No random bytes.
+    /// The random number generator failed.
     #[error(transparent)]
     Random(#[from] RandomError),
 }
 
-/// A sealed value.
+/// An encrypted value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sealed {
     key_epoch: u64,
@@ -68,12 +68,13 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// The epoch of the data key it was sealed with.
+    /// Returns the epoch of the data key that encrypted the value.
     pub fn key_epoch(&self) -> u64 {
         self.key_epoch
     }
 
-    /// The stored form: `JSV`, format (1 byte), epoch (8 bytes, little-endian), nonce (24 bytes), ciphertext with its tag.
+    /// Returns the stored form: `JSV`, format (1 byte), epoch (8 bytes, little-endian), nonce (24 bytes), ciphertext
+    /// with its tag.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER + self.ciphertext.len());
         bytes.extend_from_slice(MAGIC);
@@ -84,18 +85,18 @@ impl Sealed {
         bytes
     }
 
-    /// The form in which a record of the store contains the value.
+    /// Converts the value to the form used in cluster state records.
     pub fn to_record(&self) -> SealedValue {
         SealedValue { epoch: self.key_epoch, bytes: BASE64.encode(self.to_bytes()) }
     }
 
-    /// Reads the form in which a record of the store contains the value.
+    /// Parses the form used in cluster state records.
     pub fn from_record(record: &SealedValue) -> Result<Sealed, SealError> {
         let sealed = Sealed::from_bytes(&BASE64.decode(&record.bytes).map_err(|_| SealError::Malformed)?)?;
         if sealed.key_epoch == record.epoch { Ok(sealed) } else { Err(SealError::Malformed) }
     }
 
-    /// Reads the stored form.
+    /// Parses the stored form.
     pub fn from_bytes(bytes: &[u8]) -> Result<Sealed, SealError> {
         let rest = bytes.strip_prefix(MAGIC).ok_or(SealError::Malformed)?;
         let (&format, rest) = rest.split_first().ok_or(SealError::Malformed)?;
@@ -111,7 +112,7 @@ impl Sealed {
     }
 }
 
-/// The cluster's data key of one epoch. Wiped when dropped, never shown.
+/// The cluster's data key for one epoch. Zeroized on drop and never displayed.
 #[derive(Clone)]
 pub struct DataKey {
     epoch: u64,
@@ -119,7 +120,7 @@ pub struct DataKey {
 }
 
 impl DataKey {
-    /// A new random key. The first key of a cluster has epoch 1; each rotation takes the next number.
+    /// Generates a random key. A cluster's first key has epoch 1, and each rotation increments it.
     pub fn generate(epoch: u64) -> Result<DataKey, RandomError> {
         Ok(DataKey { epoch, key: random::bytes()? })
     }
@@ -132,12 +133,12 @@ impl DataKey {
         &self.key
     }
 
-    /// The epoch of this key.
+    /// Returns the key's epoch.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Seals a value for one place.
+    /// Encrypts a value and binds it to a record.
     pub fn seal(&self, place: SealedFor<'_>, value: &[u8]) -> Result<Sealed, SealError> {
         let nonce = *random::bytes::<NONCE>()?;
         self.seal_with(nonce, place, value)
@@ -157,7 +158,7 @@ impl DataKey {
         Ok(Sealed { key_epoch: self.epoch, nonce, ciphertext })
     }
 
-    /// Opens a value that was sealed with this key for this place.
+    /// Decrypts a value that was encrypted with this key for this record.
     pub fn open(&self, place: SealedFor<'_>, sealed: &Sealed) -> Result<Zeroizing<Vec<u8>>, SealError> {
         if sealed.key_epoch != self.epoch {
             return Err(SealError::UnknownEpoch { epoch: sealed.key_epoch });
@@ -180,7 +181,8 @@ impl fmt::Debug for DataKey {
     }
 }
 
-/// The data that is authenticated with a value: format, epoch and place. Lengths keep the places (`a`, `bc`) and (`ab`, `c`) apart.
+/// Returns the associated data of a value: format, epoch and context. Length prefixes distinguish (`a`, `bc`) from
+/// (`ab`, `c`).
 fn associated_data(epoch: u64, place: SealedFor<'_>) -> Vec<u8> {
     let mut data = MAGIC.to_vec();
     data.push(FORMAT);

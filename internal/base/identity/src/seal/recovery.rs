@@ -1,8 +1,8 @@
-//! Makes the recovery key, and writes and reads its text form.
+//! Generates, formats and parses the recovery key.
 //!
-//! `cluster init` prints the key once, and a restore asks for it. It is an X25519 key like that of a node: a rotation
-//! seals the next data key to its public half, so no operator has to enter the key for that. The text form is Crockford's
-//! base32 (no letters that look like digits) of 32 bytes of key and 3 bytes of checksum: 56 characters, in 8 groups of 7.
+//! `cluster init` prints the key once, and a restore requires it. It is an X25519 key, like a node's: key rotation
+//! encrypts the next data key to the public recovery key, so no operator has to enter it. The text form is Crockford's
+//! base32 (no letters that look like digits) of a 32-byte key and a 3-byte checksum: 56 characters, in 8 groups of 7.
 
 use std::fmt;
 
@@ -19,34 +19,34 @@ const CHECKSUM: usize = 3;
 const CHARACTERS: usize = 56;
 const GROUP: usize = 7;
 
-/// A text that is not a recovery key. The error never contains the text.
+/// Why the input is not a valid recovery key. The error never includes the input.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryKeyError {
     /// The number of characters is wrong.
     #[error("the recovery key has {found} characters, and {CHARACTERS} are expected (spaces and hyphens do not count)")]
     Length {
-        /// How many there are.
+        /// The actual number of characters.
         found: usize,
     },
-    /// A character that no recovery key contains.
+    /// A character is not in the recovery key alphabet.
     #[error(
         "character {position} of the recovery key cannot be: it has digits and letters, without U; give the key alone, with no other text"
     )]
     Character {
-        /// Its position, counted from 1 without spaces and hyphens.
+        /// The character's 1-based position, not counting spaces and hyphens.
         position: usize,
     },
-    /// The checksum differs.
+    /// The checksum does not match.
     #[error("the recovery key has a typing error: its checksum does not match")]
     Checksum,
 }
 
-/// The recovery key. Wiped when dropped, never shown by `Debug`.
+/// The recovery key. Zeroized on drop, and never shown by `Debug`.
 #[derive(Clone)]
 pub struct RecoveryKey(SealSecretKey);
 
 impl RecoveryKey {
-    /// A new random key.
+    /// Generates a random key.
     pub fn generate() -> Result<RecoveryKey, RandomError> {
         SealSecretKey::generate().map(RecoveryKey)
     }
@@ -56,23 +56,23 @@ impl RecoveryKey {
         RecoveryKey(secret)
     }
 
-    /// Its public half, kept in the store.
+    /// Returns the public key, which is stored in the cluster state.
     pub fn public(&self) -> SealPublicKey {
         self.0.public()
     }
 
-    /// The secret half. It opens the copies of the data key that are sealed to this recovery key.
+    /// Returns the secret key, which decrypts the data key copies encrypted to this recovery key.
     pub fn secret(&self) -> &SealSecretKey {
         &self.0
     }
 
-    /// The password with which the cluster opens its repository of backups. It does not reveal this key.
+    /// Derives the password of the cluster's backup repository. The password does not reveal this key.
     pub fn repository_password(&self) -> Zeroizing<String> {
         let digest = Sha256::new().chain_update(b"jaco repository password 1").chain_update(self.0.bytes()).finalize();
         Zeroizing::new(hex::encode(digest))
     }
 
-    /// The text to print once: 8 groups of 7 characters, with hyphens between.
+    /// Returns the text to print once: 8 hyphen-separated groups of 7 characters.
     pub fn reveal(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new([0u8; KEY + CHECKSUM]);
         bytes[..KEY].copy_from_slice(self.0.bytes());
@@ -98,13 +98,13 @@ impl RecoveryKey {
         text
     }
 
-    /// Reads the text form. Case, spaces and hyphens do not matter; `O` is read as 0, `I` and `L` as 1.
+    /// Parses the text form, ignoring case, spaces and hyphens. `O` is read as 0, `I` and `L` as 1.
     pub fn parse(text: &str) -> Result<RecoveryKey, RecoveryKeyError> {
         let mut values = Zeroizing::new(Vec::with_capacity(CHARACTERS));
         let characters = text.chars().filter(|c| !is_separator(*c));
         for (at, character) in characters.enumerate() {
             let value = value(character).ok_or(RecoveryKeyError::Character { position: at + 1 })?;
-            // The text may be of any length, so characters beyond the last are only counted.
+            // The input may be arbitrarily long, so excess characters are only counted.
             if at < CHARACTERS {
                 values.push(value);
             } else {
@@ -134,7 +134,7 @@ impl fmt::Debug for RecoveryKey {
     }
 }
 
-/// The first 24 bits of a hash of the key: a typing error goes unnoticed once in 16 million.
+/// Returns the first 24 bits of a hash of the key. One typo in 16 million goes undetected.
 fn checksum(key: &[u8; KEY]) -> [u8; CHECKSUM] {
     let digest = Sha256::new().chain_update(b"jaco recovery key 1").chain_update(key).finalize();
     let mut checksum = [0; CHECKSUM];

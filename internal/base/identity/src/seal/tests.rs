@@ -1,7 +1,7 @@
-//! Tests sealing, and compares the stored forms with golden files.
+//! Tests encryption, and compares the stored forms with golden files.
 //!
-//! `JACO_WRITE_GOLDEN=1 cargo test -p jaco-identity golden` writes a golden file that is missing. An existing one must
-//! never change, since clusters have stored such bytes.
+//! `JACO_WRITE_GOLDEN=1 cargo test -p jaco-identity golden` writes any missing golden file. Existing ones must never
+//! change, since clusters have stored data in these formats.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ use super::{
 
 const PLACE: SealedFor<'static> = SealedFor { kind: "authority", key: "cluster" };
 const CLUSTER: &str = "5b3c1e9e-6a53";
-/// The text form of 32 bytes of 0xa5, computed without this code.
+/// The text form of 32 bytes of 0xa5, computed independently of this code.
 const GOLDEN_RECOVERY: &str = "MPJTB9D-5MPJTB9-D5MPJTB-9D5MPJT-B9D5MPJ-TB9D5MP-JTB9D5M-PJR9HZM";
 
 fn golden(name: &str, fresh: &[u8]) -> Vec<u8> {

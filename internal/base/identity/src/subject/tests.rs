@@ -3,7 +3,7 @@ use proptest::prelude::*;
 
 use super::Subject;
 
-/// Issued certificates contain these texts, so they never change.
+/// Issued certificates contain these strings, so they must never change.
 #[test]
 fn golden_names() {
     let cluster_id = || "5b3c1e9e-6a53".to_owned();

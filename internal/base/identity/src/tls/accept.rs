@@ -21,43 +21,43 @@ use super::{ALPN, ConfigError, Time, provider};
 use crate::certificate::Certificate;
 use crate::clock::WallClock;
 
-/// The parameters of a server.
+/// TLS server options.
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// The cluster's authorities.
+    /// The trusted cluster CAs.
     pub authorities: Arc<LiveAuthorities>,
     /// The certificate and key that this node presents.
     pub credential: Arc<LiveCredential>,
-    /// The clock by which certificates are checked.
+    /// The clock used to check certificate validity.
     pub clock: Arc<dyn WallClock>,
-    /// A handshake that takes longer is given up, so that slow remote ends do not hold connections.
+    /// Handshake timeout, so that slow peers cannot tie up connections.
     pub handshake_timeout: Duration,
 }
 
-/// Why a connection was not accepted. It is closed.
+/// Why a connection was not accepted. The connection is closed.
 #[derive(Debug, thiserror::Error)]
 pub enum AcceptError {
-    /// The remote end took too long.
+    /// The handshake timed out.
     #[error("the TLS handshake did not end within {after:?}")]
     Timeout {
-        /// The limit.
+        /// The timeout.
         after: Duration,
     },
-    /// The connection broke.
+    /// The connection was lost.
     #[error("the connection broke during the TLS handshake")]
     Io(#[source] io::Error),
-    /// The remote end's certificate was refused.
+    /// The peer's certificate was rejected.
     #[error("the peer was refused: {0}")]
     Refused(Refusal),
-    /// The remote end uses another protocol or another version of TLS, or sends garbage.
+    /// The peer uses another protocol or TLS version, or sends garbage.
     #[error("the peer does not speak TLS 1.3 as expected: {reason}")]
     Protocol {
-        /// The message of the TLS library.
+        /// The TLS library's error message.
         reason: String,
     },
 }
 
-/// Accepts the connections of one port.
+/// Accepts connections on one port.
 #[derive(Clone)]
 pub struct Acceptor {
     tls: TlsAcceptor,
@@ -66,13 +66,14 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// For the API port. A client certificate is optional; if there is one, it must belong to a node or an operator of this cluster. A
-    /// node's certificate may have expired up to [`super::EXPIRED_NODE_GRACE`] ago; the remote end's identity then says that it has.
+    /// Creates the acceptor for the API port. A client certificate is optional, but must belong to a node or operator
+    /// of this cluster. A node certificate may have expired up to [`super::EXPIRED_NODE_GRACE`] ago, in which case the
+    /// peer's identity is marked as expired.
     pub fn api(options: ServerOptions) -> Result<Acceptor, ConfigError> {
         Acceptor::new(options, Admission::Api)
     }
 
-    /// For the cluster port, which accepts only nodes, with certificates that are valid now.
+    /// Creates the acceptor for the cluster port, which accepts only nodes with currently valid certificates.
     pub fn nodes(options: ServerOptions) -> Result<Acceptor, ConfigError> {
         Acceptor::new(options, Admission::Nodes)
     }
@@ -92,7 +93,7 @@ impl Acceptor {
         Ok(Acceptor { tls: TlsAcceptor::from(Arc::new(config)), options, admission })
     }
 
-    /// Does the handshake. Cancelling it closes the connection.
+    /// Performs the handshake. Cancelling it closes the connection.
     pub async fn accept<S>(&self, stream: S) -> Result<TlsStream<S>, AcceptError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -101,7 +102,7 @@ impl Acceptor {
         let accepted = tokio::time::timeout(after, self.tls.accept(stream)).await;
         let stream = accepted.map_err(|_| AcceptError::Timeout { after })?.map_err(accept_error)?;
         let (_, connection) = stream.get_ref();
-        // The TLS library has refused clients that offer only other protocols than HTTP/2. Clients that offer none are accepted.
+        // The TLS library has already rejected clients whose ALPN list lacks HTTP/2. Clients without ALPN are accepted.
         let Some(der) = connection.peer_certificates().and_then(<[_]>::first) else {
             return Ok(TlsStream::new(stream.into(), RemoteIdentity::None, None));
         };
@@ -110,7 +111,8 @@ impl Acceptor {
         let now_ms = self.options.clock.now_ms();
         let checked_at = match self.admission {
             Admission::Api => now_ms,
-            // The handshake has just found the certificate valid. If it expired since, the connection must not count as expired.
+            // The handshake just validated the certificate, so do not mark the connection as expired if it has expired
+            // since.
             Admission::Nodes => now_ms.clamp(leaf.facts().not_before_ms, leaf.facts().not_after_ms),
         };
         let remote = RemoteIdentity::of(&leaf, checked_at).ok_or_else(unreadable)?;

@@ -1,13 +1,13 @@
-//! Accepts every server, for containers that speak only HTTPS.
+//! Accepts any server certificate, for upstream containers that serve only HTTPS.
 //!
-//! Their certificates are self-signed, often expired, and some are too old in form to be parsed. The ingress knows the container by its
-//! address, which only the mesh or the node's own bridge reaches.
+//! Their certificates are self-signed, often expired, and sometimes in a format too old to parse. The ingress
+//! identifies the container by its address, which is reachable only through the mesh or the node's own bridge.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 
-/// Holds the schemes that it offers.
+/// A verifier that accepts everything. Holds the signature schemes to offer.
 #[derive(Debug)]
 pub(super) struct AnyServer(pub(super) Vec<SignatureScheme>);
 

@@ -1,4 +1,4 @@
-//! Holds the authorities that remote ends are verified against. They can be replaced while connections are open.
+//! Holds the CAs that peers are verified against. They can be replaced while connections are open.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use super::{ConfigError, provider, unix_time};
 use crate::certificate::Certificate;
 use crate::subject::Subject;
 
-/// One trusted authority.
+/// One trusted CA.
 #[derive(Debug, Clone)]
 pub(super) struct Root {
     pub(super) certificate: Certificate,
     pub(super) store: Arc<RootCertStore>,
     pub(super) clients: Arc<dyn ClientCertVerifier>,
-    /// False once the authority was replaced. Connections that were verified against it then end.
+    /// False once the CA has been replaced. Connections that were verified against it are then closed.
     trusted: Arc<AtomicBool>,
 }
 
@@ -44,14 +44,14 @@ impl Root {
         self.trusted.load(Ordering::Relaxed)
     }
 
-    /// Whether this authority signed a certificate, which may have expired. The check for clients serves for servers too,
-    /// since node certificates are valid for both.
+    /// Returns whether this CA signed a certificate, which may have expired. The client check also works for servers,
+    /// since node certificates are valid for both uses.
     fn signed(&self, leaf: &Certificate) -> bool {
         let end = unix_time(leaf.facts().not_after_ms);
         self.clients.verify_client_cert(leaf.pki_der(), &[], end).is_ok()
     }
 
-    /// Checks what path validation leaves out: the validity of the authority itself, and the cluster id.
+    /// Checks what path validation omits: the CA's own validity period, and the cluster ID.
     pub(super) fn check(&self, leaf: &Certificate, now: UnixTime) -> Result<(), Refusal> {
         let root = self.certificate.facts();
         let now_ms = now.as_secs().saturating_mul(1000);
@@ -68,28 +68,28 @@ impl Root {
     }
 }
 
-/// The authorities that a process trusts: one, or two while a cluster replaces its authority.
+/// The CAs that a process trusts: one, or two during a CA rotation.
 pub struct LiveAuthorities(ArcSwap<Vec<Root>>);
 
 impl LiveAuthorities {
-    /// Trusts the authorities with these certificates.
+    /// Trusts these CA certificates.
     ///
     /// # Errors
-    /// One of the certificates does not belong to an authority.
+    /// One of the certificates is not a CA certificate.
     pub fn new(certificates: &[Certificate]) -> Result<Arc<LiveAuthorities>, ConfigError> {
         let roots = certificates.iter().map(Root::new).collect::<Result<_, _>>()?;
         Ok(Arc::new(LiveAuthorities(ArcSwap::from_pointee(roots))))
     }
 
-    /// The certificates.
+    /// Returns the trusted CA certificates.
     pub fn certificates(&self) -> Vec<Certificate> {
         self.roots().iter().map(|root| root.certificate.clone()).collect()
     }
 
-    /// Trusts only these authorities from now on. Connections that were verified against another one end at their next use.
+    /// Replaces the trusted CAs. Connections that were verified against a removed CA fail on their next use.
     ///
     /// # Errors
-    /// One of the certificates does not belong to an authority. The trusted authorities stay as they were.
+    /// One of the certificates is not a CA certificate. The trusted CAs are unchanged.
     pub fn replace(&self, certificates: &[Certificate]) -> Result<(), ConfigError> {
         let before = self.roots();
         let known = |certificate: &Certificate| before.iter().find(|root| root.certificate == *certificate).cloned();
@@ -103,7 +103,7 @@ impl LiveAuthorities {
         Ok(())
     }
 
-    /// The trusted authority that signed a certificate.
+    /// Returns the trusted CA that signed a certificate.
     pub fn issuer(&self, leaf: &Certificate) -> Option<Certificate> {
         self.signer(leaf).map(|root| root.certificate)
     }
@@ -123,8 +123,8 @@ impl fmt::Debug for LiveAuthorities {
     }
 }
 
-/// Tries a check with each authority, and returns the first success. If all fail, the result is `OtherAuthority` only if
-/// no authority gave a more specific error.
+/// Runs a check against each CA, and returns the first success. If all fail, returns `OtherAuthority` only if no CA
+/// gave a more specific error.
 pub(super) fn with_each<T>(roots: &[Root], check: impl Fn(&Root) -> Result<T, Error>) -> Result<T, Error> {
     let mut refused = Error::from(Refusal::OtherAuthority);
     for root in roots {

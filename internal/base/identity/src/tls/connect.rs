@@ -1,4 +1,4 @@
-//! Makes TLS connections to nodes, and verifies that the expected node answers.
+//! Opens TLS connections to nodes, and verifies that the peer is the expected node.
 
 use std::fmt;
 use std::io;
@@ -27,65 +27,65 @@ use crate::hash::Fingerprint;
 /// The TLS library requires a server name. This one is neither sent nor compared; [`ExpectedNode`] decides which server is accepted.
 const SERVER_NAME: &str = "node.jaco.internal";
 
-/// Which authority a client trusts.
+/// The CA that a client trusts.
 #[derive(Debug, Clone)]
 pub enum Trust {
-    /// The authority with this certificate.
+    /// The CA with this certificate.
     Authority(Certificate),
-    /// These authorities, which may be replaced while connections are open.
+    /// These CAs, which may be replaced while connections are open.
     Authorities(Arc<LiveAuthorities>),
-    /// The authority with this fingerprint, whose certificate the server presents. For joins, and for `--ca-fingerprint`.
+    /// The CA with this fingerprint, whose certificate the server presents. Used for joins and `--ca-fingerprint`.
     Pinned(Fingerprint),
 }
 
-/// The parameters of a client.
+/// TLS client options.
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// The authority to trust.
+    /// The CA to trust.
     pub trust: Trust,
     /// The certificate and key to present: a node's, an operator's, or none (bearer token, join).
     pub credential: Option<Arc<LiveCredential>>,
-    /// The clock by which certificates are checked.
+    /// The clock used to check certificate validity.
     pub clock: Arc<dyn WallClock>,
-    /// A handshake that takes longer is given up.
+    /// Handshake timeout.
     pub handshake_timeout: Duration,
 }
 
-/// Why a connection was not made. Only messages of the handshake were sent.
+/// Why a connection failed. Only handshake messages were sent.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The remote end took too long.
+    /// The handshake timed out.
     #[error("the TLS handshake did not end within {after:?}")]
     Timeout {
-        /// The limit.
+        /// The timeout.
         after: Duration,
     },
-    /// The connection broke.
+    /// The connection was lost.
     #[error("the connection broke during the TLS handshake")]
     Io(#[source] io::Error),
-    /// The server's authority is not the pinned one. Nothing secret was sent.
+    /// The server's CA does not match the pinned fingerprint. No secret was sent.
     #[error("the server's certificate authority is not the expected one: its fingerprint is {}, and {expected} is expected; nothing secret was sent",
         presented.map_or_else(|| "missing".to_owned(), |found| found.to_string()))]
     FingerprintMismatch {
         /// The pinned fingerprint.
         expected: Fingerprint,
-        /// The fingerprint of the authority that the server presented, if any.
+        /// The fingerprint of the CA that the server presented, if any.
         presented: Option<Fingerprint>,
     },
-    /// The server's certificate was refused for another reason.
+    /// The server's certificate was rejected for another reason.
     #[error("the server was refused: {0}")]
     Refused(Refusal),
-    /// The server does not use TLS 1.3 with HTTP/2, or refused this client.
+    /// The server does not support TLS 1.3 with HTTP/2, or rejected this client.
     #[error("the server does not speak TLS 1.3 as expected: {reason}")]
     Protocol {
-        /// The message of the TLS library.
+        /// The TLS library's error message.
         reason: String,
     },
 }
 
 impl ConnectError {
-    /// The code that users see: `ca_fingerprint_mismatch` if the server has another authority or name than expected, else
-    /// `unreachable`. A retry can help only with the latter.
+    /// Returns the user-facing error code: `ca_fingerprint_mismatch` if the server has an unexpected CA or name,
+    /// otherwise `unreachable`. Only the latter is worth retrying.
     pub fn code(&self) -> ErrorCode {
         match self {
             ConnectError::FingerprintMismatch { .. }
@@ -99,7 +99,7 @@ impl ConnectError {
         }
     }
 
-    /// The error as users see it.
+    /// Converts this to a user-facing error.
     pub fn user_error(&self) -> UserError {
         let error = UserError::new(self.code(), self.to_string());
         match self {
@@ -113,7 +113,7 @@ impl ConnectError {
     }
 }
 
-/// Makes connections to the nodes of one cluster.
+/// Opens connections to the nodes of one cluster.
 #[derive(Clone)]
 pub struct Connector {
     config: ClientConfig,
@@ -123,7 +123,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// A connector with these parameters.
+    /// Creates a connector.
     pub fn new(options: ClientOptions) -> Result<Connector, ConfigError> {
         let library = |error: rustls::Error| ConfigError::Library { reason: error.to_string() };
         let root = match &options.trust {
@@ -150,9 +150,9 @@ impl Connector {
         Ok(Connector { config, root, clock: options.clock, handshake_timeout: options.handshake_timeout })
     }
 
-    /// Does the handshake, over a stream that is already connected. Cancelling it closes the connection.
+    /// Performs the handshake over a connected stream. Cancelling it closes the connection.
     ///
-    /// When this returns, the server is verified. Whether the server accepts this client shows at the first read.
+    /// On success, the server has been verified. The first read reveals whether the server accepted this client.
     pub async fn connect<S>(&self, stream: S, expected: ExpectedNode) -> Result<TlsStream<S>, ConnectError>
     where
         S: AsyncRead + AsyncWrite + Unpin,

@@ -16,21 +16,21 @@ use crate::key::PrivateKey;
 /// Why a certificate and a key cannot be used together.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialError {
-    /// The key does not belong to the certificate.
+    /// The key does not match the certificate.
     #[error("the private key does not belong to the certificate of {subject}")]
     Mismatch {
-        /// The holder of the certificate.
+        /// The certificate's subject.
         subject: String,
     },
     /// The TLS library cannot use the key.
     #[error("the private key cannot be used: {reason}")]
     Unusable {
-        /// Why.
+        /// The TLS library's error message.
         reason: String,
     },
 }
 
-/// A certificate with its key and its authority's certificate, ready for handshakes.
+/// A certificate with its key and CA certificate, ready for handshakes.
 pub struct Credential {
     certificate: Certificate,
     authority: Fingerprint,
@@ -38,7 +38,7 @@ pub struct Credential {
 }
 
 impl Credential {
-    /// Combines the three. Handshakes present the authority's certificate too, so that a joining node, which knows only its
+    /// Creates a credential. Handshakes also present the CA certificate, so that a joining node, which knows only its
     /// fingerprint, can verify the chain.
     pub fn new(
         certificate: &Certificate,
@@ -58,12 +58,12 @@ impl Credential {
         })
     }
 
-    /// The certificate of this side.
+    /// Returns the certificate that this side presents.
     pub fn certificate(&self) -> &Certificate {
         &self.certificate
     }
 
-    /// Fingerprint of the authority that signed it.
+    /// Returns the fingerprint of the issuing CA.
     pub fn authority(&self) -> Fingerprint {
         self.authority
     }
@@ -75,17 +75,17 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// The current credential, shared by all acceptors and connectors of a process. After [`LiveCredential::replace`], new
-/// handshakes present the new one; open connections continue as they are.
+/// The current credential, shared by all acceptors and connectors in a process. After [`LiveCredential::replace`], new
+/// handshakes present the new credential; open connections are unaffected.
 pub struct LiveCredential(ArcSwap<Credential>);
 
 impl LiveCredential {
-    /// Starts with this credential.
+    /// Wraps the initial credential.
     pub fn new(credential: Credential) -> Arc<LiveCredential> {
         Arc::new(LiveCredential(ArcSwap::from_pointee(credential)))
     }
 
-    /// The current credential.
+    /// Returns the current credential.
     pub fn current(&self) -> Arc<Credential> {
         self.0.load_full()
     }
@@ -102,7 +102,7 @@ impl fmt::Debug for LiveCredential {
     }
 }
 
-/// Gives the current credential to the TLS library at each handshake.
+/// Supplies the current credential to the TLS library on each handshake.
 #[derive(Debug)]
 pub(super) struct Resolver(pub(super) Arc<LiveCredential>);
 

@@ -1,4 +1,4 @@
-//! Compares the name or address that a client knows a node by with those in the node's certificate.
+//! Matches the name or address that a client expects against a node certificate.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -11,29 +11,29 @@ use rustls::server::ParsedCertificate;
 use super::refusal::Refusal;
 use crate::certificate::Facts;
 
-/// A host name or an IP address that a client knows a node by.
+/// The hostname or IP address by which a client identifies a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeName(ServerName<'static>);
 
-/// A text that is neither a host name nor an IP address.
+/// The input is neither a hostname nor an IP address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{given:?} is neither a host name nor an IP address")]
 pub struct InvalidNodeName {
-    /// The text, cut to 80 characters.
+    /// The input, truncated to 80 characters.
     pub given: String,
 }
 
 impl NodeName {
-    /// The host in `host:port`, where an IPv6 address is in brackets.
+    /// Parses the host of `host:port`. An IPv6 address must be in brackets.
     pub fn of_server(server: &str) -> Result<NodeName, InvalidNodeName> {
         match server.parse::<SocketAddr>() {
-            // The scope of a link-local address names an interface of this machine, so no certificate contains it.
+            // Drop the zone of a link-local address: it names a local interface, so no certificate contains it.
             Ok(address) => Ok(NodeName::from(address.ip())),
             Err(_) => server.rsplit_once(':').map_or(server, |(host, _port)| host).parse(),
         }
     }
 
-    /// Refuses a certificate without this name. The comparison is the TLS library's own.
+    /// Rejects a certificate that lacks this name, using the TLS library's matching rules.
     pub(super) fn check(&self, certificate: &ParsedCertificate<'_>, facts: &Facts) -> Result<(), Refusal> {
         verify_server_name(certificate, &self.0).map_err(|_| {
             let addresses = facts.addresses.iter().map(ToString::to_string);

@@ -1,49 +1,49 @@
-//! Names the reasons for which a remote end's certificate is refused.
+//! Defines the errors of peer certificate verification.
 
 use jaco_types::NodeId;
 use rustls::{CertificateError as TlsCertificateError, Error, OtherError};
 
 use crate::hash::Fingerprint;
 
-/// Why a remote end's certificate was refused.
+/// Why a peer's certificate was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The chain does not contain the authority with the pinned fingerprint.
+    /// The chain does not contain the CA with the pinned fingerprint.
     #[error("the peer's certificate authority is not the expected one: its fingerprint is {}, and {expected} is expected",
         presented.map_or_else(|| "missing".to_owned(), |found| found.to_string()))]
     FingerprintMismatch {
         /// The pinned fingerprint.
         expected: Fingerprint,
-        /// The fingerprint of the authority that was presented, if any.
+        /// The fingerprint of the presented CA, if any.
         presented: Option<Fingerprint>,
     },
-    /// Not signed by an authority of this cluster.
+    /// The certificate was not signed by this cluster's CA.
     #[error("the peer's certificate was not issued by this cluster's authority")]
     OtherAuthority,
-    /// Not a certificate of a JACO cluster.
+    /// The certificate is not a JACO cluster certificate.
     #[error("the peer's certificate cannot be read: {reason}")]
     Unreadable {
-        /// The fault in the certificate.
+        /// What is wrong with the certificate.
         reason: String,
     },
-    /// The certificate is not a node's, and a node was expected.
+    /// A node certificate was expected.
     #[error("a node was expected, and the peer's certificate is one of {subject}")]
     NotANode {
-        /// The holder of the certificate.
+        /// The certificate's subject.
         subject: String,
     },
-    /// Another node was expected.
+    /// The peer is a different node than expected.
     #[error("node {expected} was expected, and node {found} answered")]
     OtherNode {
-        /// The id that the caller expected.
+        /// The expected node ID.
         expected: NodeId,
-        /// The id in the certificate.
+        /// The node ID in the certificate.
         found: NodeId,
     },
-    /// A node with another name was expected.
+    /// The certificate does not contain the expected name.
     #[error("{expected} was expected, and the peer's certificate is for {}", found.join(", "))]
     OtherName {
-        /// The name or address by which the caller knows the node.
+        /// The expected name or address.
         expected: String,
         /// The names and addresses in the certificate.
         found: Vec<String>,
@@ -51,10 +51,10 @@ pub enum Refusal {
     /// The certificate has expired.
     #[error("the peer's certificate has expired")]
     Expired,
-    /// The certificate is not valid yet, by this machine's clock.
+    /// The certificate is not yet valid according to this machine's clock.
     #[error("the peer's certificate is not valid yet: check the clocks of both machines")]
     NotYetValid,
-    /// No certificate where one is needed.
+    /// A certificate is required, but none was presented.
     #[error("the peer showed no certificate")]
     Missing,
     /// Path validation failed for another reason.
@@ -66,7 +66,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The refusal in an error of the TLS library, if it is about a certificate.
+    /// Extracts the certificate error, if any, from a TLS library error.
     pub(super) fn of(error: &Error) -> Option<Refusal> {
         match error {
             Error::NoCertificatesPresented => Some(Refusal::Missing),
@@ -74,7 +74,7 @@ impl Refusal {
                 Some(cause.downcast_ref::<Refusal>().cloned().unwrap_or(Refusal::Other { reason: cause.to_string() }))
             }
             Error::InvalidCertificate(other) => Some(Refusal::of_certificate(other)),
-            // The library's enum is open, and the rest of it is not about certificates.
+            // The library's enum is non-exhaustive, and its other variants are not about certificates.
             _ => None,
         }
     }
@@ -84,7 +84,7 @@ impl Refusal {
             TlsCertificateError::UnknownIssuer | TlsCertificateError::BadSignature => Refusal::OtherAuthority,
             TlsCertificateError::Expired | TlsCertificateError::ExpiredContext { .. } => Refusal::Expired,
             TlsCertificateError::NotValidYet | TlsCertificateError::NotValidYetContext { .. } => Refusal::NotYetValid,
-            // The library's enum is open.
+            // The library's enum is non-exhaustive.
             other => Refusal::Other { reason: other.to_string() },
         }
     }

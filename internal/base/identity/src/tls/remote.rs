@@ -1,4 +1,4 @@
-//! Identifies the remote end of a verified connection: a node, an operator, or a client without a certificate.
+//! Identifies the peer of a verified connection: a node, an operator, or a client without a certificate.
 
 use jaco_types::{NodeId, OperatorName, Role};
 
@@ -6,45 +6,47 @@ use crate::certificate::Certificate;
 use crate::hash::PublicKeyHash;
 use crate::subject::Subject;
 
-/// The holder of the certificate that was verified in the handshake. The node may have been removed, or the operator revoked: the caller
-/// must look that up in the store, and compare `not_after_ms` with the clock while the connection is open.
+/// The subject of the certificate verified in the handshake. The node may have been removed or the operator revoked, so
+/// the caller must check the cluster state, and compare `not_after_ms` with the clock while the connection is open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RemoteIdentity {
     /// A node.
     Node {
-        /// Its id.
+        /// The node ID.
         node_id: NodeId,
-        /// Hash of the key that it proved to have. The store knows a node by its id and its keys.
+        /// Hash of the key that the peer proved it holds. The cluster state identifies a node by its ID and keys.
         public_key: PublicKeyHash,
         /// The incarnation of the cluster that the certificate was issued in.
         incarnation: u64,
-        /// End of its certificate, milliseconds since the Unix epoch.
+        /// Certificate expiry, in milliseconds since the Unix epoch.
         not_after_ms: u64,
-        /// Its certificate had expired at the handshake, or was not valid yet. The node may renew it, and nothing else.
+        /// Whether the certificate was expired or not yet valid at the handshake. If so, the node may only renew it.
         expired: bool,
     },
     /// An operator with a client certificate.
     Operator {
-        /// The identity.
+        /// The operator's name.
         identity: OperatorName,
-        /// Its role when the certificate was signed. The present role is in the identity's record.
+        /// The role at the time of signing. The current role is in the operator's record.
         role: Role,
-        /// Hash of the key that it proved to have. The caller must refuse a key that is not in the identity's record.
+        /// Hash of the key that the peer proved it holds. The caller must reject a key that is not in the operator's
+        /// record.
         public_key: PublicKeyHash,
-        /// Serial number of the certificate, lower-case hexadecimal.
+        /// Certificate serial number, in lowercase hex.
         serial: String,
-        /// End of its certificate, milliseconds since the Unix epoch.
+        /// Certificate expiry, in milliseconds since the Unix epoch.
         not_after_ms: u64,
     },
-    /// The remote end showed no certificate.
+    /// The peer presented no certificate.
     None,
 }
 
 impl RemoteIdentity {
-    /// The holder of a verified certificate. `None` for an authority, which never makes connections.
+    /// Returns the identity in a verified certificate, or `None` for a CA, which never opens connections.
     pub(super) fn of(certificate: &Certificate, now_ms: u64) -> Option<RemoteIdentity> {
         let facts = certificate.facts();
-        // In whole seconds, as in the handshake: the result holds for the whole connection and must not differ.
+        // Compare whole seconds, as the handshake does: the result applies to the entire connection and must agree with
+        // it.
         let now = now_ms / 1000;
         match &facts.subject {
             Subject::Authority { .. } => None,
@@ -65,7 +67,7 @@ impl RemoteIdentity {
         }
     }
 
-    /// The id of the remote end, if it is a node whose certificate was valid at the handshake.
+    /// Returns the peer's node ID, if it is a node whose certificate was valid at the handshake.
     pub fn node_id(&self) -> Option<NodeId> {
         match self {
             RemoteIdentity::Node { node_id, expired: false, .. } => Some(*node_id),

@@ -1,4 +1,4 @@
-//! Reads and writes a verified connection, until the authority of its remote end is not trusted any more.
+//! Provides a verified TLS stream, which fails once the peer's CA is no longer trusted.
 
 use std::io;
 use std::pin::Pin;
@@ -10,12 +10,13 @@ use super::authorities::Root;
 use super::remote::RemoteIdentity;
 use crate::certificate::Certificate;
 
-/// A verified connection. Reads and writes are as cancel-safe as those of the underlying stream. Written bytes are sent by a flush.
+/// A verified connection. Reads and writes are as cancel-safe as those of the underlying stream. Flush to send written
+/// bytes.
 #[derive(Debug)]
 pub struct TlsStream<S> {
     stream: tokio_rustls::TlsStream<S>,
     remote: RemoteIdentity,
-    /// The authority that signed the remote end's certificate, if it showed one.
+    /// The CA that signed the peer's certificate, if it presented one.
     signer: Option<Root>,
 }
 
@@ -28,18 +29,19 @@ impl<S> TlsStream<S> {
         TlsStream { stream, remote, signer }
     }
 
-    /// The identity of the remote end.
+    /// Returns the peer's identity.
     pub fn remote(&self) -> &RemoteIdentity {
         &self.remote
     }
 
-    /// The authority that the remote end was verified against; `None` for a client without a certificate. On a connection that
-    /// is pinned to a fingerprint, the server presented it, and a joining node stores it as `ca.crt`.
+    /// Returns the CA that the peer was verified against, or `None` for a client without a certificate. On a connection
+    /// pinned to a fingerprint, this is the certificate that the server presented; a joining node stores it as
+    /// `ca.crt`.
     pub fn authority(&self) -> Option<&Certificate> {
         self.signer.as_ref().map(|root| &root.certificate)
     }
 
-    /// Fails once the authority that the remote end was verified against is not trusted any more.
+    /// Fails once the CA that the peer was verified against is no longer trusted.
     fn check(&self) -> io::Result<()> {
         if self.signer.as_ref().is_none_or(Root::is_trusted) {
             return Ok(());
@@ -47,7 +49,7 @@ impl<S> TlsStream<S> {
         Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer's certificate authority was replaced"))
     }
 
-    /// The underlying stream, for socket options.
+    /// Returns the underlying stream, for setting socket options.
     pub fn get_ref(&self) -> &S {
         self.stream.get_ref().0
     }

@@ -1,4 +1,4 @@
-//! Tests handshakes over a pipe in memory, between client and server and with hostile remote ends.
+//! Tests handshakes over an in-memory pipe, with well-behaved and hostile peers.
 
 mod handshake;
 mod hostile;
@@ -18,7 +18,7 @@ use crate::fixture::{self, TestClock};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A server (node 1) of a cluster.
+/// A cluster's server (node 1).
 pub(super) struct Rig {
     pub(super) authority: Authority,
     pub(super) clock: TestClock,
@@ -79,7 +79,7 @@ pub(super) async fn handshake(acceptor: &Acceptor, connector: &Connector, expect
     tokio::join!(acceptor.accept(far), connector.connect(near, expected))
 }
 
-/// The server's and the client's stream after a handshake that must succeed.
+/// Returns the server and client streams after a handshake that must succeed.
 pub(super) async fn connected(
     acceptor: &Acceptor,
     connector: &Connector,

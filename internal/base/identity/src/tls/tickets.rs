@@ -1,6 +1,7 @@
-//! Seals TLS session tickets with keys that all nodes derive alike, so that a client resumes on any node.
+//! Encrypts TLS session tickets with keys that all nodes derive identically, so that a client can resume on any node.
 //!
-//! A ticket is the hour of its issue (8 bytes), a nonce, and the sealed session. Its key comes from that hour and a secret of the cluster.
+//! A ticket consists of its hour of issue (8 bytes), a nonce, and the encrypted session. Its key is derived from that
+//! hour and a cluster secret.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,24 +21,24 @@ use crate::random::{self, RandomError};
 const LIFE_HOURS: u32 = 12;
 const NONCE_BYTES: usize = 24;
 
-/// Issues and opens tickets. Without a secret it issues none.
+/// Issues and decrypts session tickets. Issues none until a secret is set.
 pub struct SessionTickets {
     secrets: ArcSwap<Vec<Hkdf<Sha256>>>,
     clock: Box<dyn WallClock>,
 }
 
 impl SessionTickets {
-    /// Tickets that end by this clock.
+    /// Creates a ticket issuer that uses this clock for expiry.
     pub fn new(clock: impl WallClock) -> Self {
         SessionTickets { secrets: ArcSwap::default(), clock: Box::new(clock) }
     }
 
-    /// A new random secret.
+    /// Generates a random secret.
     pub fn new_secret() -> Result<SecretText, RandomError> {
         Ok(hex::encode(random::bytes::<32>()?.as_slice()).into())
     }
 
-    /// Replaces the secrets. The first one seals, and all open.
+    /// Replaces the secrets. The first is used to encrypt, and all are used to decrypt.
     pub fn set_secrets(&self, secrets: &[SecretText]) {
         let extract = |secret: &SecretText| Hkdf::new(Some(b"jaco session tickets"), secret.reveal().as_bytes());
         self.secrets.store(Arc::new(secrets.iter().map(extract).collect()));
@@ -73,7 +74,7 @@ impl ProducesTickets for SessionTickets {
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
         let (hour, rest) = ticket.split_first_chunk()?;
         let (nonce, sealed) = rest.split_first_chunk::<NONCE_BYTES>()?;
-        // The clock of the issuing node may have been in the next hour already.
+        // The issuing node's clock may already have been in the next hour.
         let accepted = self.hour().saturating_sub(LIFE_HOURS.into())..=self.hour() + 1;
         if !accepted.contains(&u64::from_be_bytes(*hour)) {
             return None;

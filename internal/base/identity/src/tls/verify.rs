@@ -1,7 +1,7 @@
-//! Verifies the certificates of servers and clients in the handshake.
+//! Verifies server and client certificates during the handshake.
 //!
-//! The TLS library's path validation checks signatures, validity and usages. This module refuses more than that, with one
-//! exception: on the API port, a node may renew a certificate that expired up to 90 days ago, or that is not valid yet.
+//! The TLS library's path validation checks signatures, validity and key usages. This module is stricter, with one
+//! exception: on the API port, a node may renew a certificate that expired up to 90 days ago or is not yet valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +25,15 @@ use crate::certificate::Certificate;
 use crate::hash::Fingerprint;
 use crate::subject::Subject;
 
-/// How long after its expiry a node's certificate is still accepted on the API port, for its renewal only: 90 days.
+/// How long an expired node certificate is still accepted on the API port, for renewal only: 90 days.
 pub const EXPIRED_NODE_GRACE: Duration = Duration::from_secs(90 * 24 * 60 * 60);
 
-/// The node that a client expects to answer.
+/// The node that a client expects to connect to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpectedNode {
-    /// Any node of the cluster. Not for connections over which a secret is sent.
+    /// Any node in the cluster. Do not use this for connections that carry secrets.
     Any,
-    /// Only the node with this id.
+    /// Only the node with this ID.
     Only(NodeId),
     /// A node whose certificate has this name or address.
     Named(NodeName),
@@ -49,7 +49,7 @@ fn read(der: &CertificateDer<'_>) -> Result<Certificate, Refusal> {
     Certificate::from_der(der).map_err(|error| Refusal::Unreadable { reason: error.to_string() })
 }
 
-/// Which authorities a client trusts.
+/// The CAs that a client trusts.
 #[derive(Debug, Clone)]
 pub(super) enum ClientRoot {
     Known(Arc<LiveAuthorities>),
@@ -57,7 +57,7 @@ pub(super) enum ClientRoot {
 }
 
 impl ClientRoot {
-    /// The authorities that this chain may be signed by.
+    /// Returns the CAs that are allowed to have signed this chain.
     fn candidates(&self, chain: &[CertificateDer<'_>]) -> Result<Arc<Vec<Root>>, Refusal> {
         match self {
             ClientRoot::Known(authorities) => Ok(authorities.roots()),
@@ -73,7 +73,7 @@ impl ClientRoot {
         }
     }
 
-    /// The authority that signed the certificate of a verified server.
+    /// Returns the CA that signed a verified server's certificate.
     pub(super) fn signer(&self, leaf: &Certificate, chain: &[CertificateDer<'_>]) -> Result<Root, Refusal> {
         match self {
             ClientRoot::Known(authorities) => authorities.signer(leaf).ok_or(Refusal::OtherAuthority),
@@ -82,7 +82,7 @@ impl ClientRoot {
     }
 }
 
-/// Accepts a server only if it is the expected node, with a certificate of a trusted authority.
+/// Accepts a server only if it is the expected node and its certificate is from a trusted CA.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     pub(super) root: ClientRoot,
@@ -99,11 +99,11 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        // The authority is checked first: under a wrong one, the rest of the certificate means nothing.
+        // Check the CA first: under the wrong CA, the rest of the certificate is meaningless.
         let roots = self.root.candidates(intermediates)?;
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let leaf = with_each(&roots, |root| {
-            // The authority signs the certificates of nodes directly, so intermediate certificates are not considered.
+            // The CA signs node certificates directly, so intermediates are ignored.
             verify_server_cert_signed_by_trust_anchor(&parsed, &root.store, &[], now, self.algorithms.all)
                 .map_err(|error| Refusal::of(&error).map_or(error, Error::from))?;
             let leaf = read(end_entity)?;
@@ -160,7 +160,7 @@ pub(super) enum Admission {
     Nodes,
 }
 
-/// Accepts clients with a certificate of a trusted authority, as far as the port admits them.
+/// Accepts clients that the port admits and whose certificate is from a trusted CA.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) authorities: Arc<LiveAuthorities>,
@@ -169,8 +169,9 @@ pub(super) struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    /// Validates the path at this time. For a renewal, a node on the API port may present a certificate that has expired, or that is not
-    /// valid yet because the signer's clock was ahead. Such a certificate is validated at the nearest moment at which it is valid.
+    /// Validates the path at `now`. To renew, a node on the API port may present a certificate that has expired, or is
+    /// not yet valid because the signer's clock was ahead. Such a certificate is validated at the nearest time within
+    /// its validity period.
     fn verify_chain(&self, root: &Root, leaf: &Certificate, now: UnixTime) -> Result<(), Error> {
         let verify = |time| root.clients.verify_client_cert(leaf.pki_der(), &[], time).map(|_| ());
         let verified = verify(now);
@@ -200,7 +201,7 @@ impl ClientCertVerifier for ClientVerifier {
         }
     }
 
-    /// No hints: a client of JACO has a single certificate, so it need not choose one.
+    /// Sends no hints, because a JACO client has only one certificate to choose from.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -1,6 +1,6 @@
-//! Makes the TLS of the web: the ingress' side towards browsers, and the client that calls an ACME CA.
+//! Builds the TLS configurations for web traffic: the ingress server, and the ACME client.
 //!
-//! Unlike the cluster's own connections, these have TLS 1.2 as well, resume sessions, and prefer X25519MLKEM768 (docs/adr/0017).
+//! Unlike cluster connections, these also allow TLS 1.2, resume sessions, and prefer X25519MLKEM768 (docs/adr/0017).
 
 use std::io;
 use std::sync::Arc;
@@ -17,49 +17,49 @@ use super::any_server::AnyServer;
 use super::tickets::SessionTickets;
 use crate::web::{WebCertificate, WebError, certified_key, provider, read_chain};
 
-/// Bytes that a connection buffers for a client that reads slowly.
+/// Bytes buffered per connection for a slow client.
 const SEND_BUFFER: usize = 32 * 1024;
 
-/// A connection of a browser after its handshake.
+/// A browser connection after the handshake.
 pub type WebStream<S> = server::TlsStream<S>;
 
-/// Collects the first bytes of a connection until they are a whole ClientHello.
+/// Buffers the first bytes of a connection until they form a complete ClientHello.
 #[derive(Default)]
 pub struct HelloReader(Acceptor);
 
 impl HelloReader {
-    /// Takes the next bytes, at most 4 KiB. `None`: more are needed.
+    /// Consumes the next bytes, at most 4 KiB. Returns `None` if more are needed.
     pub fn read(&mut self, mut bytes: &[u8]) -> io::Result<Option<ClientHello>> {
         while !bytes.is_empty() && self.0.read_tls(&mut bytes)? > 0 {}
         self.0.accept().map(|hello| hello.map(ClientHello)).map_err(|(error, _alert)| io::Error::other(error))
     }
 }
 
-/// The first message of a client.
+/// A client's first handshake message.
 pub struct ClientHello(Accepted);
 
 impl ClientHello {
-    /// The name that the client asks for (SNI), lower case.
+    /// Returns the requested server name (SNI) in lowercase.
     pub fn server_name(&self) -> Option<String> {
         self.0.client_hello().server_name().map(str::to_ascii_lowercase)
     }
 
-    /// The cipher suites of TLS 1.3 are numbered from 0x1301.
+    /// TLS 1.3 cipher suites are numbered from 0x1301.
     fn offers_tls13(&self) -> bool {
         self.0.client_hello().cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13)
     }
 }
 
-/// Ends TLS with one certificate. Cheap to clone.
+/// Terminates TLS with one certificate. Cheap to clone.
 #[derive(Clone)]
 pub struct WebAcceptor {
     tls13: Arc<ServerConfig>,
-    /// Has no tickets: in TLS 1.2 the key of a ticket would also open the recorded traffic of its session.
+    /// Issues no tickets, because in TLS 1.2 a ticket key would also decrypt the session's recorded traffic.
     tls12: Arc<ServerConfig>,
 }
 
 impl WebAcceptor {
-    /// Offers HTTP/2 and HTTP/1.1, and no early data.
+    /// Creates an acceptor that offers HTTP/2 and HTTP/1.1, without early data.
     pub fn new(certificate: &WebCertificate, tickets: &Arc<SessionTickets>) -> Result<Self, WebError> {
         let resolver = Arc::new(SingleCertAndKey::from(certified_key(certificate)?));
         let config = |version| {
@@ -74,7 +74,7 @@ impl WebAcceptor {
         Ok(WebAcceptor { tls13: Arc::new(tls13), tls12: Arc::new(config(&TLS12)?) })
     }
 
-    /// Finishes the handshake. The caller sets the deadline.
+    /// Completes the handshake. The caller is responsible for the timeout.
     pub fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         hello: ClientHello,
@@ -86,12 +86,12 @@ impl WebAcceptor {
     }
 }
 
-/// Connects to HTTPS servers that are no nodes. Cheap to clone.
+/// Connects to HTTPS servers other than nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct WebConnector(TlsConnector);
 
 impl WebConnector {
-    /// Trusts the roots of the operating system, and those in `extra_roots` (PEM, or empty). Blocks while it reads files.
+    /// Trusts the system's root certificates and those in `extra_roots` (PEM, or empty). Blocks while reading files.
     pub fn new(extra_roots: &str) -> Result<Self, WebError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -103,7 +103,7 @@ impl WebConnector {
         Ok(WebConnector(Arc::new(config).into()))
     }
 
-    /// For the cluster's own containers: accepts any certificate.
+    /// Creates a connector that accepts any certificate, for the cluster's own containers.
     pub fn unverified() -> Result<Self, WebError> {
         let verifier = Arc::new(AnyServer(provider().signature_verification_algorithms.supported_schemes()));
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
@@ -111,7 +111,7 @@ impl WebConnector {
         Ok(WebConnector(Arc::new(builder.with_no_client_auth()).into()))
     }
 
-    /// Makes the handshake with the server `host`. The caller sets the deadline.
+    /// Performs the handshake with `host`. The caller is responsible for the timeout.
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         host: &str,

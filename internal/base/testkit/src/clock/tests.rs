@@ -1,4 +1,4 @@
-//! Tests of the manual clock.
+//! Tests the manual clock.
 
 use super::*;
 

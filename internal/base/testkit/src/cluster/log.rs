@@ -1,4 +1,4 @@
-//! Simulates a log on a disk: writes become durable after some time, and a power cut before that loses them.
+//! Simulates a log on disk: writes become durable after a delay, and a power failure before then loses them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 
 use super::SeededRandomness;
 
-/// A log on a simulated disk. A submitted write can be read at once, and is durable at the end of the first sync that
-/// began after it. [`VolatileLog::sync`] makes many writes durable at a time, in the order of their submission.
+/// A log on a simulated disk. A submitted write is readable immediately, and is durable at the end of the first sync
+/// that started after it. [`VolatileLog::sync`] makes many writes durable at a time, in submission order.
 pub struct VolatileLog {
     inner: Mutex<Inner>,
     submitted: Notify,
@@ -39,13 +39,13 @@ struct Inner {
 fn copy(write: LogWrite, to: &MemoryLog) -> io::Result<()> {
     let result = Arc::new(Mutex::new(Ok(())));
     let sink = result.clone();
-    // A log in memory calls the completion before `submit` returns.
+    // An in-memory log calls the completion before `submit` returns.
     to.submit(write, Box::new(move |done| *sink.lock().unwrap_or_else(PoisonError::into_inner) = done));
     let mut result = result.lock().unwrap_or_else(PoisonError::into_inner);
     std::mem::replace(&mut *result, Ok(()))
 }
 
-/// A new log with the whole content of another one.
+/// Returns a new log with the whole content of another one.
 pub(super) fn duplicate(log: &MemoryLog) -> io::Result<MemoryLog> {
     let new = MemoryLog::default();
     let state = log.state();
@@ -61,7 +61,7 @@ pub(super) fn duplicate(log: &MemoryLog) -> io::Result<MemoryLog> {
 }
 
 impl VolatileLog {
-    /// An empty log whose syncs take this long.
+    /// Creates an empty log whose syncs take this long.
     pub fn new(seed: u64, sync_takes: Range<Duration>) -> Self {
         let (written, durable) = (MemoryLog::default(), MemoryLog::default());
         let inner = Inner {
@@ -86,22 +86,23 @@ impl VolatileLog {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Syncs take this long from now on.
+    /// Sets how long syncs take from now on.
     pub fn set_sync(&self, takes: Range<Duration>) {
         self.lock().sync_takes = takes;
     }
 
-    /// From now on acknowledges every write before it is durable, to check that a simulation detects lost writes.
+    /// Acknowledges every later write before it is durable, to check that a simulation detects lost writes.
     pub fn lie(&self) {
         self.lock().lies = true;
     }
 
-    /// The votes that named an elected leader to this node, since the last call.
+    /// Returns the votes that named an elected leader to this node since the last call.
     pub fn take_elected(&self) -> Vec<Vote> {
         std::mem::take(&mut self.lock().elected)
     }
 
-    /// Runs the disk, which makes submitted writes durable. Exactly one such future must run while the power is on; it never ends.
+    /// Runs the disk, which makes submitted writes durable. Exactly one such future must run while the power is on. It
+    /// never completes.
     pub async fn sync(&self) {
         loop {
             let mut submitted = std::pin::pin!(self.submitted.notified());
@@ -137,8 +138,8 @@ impl VolatileLog {
         writes.into_iter().map(store).collect()
     }
 
-    /// Cuts the power. Of the writes that were not synced, the first `share` thousandths are durable all the same, but
-    /// none is acknowledged. Writes that are submitted from now on fail.
+    /// Simulates a power failure. The first `share` thousandths of the unsynced writes still become durable, but none
+    /// is acknowledged. Later writes fail.
     pub fn cut_power(&self, share: u64) {
         let queue = {
             let mut inner = self.lock();
@@ -147,15 +148,15 @@ impl VolatileLog {
         };
         let kept = queue.len() * usize::try_from(share).unwrap_or(0) / 1000;
         for (write, _not_acknowledged) in queue.into_iter().take(kept) {
-            // A log in memory fails only if a test makes it.
+            // An in-memory log fails only if a test makes it fail.
             let _ = copy(write, &self.lock().durable);
         }
     }
 
-    /// Another log with the durable writes of this one, whose power is off.
+    /// Returns a powered-off copy of this log with its durable writes.
     ///
     /// # Errors
-    /// Those of a log in memory, which fails only if a test makes it.
+    /// Those of an in-memory log, which fails only if a test makes it fail.
     pub fn image(&self, seed: u64) -> io::Result<VolatileLog> {
         let inner = self.lock();
         let image = VolatileLog::new(seed, inner.sync_takes.clone());
@@ -164,10 +165,10 @@ impl VolatileLog {
         Ok(image)
     }
 
-    /// Restores the power. The log then has the durable writes only.
+    /// Restores the power. The log then contains only the durable writes.
     ///
     /// # Errors
-    /// Those of a log in memory, which fails only if a test makes it.
+    /// Those of an in-memory log, which fails only if a test makes it fail.
     pub fn power_on(&self) -> io::Result<()> {
         let mut inner = self.lock();
         inner.written = duplicate(&inner.durable)?;

@@ -1,4 +1,4 @@
-//! Simulates a network in memory, with delays, losses, duplicates, and links that can be cut in one direction.
+//! Simulates an in-memory network with delays, message loss, duplicates, and one-way partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,11 +17,11 @@ use tokio::task::JoinSet;
 
 use super::SeededRandomness;
 
-/// A call over a dead connection fails after this time, even if its deadline is later: that is how long the keepalive of
-/// a daemon's connections takes to notice.
+/// A call over a dead connection fails after this time, even if its deadline is later. That is how long the daemon's
+/// keepalive takes to detect it.
 const KEEPALIVE: Duration = Duration::from_secs(3);
 
-/// The address of a machine, `host:port`.
+/// Returns the `host:port` address of a machine.
 pub(super) fn address(machine: NodeId) -> String {
     format!("192.0.2.{}:7001", machine.0 & 0xff)
 }
@@ -29,32 +29,32 @@ pub(super) fn address(machine: NodeId) -> String {
 /// What happens to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It arrives.
+    /// The request arrives.
     Delivered,
-    /// It is lost, and the sender waits in vain.
+    /// The request is lost, and the sender times out.
     Lost,
-    /// It arrives, and its answer is lost.
+    /// The request arrives, but its response is lost.
     AnswerLost,
 }
 
-/// The present delays and faults of the network. Chances are per thousand messages.
+/// The network's current delays and faults. Probabilities are per thousand messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkConditions {
-    /// Time that a message takes.
+    /// The latency of a message.
     pub delay: Range<Duration>,
-    /// Chance of a message to take up to `late` instead, which may be beyond its deadline. Such a message can be overtaken
-    /// by those of other connections.
+    /// The probability that a message takes up to `late` instead, which may exceed its deadline. Messages on other
+    /// connections can overtake such a message.
     pub late_chance: u64,
-    /// Most time that a late message takes.
+    /// The maximum latency of a late message.
     pub late: Duration,
-    /// Chance of a message to be lost. A stream cannot lose a single message, so its connection breaks.
+    /// The probability that a message is lost. A stream cannot lose a single message, so its connection breaks instead.
     pub loss_chance: u64,
-    /// Chance of a call to arrive twice.
+    /// The probability that a call arrives twice.
     pub duplicate_chance: u64,
 }
 
 impl Default for NetworkConditions {
-    /// One to two milliseconds, and nothing goes wrong.
+    /// One to two milliseconds of latency, and no faults.
     fn default() -> Self {
         NetworkConditions {
             delay: Duration::from_millis(1)..Duration::from_millis(2),
@@ -72,20 +72,21 @@ type Forger = Arc<dyn Fn(NodeId, &PeerRequest) -> Option<Bytes> + Send + Sync>;
 #[derive(Default)]
 struct State {
     services: BTreeMap<NodeId, Attached>,
-    /// The machines that run a node at another address than its first one, each with that node.
+    /// The machines that run a node at an address other than its original one, each with that node.
     machines: BTreeMap<NodeId, NodeId>,
     /// Counts how often a node was attached.
     attachments: u64,
-    /// Links that are cut: from, to.
+    /// The partitioned links, as (from, to).
     cut: BTreeSet<(NodeId, NodeId)>,
     judge: Option<Judge>,
     forger: Option<Forger>,
-    /// Links whose requests the forger may answer: from, to.
+    /// The links on which the forger may respond, as (from, to).
     forged: BTreeSet<(NodeId, NodeId)>,
     weather: NetworkConditions,
 }
 
-/// A node from one call of [`MemoryNetwork::attach`] to the next. A connection ends when either of its nodes is detached or replaced.
+/// A node between two calls of [`MemoryNetwork::attach`]. A connection ends when either of its nodes is detached or
+/// replaced.
 #[derive(Clone)]
 struct Attached {
     attachment: u64,
@@ -105,17 +106,17 @@ impl Connection {
     }
 }
 
-/// A network. All clones are the same network. Messages are sent in their encoded form.
+/// An in-memory network. All clones refer to the same network. Messages are sent in their encoded form.
 #[derive(Clone)]
 pub struct MemoryNetwork {
     state: Arc<Mutex<State>>,
     randomness: Arc<SeededRandomness>,
-    /// Calls that are under way. They arrive even if the caller does not wait for the answer any more.
+    /// The in-flight calls. They arrive even if the caller is no longer waiting for the response.
     calls: Arc<Mutex<JoinSet<()>>>,
 }
 
 impl MemoryNetwork {
-    /// A network without nodes.
+    /// Creates a network without nodes.
     pub fn new(seed: u64) -> Self {
         MemoryNetwork {
             state: Arc::default(),
@@ -128,23 +129,23 @@ impl MemoryNetwork {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The transport by which a node reaches the others.
+    /// Returns the transport through which a node reaches the others.
     pub fn transport(&self, node: NodeId) -> Arc<dyn Transport> {
         Arc::new(Port { network: self.clone(), node })
     }
 
-    /// Adds a machine that has the identity of `node`, at the address that a node with the id `machine` would have. It is attached,
-    /// detached and cut off by that id.
+    /// Adds a machine that has the identity of `node`, at the address that a node with the ID `machine` would have. Use
+    /// that ID to attach, detach and partition it.
     pub fn add_machine(&self, machine: NodeId, node: NodeId) {
         self.state().machines.insert(machine, node);
     }
 
-    /// The node whose identity a machine has.
+    /// Returns the node whose identity a machine has.
     pub fn identity(&self, machine: NodeId) -> NodeId {
         self.state().machines.get(&machine).copied().unwrap_or(machine)
     }
 
-    /// The machine that answers for a node at this address.
+    /// Returns the machine that responds for a node at this address.
     fn machine_at(&self, target: &RaftTarget) -> NodeId {
         let state = self.state();
         let mut added = state.machines.iter().filter(|(_, node)| **node == target.node_id);
@@ -177,14 +178,15 @@ impl MemoryNetwork {
         }
     }
 
-    /// Restores all links, and ends the effect of [`MemoryNetwork::judge`]. The weather stays.
+    /// Restores all links, and removes the filter set by [`MemoryNetwork::judge`]. The network conditions are
+    /// unchanged.
     pub fn heal(&self) {
         let mut state = self.state();
         state.cut.clear();
         state.judge = None;
     }
 
-    /// Changes the delays and faults from now on.
+    /// Sets the delays and faults from now on.
     pub fn set_weather(&self, weather: NetworkConditions) {
         self.state().weather = weather;
     }
@@ -194,8 +196,8 @@ impl MemoryNetwork {
         self.state().judge = Some(Arc::new(judge));
     }
 
-    /// Lets `forger` answer requests on these links in place of the receiving node, to check that a simulation detects wrong
-    /// answers. A request for which it returns `None` is delivered.
+    /// Lets `forger` respond to requests on these links instead of the receiving node, to check that a simulation
+    /// detects wrong responses. A request for which it returns `None` is delivered.
     pub fn forge(
         &self,
         links: impl IntoIterator<Item = (NodeId, NodeId)>,
@@ -212,7 +214,7 @@ impl MemoryNetwork {
         state.forger.clone().filter(|_| is_forged)
     }
 
-    /// Sends a message that is not a request of the store. Returns whether it arrived, after the time that it takes.
+    /// Sends a message that is not a store request. Returns whether it arrived, after its latency has passed.
     pub async fn pass(&self, from: NodeId, to: NodeId) -> bool {
         let Ok((connection, _service)) = self.connect(from, to) else { return false };
         self.travel(connection).await
@@ -226,13 +228,13 @@ impl MemoryNetwork {
     fn connect(&self, from: NodeId, to: NodeId) -> Result<(Connection, Arc<dyn PeerService>), TransportError> {
         let state = self.state();
         let refused = |node: NodeId| TransportError::Unreachable { reason: format!("node {} is not there", node.0) };
-        // A node that is not attached yet, as at its start, may connect. Its messages are lost.
+        // A node that is not attached yet, as during startup, may connect. Its messages are lost.
         let from = (from, state.services.get(&from).map_or(0, |attached| attached.attachment));
         let receiver = state.services.get(&to).ok_or_else(|| refused(to))?;
         Ok((Connection { from, to: (to, receiver.attachment) }, receiver.service.clone()))
     }
 
-    /// True with this chance in a thousand.
+    /// Returns true with this probability per thousand.
     fn chance(&self, of_thousand: u64) -> bool {
         of_thousand > 0 && self.randomness.next_u64() % 1000 < of_thousand
     }
@@ -242,7 +244,8 @@ impl MemoryNetwork {
         range.start + Duration::from_micros(self.randomness.next_u64() % width.saturating_add(1))
     }
 
-    /// Waits as long as a message takes. Returns whether it arrives: not if it is lost, its link is cut, or one of the nodes is gone.
+    /// Waits for a message's latency. Returns false if the message is lost, its link is cut, or one of the nodes is
+    /// gone.
     async fn travel(&self, connection: Connection) -> bool {
         let weather = self.state().weather.clone();
         let delay = match self.chance(weather.late_chance) {
@@ -266,7 +269,7 @@ impl MemoryNetwork {
         calls.spawn(call);
     }
 
-    /// Carries a call to the receiving node, and its answer back. Returns `None` if either is lost.
+    /// Delivers a call to the receiving node, and its response back. Returns `None` if either is lost.
     async fn carry(
         &self,
         connection: Connection,
@@ -289,8 +292,8 @@ impl MemoryNetwork {
         (arrived && fate == Fate::Delivered).then_some(answer)
     }
 
-    /// The messages of a stream as they arrive. On a cut link, the stream stays open and nothing arrives; a message that
-    /// is lost otherwise ends the stream.
+    /// Returns a stream's messages as they arrive. On a cut link, the stream stays open and nothing arrives. Any other
+    /// message loss ends the stream.
     fn arriving<T: Send + 'static>(
         &self,
         connection: Connection,
@@ -347,7 +350,7 @@ impl Transport for Port {
             let answer = async {
                 match answer.await {
                     Ok(answer) => read(answer),
-                    // The call was lost. The caller learns that only from the keepalive.
+                    // The call was lost. The caller detects that only through the keepalive.
                     Err(_lost) => {
                         tokio::time::sleep(KEEPALIVE).await;
                         Err(TransportError::TimedOut)
@@ -369,7 +372,7 @@ impl Transport for Port {
             let (connection, service) = connected?;
             let mut requests = requests.peekable();
             let forger = match network.forger(connection) {
-                // A stream has one kind of request, so the first one shows whether the forger answers it.
+                // A stream carries one request type, so the first request shows whether the forger responds to it.
                 Some(forger) => {
                     let first = std::pin::Pin::new(&mut requests).peek().await;
                     first.and_then(|first| forger(connection.to.0, first)).map(|_answer| forger)

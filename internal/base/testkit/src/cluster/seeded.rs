@@ -1,4 +1,4 @@
-//! Provides the clocks and the random numbers of a simulation.
+//! Provides the clocks and random numbers for simulations.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,12 +7,12 @@ use jaco_consensus::Randomness;
 use jaco_state::Clock;
 use tokio::time::Instant;
 
-/// Random numbers, always the same for the same seed (SplitMix64: Steele, Lea, Flood 2014).
+/// Deterministic random numbers from a seed (SplitMix64: Steele, Lea, Flood 2014).
 #[derive(Debug)]
 pub struct SeededRandomness(AtomicU64);
 
 impl SeededRandomness {
-    /// The numbers of this seed.
+    /// Creates a generator with this seed.
     pub fn new(seed: u64) -> Self {
         SeededRandomness(AtomicU64::new(seed))
     }
@@ -28,7 +28,7 @@ impl Randomness for SeededRandomness {
     }
 }
 
-/// A clock that follows tokio's time, also when that is paused.
+/// A clock that follows tokio's time, even when that is paused.
 #[derive(Debug, Clone, Copy)]
 pub struct TokioClock {
     start: Instant,
@@ -36,7 +36,7 @@ pub struct TokioClock {
 }
 
 impl TokioClock {
-    /// A clock at this wall time (milliseconds since the Unix epoch) and monotonic zero.
+    /// Creates a clock at this wall time (milliseconds since the Unix epoch) and monotonic time zero.
     pub fn new(wall_ms: u64) -> Self {
         TokioClock { start: Instant::now(), wall_ms }
     }
@@ -52,18 +52,20 @@ impl Clock for TokioClock {
     }
 }
 
-/// A clock like that of a real machine: a little faster or slower than tokio's, and with a wall time that can be set forwards or back.
+/// A clock like that of a real machine: it drifts slightly from tokio's time, and its wall time can be set forward or
+/// backward.
 #[derive(Debug)]
 pub struct JumpingClock {
     start: Instant,
     wall_ms: u64,
-    /// How much faster than tokio's time it runs, in parts per million; negative if it is slower.
+    /// The drift from tokio's time, in parts per million. Negative if the clock is slower.
     gains_ppm: i32,
     jumped_ms: AtomicI64,
 }
 
 impl JumpingClock {
-    /// A clock at this wall time, see [`TokioClock::new`]. In a million seconds it gains `gains_ppm` seconds, or loses them if negative.
+    /// Creates a clock at this wall time (see [`TokioClock::new`]). It gains `gains_ppm` seconds per million, or loses
+    /// them if negative.
     pub fn new(wall_ms: u64, gains_ppm: i32) -> Self {
         JumpingClock { start: Instant::now(), wall_ms, gains_ppm, jumped_ms: AtomicI64::new(0) }
     }

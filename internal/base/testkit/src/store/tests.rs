@@ -1,4 +1,4 @@
-//! Tests of the test stores and of the records they are filled with.
+//! Tests the test stores and the records that they are filled with.
 
 use jaco_state::Store;
 use jaco_types::{Deployment, Node, NodeSchedulability, ReplicaDesired, ReplicaObserved, ReplicaState, Route};

@@ -1,4 +1,4 @@
-//! Tests which remote ends are accepted on each port, and with which identity.
+//! Tests which peers are accepted on each port, and with which identity.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ async fn the_api_port_accepts_operators_and_clients_without_a_certificate() {
     echo(&mut server, &mut client).await;
 }
 
-/// Why the server refuses a client. With TLS 1.3 the client learns of it at its first read.
+/// Returns why the server rejects a client. With TLS 1.3, the client finds out on its first read.
 async fn refused_by(acceptor: &Acceptor, connector: &Connector) -> Refusal {
     let (server, client) = handshake(acceptor, connector, ExpectedNode::Any).await;
     let read = match client {
@@ -75,13 +75,14 @@ async fn the_cluster_port_is_for_nodes() {
     assert!(matches!(operator, Refusal::NotANode { .. }), "{operator:?}");
 }
 
-/// The foreign authority has the same names and another key, like one made by an attacker from public data of the cluster.
+/// The foreign CA has the same names but a different key, like one that an attacker creates from the cluster's public
+/// data.
 #[tokio::test]
 async fn a_foreign_authority_is_refused_on_both_sides() {
     let rig = Rig::new();
     let foreign = Authority::generate(fixture::CLUSTER, START_MS).unwrap();
     let node = || fixture::credential(&foreign, &fixture::node(&foreign, 2, 30));
-    // Neither the foreign authority's certificate in the chain nor a copy of ours helps.
+    // Including either the foreign CA certificate or a copy of ours in the chain does not help.
     let (certificate, key) = fixture::node(&foreign, 2, 30);
     let disguised = Credential::new(&certificate, &key, rig.authority.certificate()).unwrap();
     for acceptor in [rig.api(), rig.members()] {
@@ -140,13 +141,14 @@ async fn an_expired_node_is_accepted_on_the_api_port_only() {
     assert_eq!(refused_by(&rig.api(), &rig.client(node())).await, Refusal::Expired);
     rig.clock.set(end + 1000);
     assert_eq!(refused_by(&rig.api(), &rig.client(Some(rig.operator()))).await, Refusal::Expired);
-    // The grace is for nodes of this cluster only.
+    // The grace period applies only to this cluster's nodes.
     let foreign = fixture::authority();
     let foreign_node = fixture::credential(&foreign, &fixture::node(&foreign, 2, 30));
     assert_eq!(refused_by(&rig.api(), &rig.client(Some(foreign_node))).await, Refusal::OtherAuthority);
 }
 
-/// The handshake checks validity in whole seconds. The remote end's identity holds for the whole connection, so it must do the same.
+/// The handshake checks validity in whole seconds. The peer's identity applies to the entire connection, so it must do
+/// the same.
 #[tokio::test]
 async fn a_certificate_is_valid_throughout_its_last_second() {
     let rig = Rig::new();
@@ -200,7 +202,7 @@ async fn a_pinned_client_reports_both_fingerprints() {
     }
 }
 
-/// The authority's certificate is public, so presenting it beside a certificate that it did not sign must not help.
+/// The CA certificate is public, so presenting it with a certificate that it did not sign must not help.
 #[tokio::test]
 async fn a_pinned_client_is_not_fooled_by_a_copied_authority() {
     let rig = Rig::new();
@@ -210,7 +212,7 @@ async fn a_pinned_client_is_not_fooled_by_a_copied_authority() {
     let client = rig.trusting(Trust::Pinned(rig.authority.fingerprint()), None);
     let (_, client) = handshake(&rig.api(), &client, ExpectedNode::Any).await;
     assert!(matches!(client, Err(ConnectError::Refused(Refusal::OtherAuthority))), "{client:?}");
-    // A pinned certificate must be an authority's.
+    // A pinned certificate must be a CA certificate.
     let (leaf, key) = fixture::node(&rig.authority, 1, 30);
     rig.server.replace(Credential::new(&leaf, &key, &leaf).unwrap());
     let client = rig.trusting(Trust::Pinned(leaf.fingerprint()), None);
@@ -262,7 +264,7 @@ async fn certificates_and_keys_that_do_not_belong_together_are_refused() {
     assert!(!shown.to_lowercase().contains("private"), "{shown}");
 }
 
-/// Both authorities are trusted while a cluster replaces its authority. Connections of the old one end when it is dropped.
+/// Both CAs are trusted during a rotation. Connections verified against the old one close when it is dropped.
 #[tokio::test]
 async fn connections_end_when_the_authority_of_their_remote_end_is_replaced() {
     let rig = Rig::new();

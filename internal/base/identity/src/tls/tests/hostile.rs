@@ -1,4 +1,4 @@
-//! Tests remote ends that use another protocol, send too slowly, or send nothing.
+//! Tests peers that use another protocol, send too slowly, or send nothing.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -43,7 +43,7 @@ impl AsyncWrite for Recorder {
     }
 }
 
-/// Types and lengths of the TLS records in these bytes.
+/// Returns the types and lengths of the TLS records in these bytes.
 fn records(bytes: &[u8]) -> Vec<(u8, usize)> {
     let mut found = Vec::new();
     let mut rest = bytes;
@@ -55,7 +55,7 @@ fn records(bytes: &[u8]) -> Vec<(u8, usize)> {
     found
 }
 
-/// Connects a client that must refuse the server. It may send its hello and an alert, but no certificate and no data.
+/// Connects a client that must reject the server. It may send its hello and an alert, but no certificate or data.
 async fn refuses_and_sends_nothing(rig: &Rig, trust: Trust, expected: ExpectedNode) -> ConnectError {
     let connector = rig.trusting(trust, Some(rig.operator()));
     let (near, far) = tokio::io::duplex(64 * 1024);
@@ -93,7 +93,7 @@ async fn a_node_of_another_name_is_sent_nothing() {
     }
 }
 
-/// A complete client hello of TLS 1.2: ECDHE-ECDSA with AES-128-GCM, P-256, no `supported_versions`.
+/// Returns a complete TLS 1.2 ClientHello: ECDHE-ECDSA with AES-128-GCM, P-256, no `supported_versions`.
 fn tls12_hello() -> Vec<u8> {
     let extensions: &[u8] = &[
         0, 10, 0, 4, 0, 2, 0, 23, // supported groups: P-256
@@ -114,7 +114,7 @@ fn tls12_hello() -> Vec<u8> {
     record
 }
 
-/// The bytes that a server answers to these bytes, and the error that it returns.
+/// Sends these bytes to a server, and returns its response and its error.
 async fn answer(acceptor: &Acceptor, bytes: &[u8]) -> (Vec<u8>, AcceptError) {
     let (mut near, far) = tokio::io::duplex(1024 * 1024);
     near.write_all(bytes).await.unwrap();
@@ -145,7 +145,7 @@ async fn a_server_of_tls_1_2_is_refused() {
         far.read_exact(&mut hello).await.unwrap();
         let mut body = vec![0; usize::from(u16::from_be_bytes([hello[3], hello[4]]))];
         far.read_exact(&mut body).await.unwrap();
-        // Server hello of TLS 1.2: version, random, no session, ECDHE-ECDSA with AES-128-GCM, no compression.
+        // TLS 1.2 ServerHello: version, random, no session, ECDHE-ECDSA with AES-128-GCM, no compression.
         let mut answer = vec![22, 3, 3, 0, 42, 2, 0, 0, 38, 3, 3];
         answer.extend_from_slice(&[0x5a; 32]);
         answer.extend_from_slice(&[0, 0xc0, 0x2b, 0]);
@@ -178,7 +178,7 @@ async fn a_silent_client_is_given_up() {
     assert!(matches!(connected, Err(ConnectError::Timeout { .. })), "{connected:?}");
 }
 
-/// The client sends one byte per second. The limit is for the whole handshake, so arriving bytes do not extend it.
+/// The client sends one byte per second. The timeout covers the whole handshake, so incoming bytes do not extend it.
 #[tokio::test(start_paused = true)]
 async fn a_slow_loris_is_given_up() {
     let rig = Rig::new();

@@ -1,4 +1,4 @@
-//! Tests by which names and addresses a client accepts a node.
+//! Tests which names and addresses a client accepts for a node.
 
 use jaco_types::{ErrorCode, Hostname};
 
@@ -7,7 +7,7 @@ use crate::fixture::{self, START_MS};
 use crate::tls::{ConnectError, ExpectedNode, NodeName, Refusal};
 use crate::{CertificateRequest, NodeGrant, PrivateKey, RequestNames};
 
-/// A server whose certificate has names and addresses of every kind.
+/// Returns a server whose certificate has every kind of name and address.
 fn rig() -> Rig {
     let rig = Rig::new();
     let names = ["jaco.example.org", "node_1"].map(|name| Hostname::new(name).unwrap()).to_vec();

@@ -1,4 +1,4 @@
-//! Tests which writes survive a power cut.
+//! Tests which writes survive a power failure.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
