@@ -1,27 +1,27 @@
-//! Names the maker of a change: an operator, or a part of the daemon.
+//! Identifies who made a change: an operator or a daemon component.
 
 use std::fmt;
 
-/// The maker of a transaction. The store and the audit log keep its text.
+/// The author of a transaction. The store and the audit log record its string form.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Actor {
-    /// An operator, by the name of its identity.
+    /// An operator, identified by name.
     Operator(String),
     /// Any user of a node's control socket.
     Local,
-    /// The control plane: the leader's loops, and joins.
+    /// The control plane: the leader's control loops, and node joins.
     System,
-    /// The part of a node that runs containers.
+    /// The node component that runs containers.
     Runtime,
-    /// The part of a node that serves routes and published ports.
+    /// The node component that serves routes and published ports.
     Ingress,
 }
 
 impl Actor {
-    /// The parts of the daemon. Operators cannot have their names.
+    /// The daemon components. Their names are reserved, so operators cannot use them.
     const PARTS: [Actor; 4] = [Actor::Local, Actor::System, Actor::Runtime, Actor::Ingress];
 
-    /// The stored text.
+    /// Returns the stored string form.
     pub fn as_str(&self) -> &str {
         match self {
             Actor::Operator(name) => name,
@@ -32,7 +32,7 @@ impl Actor {
         }
     }
 
-    /// Whether a node acts by itself, and not for a person.
+    /// Whether a node is acting on its own, rather than on behalf of a person.
     pub fn is_node(&self) -> bool {
         match self {
             Actor::System | Actor::Runtime | Actor::Ingress => true,

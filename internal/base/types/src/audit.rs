@@ -1,6 +1,6 @@
-//! Lists the types of events in the audit log.
+//! Lists the audit event types.
 
-/// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
+/// All audit event types. Add each new type here, because queries reject unlisted types.
 pub const AUDIT_TYPES: [&str; 85] = [
     "apply",
     "delete",
@@ -89,7 +89,7 @@ pub const AUDIT_TYPES: [&str; 85] = [
     "node_evicted",
 ];
 
-/// The type of that name, letter case ignored.
+/// Looks up an audit event type by name, ignoring case.
 pub fn audit_type(name: &str) -> Option<&'static str> {
     AUDIT_TYPES.into_iter().find(|known| known.eq_ignore_ascii_case(name))
 }

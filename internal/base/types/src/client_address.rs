@@ -1,8 +1,9 @@
-//! Reduces a client's address to the network for which limits are counted.
+//! Maps a client address to the network that per-client limits apply to.
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The network that counts as one client: an IPv4 address, or the /64 of an IPv6 address, because a single host owns at least a /64.
+/// Returns the network that counts as one client: the IPv4 address, or the /64 of an IPv6 address, because a single
+/// host owns at least a /64.
 pub fn client_network(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V4(address) => IpAddr::V4(address),

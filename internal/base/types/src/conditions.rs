@@ -1,69 +1,72 @@
-//! Says what a node can do for containers, and whether another node should use them. Pure.
+//! Derives a node's conditions from its status: whether it can run containers, and whether other nodes should send them
+//! traffic. Does no I/O.
 //!
-//! A heartbeat shows only that the daemon runs. The scheduler, the ingress, DNS and the list of problems all read the rest from here.
+//! A heartbeat shows only that the daemon is running. The scheduler, the ingress, DNS and problem detection all rely on
+//! this module for everything else.
 
 use std::collections::BTreeMap;
 
 use crate::{MESH_DETAIL, NodeId, NodeState, NodeStatus};
 
-/// The detail of a node's status that says why its engine does not respond.
+/// Node status detail: why Docker is not responding.
 pub const ENGINE_DETAIL: &str = "docker";
-/// The detail of a node whose firewall is not in force.
+/// Node status detail: the node's firewall rules are not in effect.
 pub const ISOLATION_DETAIL: &str = "isolation";
-/// The detail of a node that has no room for the raft log.
+/// Node status detail: no disk space is left for the Raft log.
 pub const DISK_FULL_DETAIL: &str = "disk_full";
-/// The detail of a node on which a write to the raft log hangs.
+/// Node status detail: a write to the Raft log is hanging.
 pub const DISK_STALLED_DETAIL: &str = "disk_stalled";
-/// The detail of a node that has almost no free bytes or inodes on one of its disks.
+/// Node status detail: a disk is almost out of space or inodes.
 pub const DISK_PRESSURE_DETAIL: &str = "disk_pressure";
-/// The detail of a node whose engine has lost its firewall chains.
+/// Node status detail: Docker's firewall chains are missing.
 pub const ENGINE_FIREWALL_DETAIL: &str = "engine_firewall";
-/// The detail of a node that forwards no packets.
+/// Node status detail: IP forwarding is disabled.
 pub const FORWARDING_DETAIL: &str = "ip_forward";
-/// The detail of a node on which another firewall has dropped the last connections of containers. One blocked port may look the same, and
-/// only further traffic can clear it, so it takes neither traffic nor replicas away.
+/// Node status detail: another firewall dropped the most recent container connections. A single blocked port can look
+/// the same, and only new traffic can clear the detail, so the node keeps its traffic and its replicas.
 pub const FORWARD_DROPS_DETAIL: &str = "forward_drops";
-/// The detail of a node that reaches fewer than half of the other nodes through the mesh.
+/// Node status detail: the node can reach fewer than half of the other nodes over the mesh.
 pub const MESH_ISOLATED_DETAIL: &str = "mesh_isolated";
-/// The detail of a node that loses many of its packets to most other nodes.
+/// Node status detail: high packet loss to most other nodes.
 pub const PACKET_LOSS_DETAIL: &str = "packet_loss";
-/// The detail with which the leader moves the replicas off a node that has not been able to serve for some time.
+/// Node status detail: the leader is evicting the node's replicas, because the node has been unable to serve for some
+/// time.
 pub const EVICTED_DETAIL: &str = "evicted";
 
-/// What a node can do, by its last report.
+/// A node's conditions, according to its latest report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeConditions {
-    /// Its engine responds. Otherwise nobody knows whether its containers run.
+    /// Whether Docker responds. If it does not, the state of the node's containers is unknown.
     pub can_run: bool,
-    /// New containers can be expected to start.
+    /// Whether new containers can be expected to start.
     pub can_start: bool,
-    /// Other nodes reach its containers.
+    /// Whether other nodes can reach the node's containers.
     pub is_reachable: bool,
 }
 
 impl NodeConditions {
-    /// Whether its present containers can be expected to serve.
+    /// Whether the node's existing containers can be expected to serve traffic.
     pub fn can_serve(self) -> bool {
         self.can_run && self.is_reachable
     }
 }
 
-/// For each peer, whether it answers this node's probes through the mesh. Empty while nothing is probed.
+/// Whether each peer responds to this node's pings over the mesh. Empty while no peer is being pinged.
 pub type Echoes = BTreeMap<NodeId, bool>;
 
-/// Whether one node should use the containers of another.
+/// Whether one node should send traffic to the containers of another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reachability {
-    /// Nothing speaks against it.
+    /// No problem is known.
     Reachable,
-    /// They get traffic only if no other replica is left. Open connections stay.
+    /// The containers receive traffic only if no other replica is left. Open connections are kept.
     Suspect,
-    /// They get no traffic, and open connections are reset.
+    /// The containers receive no traffic, and open connections are reset.
     Lost,
 }
 
 impl NodeStatus {
-    /// Its conditions.
+    /// Returns the node's conditions.
     pub fn conditions(&self) -> NodeConditions {
         let has_none = |keys: &[&str]| !keys.iter().any(|key| self.details.contains_key(*key));
         let can_run = has_none(&[ENGINE_DETAIL]);
@@ -76,35 +79,37 @@ impl NodeStatus {
         }
     }
 
-    /// Whether the leader moves its replicas away although it sends heartbeats.
+    /// Whether the leader is rescheduling the node's replicas even though it sends heartbeats.
     pub fn is_evicted(&self) -> bool {
         self.details.contains_key(EVICTED_DETAIL)
     }
 
-    /// Whether it is evicted, and still cannot serve.
+    /// Whether the node is evicted and still cannot serve.
     pub fn is_being_evicted(&self) -> bool {
         self.is_evicted() && !self.conditions().can_serve()
     }
 
-    /// Whether it is a good place for new work. An evicted node is none until it has served for a while.
+    /// Whether the node is suitable for new workloads. An evicted node is not, until it has been able to serve for a
+    /// while.
     pub fn is_healthy(&self) -> bool {
         let conditions = self.conditions();
         conditions.can_serve() && conditions.can_start && !self.is_evicted()
     }
 
-    /// Whether it cannot write its raft log, and so learns of no new replica.
+    /// Whether the node cannot write its Raft log, and therefore cannot learn about new replicas.
     pub fn is_log_blocked(&self) -> bool {
         [DISK_FULL_DETAIL, DISK_STALLED_DETAIL].iter().any(|key| self.details.contains_key(*key))
     }
 
-    /// Whether the leader has given up on its replicas, so that they may have successors elsewhere.
+    /// Whether the node is down or evicted, so that its replicas may have replacements on other nodes.
     pub fn is_given_up(&self) -> bool {
         self.state == NodeState::Down || self.is_evicted()
     }
 
-    /// Its containers as a node with these echoes must see them.
+    /// Returns the reachability of this node's containers, as seen from a node with the given ping results.
     ///
-    /// They are lost only if the leader and the echo agree. A firewall may drop the probes, and containers outlive their daemon.
+    /// They are lost only if the leader and the ping agree: a firewall may drop pings, and containers outlive their
+    /// daemon.
     pub fn reachability(&self, echoes: &Echoes) -> Reachability {
         let echo = echoes.get(&self.id).copied();
         let is_lost = echo.map_or(self.state == NodeState::Down, |has_answered| !has_answered && self.is_given_up());

@@ -1,4 +1,4 @@
-//! Limits an identity to named deployments.
+//! Restricts an identity to a set of deployments, as used by scoped tokens.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,24 +8,26 @@ use serde::{Deserialize, Serialize};
 use crate::spec::BEFORE_LABEL;
 use crate::{DeploymentName, ErrorCode, UserError, split_preview_name};
 
-/// The deployments that an identity may reach. They need not exist. Without entries there is no limit.
+/// The deployments that an identity may access. They do not have to exist. An empty set means unrestricted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<String>", into = "Vec<String>")]
 pub struct DeploymentLimit {
     names: BTreeSet<DeploymentName>,
-    /// The deployments whose previews it reaches. They are out of reach themselves, unless they are among the names.
+    /// The deployments whose previews are accessible. The deployments themselves are not, unless they are also in
+    /// `names`.
     originals: BTreeSet<DeploymentName>,
 }
 
 impl DeploymentLimit {
-    /// No limit: every deployment.
+    /// Unrestricted: allows every deployment.
     pub const NONE: DeploymentLimit = DeploymentLimit { names: BTreeSet::new(), originals: BTreeSet::new() };
     /// Maximum number of entries.
     pub const MAX_NAMES: usize = 64;
 
-    /// A limit to these entries: names of deployments, and those of [`Self::entry_for_previews`].
+    /// Creates a limit from deployment names and [`Self::entry_for_previews`] patterns.
     ///
-    /// Errors: `validation_failed` for an invalid name, too many names, or none: an empty list must not turn into all deployments.
+    /// Errors: `validation_failed` for an invalid name, too many names, or no names: an empty list must not grant
+    /// access to all deployments.
     pub fn to<T: AsRef<str>>(entries: &[T]) -> Result<DeploymentLimit, UserError> {
         if !(1..=Self::MAX_NAMES).contains(&entries.len()) {
             let text = format!("a token is limited to 1 to {} deployments, not {}", Self::MAX_NAMES, entries.len());
@@ -42,49 +44,49 @@ impl DeploymentLimit {
         Ok(limit)
     }
 
-    /// The entry for all previews of a deployment, such as `shop--*`.
+    /// Returns the entry that matches all previews of a deployment, such as `shop--*`.
     pub fn entry_for_previews(original: &str) -> String {
         format!("{original}{BEFORE_LABEL}*")
     }
 
-    /// Whether any deployment is out of reach.
+    /// Whether access is restricted to certain deployments.
     pub fn is_limited(&self) -> bool {
         *self != DeploymentLimit::NONE
     }
 
-    /// Whether the deployment of this name is within reach.
+    /// Whether the named deployment is accessible.
     pub fn allows(&self, deployment: impl AsRef<str>) -> bool {
         !self.is_limited() || self.names.contains(deployment.as_ref()) || self.original_of(deployment).is_some()
     }
 
-    /// Whether the previews of this deployment are within reach.
+    /// Whether the previews of this deployment are accessible.
     pub fn allows_previews_of(&self, original: &DeploymentName) -> bool {
         !self.is_limited() || self.originals.contains(original)
     }
 
-    /// The original of a deployment that is within reach as a preview.
+    /// Returns the original deployment, if `deployment` is accessible as one of its previews.
     pub fn original_of(&self, deployment: impl AsRef<str>) -> Option<&DeploymentName> {
         self.originals.get(split_preview_name(deployment.as_ref())?.0)
     }
 
-    /// Whether it reaches all that another limit reaches.
+    /// Whether this limit allows everything that `other` allows.
     pub fn includes(&self, other: &DeploymentLimit) -> bool {
         let has_all_entries = other.names().all(|name| self.allows(name)) && other.originals.is_subset(&self.originals);
         !self.is_limited() || (other.is_limited() && has_all_entries)
     }
 
-    /// The deployments that it names, which leaves out previews; none without a limit.
+    /// Returns the deployment names, without the preview patterns. Empty if unrestricted.
     pub fn names(&self) -> impl Iterator<Item = &DeploymentName> {
         self.names.iter()
     }
 
-    /// As [`Self::to`] takes them; none without a limit.
+    /// Returns the entries in the form that [`Self::to`] accepts. Empty if unrestricted.
     pub fn entries(&self) -> Vec<String> {
         let for_previews = self.originals.iter().map(|original| Self::entry_for_previews(original.as_str()));
         self.names().map(ToString::to_string).chain(for_previews).collect()
     }
 
-    /// Refuses a deployment that is out of reach of `identity`. The refusal is the same whether that deployment exists or not.
+    /// Checks that `identity` may access the deployment. The error is the same whether or not the deployment exists.
     ///
     /// Errors: `permission_denied`.
     pub fn check(&self, identity: &str, deployment: &str) -> Result<(), UserError> {
@@ -94,14 +96,15 @@ impl DeploymentLimit {
         Err(self.refusal(identity, &format!("may not reach the deployment {deployment:.80}")))
     }
 
-    /// The `permission_denied` of an identity with this limit. `what` goes on after "is limited to shop, and".
+    /// Returns the `permission_denied` error for an identity with this limit. `what` completes the sentence "ci is
+    /// scoped to shop, and …".
     pub fn refusal(&self, identity: &str, what: &str) -> UserError {
         UserError::new(ErrorCode::PermissionDenied, format!("{identity} is limited to {self}, and {what}"))
             .with("identity", identity)
             .with("deployments", self)
     }
 
-    /// The [refusal](Self::refusal) of a spec that adds `what` under `field`.
+    /// Returns the [error](Self::denied) for a spec that adds `what` under `field`.
     pub fn refusal_to_add(&self, identity: &str, field: &str, what: &str) -> UserError {
         let what = format!("may not add {what}; an identity without a limit must apply that once");
         self.refusal(identity, &what).with("field", field)
@@ -122,7 +125,7 @@ impl From<DeploymentLimit> for Vec<String> {
     }
 }
 
-/// The names with commas between them.
+/// Formats the entries as a comma-separated list.
 impl fmt::Display for DeploymentLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.entries().join(","))

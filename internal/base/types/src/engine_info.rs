@@ -1,4 +1,4 @@
-//! Reads what an engine's `/info` says about its disks and its cgroup controllers. Pure.
+//! Parses the storage directories and cgroup controllers from Docker's `/info` response. Does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,27 +8,28 @@ use crate::Resources;
 
 const CONTAINERD_ROOT: &str = "/var/lib/containerd";
 
-/// The facts that stay the same while an engine runs.
+/// Properties that do not change while the Docker daemon is running.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineInfo {
-    /// The folder of volumes and container logs.
+    /// The directory that holds volumes and container logs.
     pub data_root: String,
-    /// The folder of images and the build cache.
+    /// The directory that holds images and the build cache.
     pub layer_root: String,
-    /// The limits that the kernel lacks and the engine drops, by the names of [`Resources::limits`].
+    /// The resource limits that Docker ignores because the kernel does not support them, named as in
+    /// [`Resources::limits`].
     pub ignored_limits: BTreeSet<String>,
 }
 
 impl EngineInfo {
-    /// The configuration of a packaged containerd.
+    /// The configuration file of a containerd that was installed from a package.
     pub const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 
-    /// `containerd_config` is the text of [`Self::CONTAINERD_CONFIG`], or empty.
+    /// Parses an `/info` response. `containerd_config` is the content of [`Self::CONTAINERD_CONFIG`], or empty.
     pub fn read(info: &Value, containerd_config: &str) -> EngineInfo {
         let data_root = info["DockerRootDir"].as_str().unwrap_or_default().to_owned();
         let mut status = info["DriverStatus"].as_array().into_iter().flatten();
         let has_containerd_store = status.any(|pair| pair[1] == "io.containerd.snapshotter.v1");
-        // A containerd that the engine has started itself keeps its data below the engine's.
+        // A containerd that Docker started itself stores its data under Docker's data root.
         let is_separate =
             info["Containerd"]["Address"].as_str().is_some_and(|path| !path.contains("/docker/containerd/"));
         let layer_root =
@@ -39,7 +40,7 @@ impl EngineInfo {
     }
 }
 
-/// The key `root` before the first table.
+/// Returns the top-level `root` key, or the default.
 fn containerd_root(config: &str) -> &str {
     let mut top_level = config.lines().map(str::trim).take_while(|line| !line.starts_with('['));
     let value = top_level.find_map(|line| line.strip_prefix("root")?.trim_start().strip_prefix('='));
@@ -47,7 +48,7 @@ fn containerd_root(config: &str) -> &str {
 }
 
 impl Resources {
-    /// The kinds of limits that are set.
+    /// Returns the kinds of limits that are set.
     pub fn limits(&self) -> impl Iterator<Item = &'static str> {
         let has_pids = self.pids.is_some_and(|pids| pids > 0);
         let limits = [(self.memory.is_some(), "memory"), (self.nano_cpus.is_some(), "CPU"), (has_pids, "process")];

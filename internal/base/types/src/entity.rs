@@ -1,10 +1,10 @@
-//! Defines the records of the replicated store.
+//! Defines the records of the replicated cluster state.
 //!
-//! API handlers write what users ask for: deployments, revisions, routes, ports, claims. The scheduler on the leader
-//! writes [`ReplicaDesired`] and the deployment's status. Each node writes only its own observations ([`NodeStatus`],
+//! API handlers write what users request: deployments, revisions, routes, ports and claims. The scheduler on the leader
+//! writes [`ReplicaDesired`] and the deployment status. Each node writes only its own observations ([`NodeStatus`],
 //! [`ReplicaObserved`]) and its addresses ([`MeshPeer`], [`AddressBlock`], [`Subnet`]).
 //!
-//! The body of a record is stored as JSON, without fields that have their default.
+//! A record's body is stored as JSON. Fields that have their default value are omitted.
 
 mod access;
 mod alert;

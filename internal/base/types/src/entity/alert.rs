@@ -1,4 +1,4 @@
-//! Defines the records of alerts: their targets, their silences, and what each target has been told. All exist since feature level 7.
+//! Defines the alert records: targets, silences, and the notification state of each target. All require feature level 7.
 //!
 //! Times are milliseconds since the Unix epoch.
 
@@ -10,18 +10,18 @@ use super::SealedValue;
 use crate::spec::serde_help::is_default;
 use crate::{DeploymentName, Hostname};
 
-/// A place to which alerts are sent.
+/// A destination for alert notifications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertTarget {
-    /// Chosen by an admin.
+    /// The name, chosen by an admin.
     pub name: String,
-    /// Such as `slack`. It is a text, so that a node can read one that only a newer node knows.
+    /// The service type, such as `slack`. A string, so that a node can read types that only newer nodes support.
     pub service: String,
-    /// The host of its URL.
+    /// The host part of the URL.
     pub host: String,
     /// The URL and all other settings, as JSON.
     pub settings: SealedValue,
-    /// When it was added.
+    /// When the target was added.
     pub added_at_ms: u64,
     /// The result of the last `jaco alert test`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -31,95 +31,95 @@ pub struct AlertTarget {
 /// The result of a test message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetTest {
-    /// Counts the tests of the target.
+    /// The sequence number of the test for this target.
     pub number: u64,
-    /// As [`DeliveryFailure::reason`]; `None` if it was taken.
+    /// Same as [`DeliveryFailure::reason`]; `None` if the message was delivered.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failure: Option<String>,
 }
 
 impl AlertTarget {
-    /// Tells it from an earlier target of the same name.
+    /// Returns an ID that distinguishes this target from earlier targets with the same name.
     pub fn id(&self) -> String {
         format!("{}@{}", self.name, self.added_at_ms)
     }
 }
 
-/// Keeps alerts from being sent for a time.
+/// Temporarily suppresses alert notifications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertSilence {
-    /// A subject, a deployment or a kind of problems, or [`AlertSilence::ALL`].
+    /// A subject, a deployment, a problem kind, or [`AlertSilence::ALL`].
     pub subject: String,
-    /// Its end.
+    /// When the silence expires.
     pub until_ms: u64,
-    /// The identity that has set it.
+    /// The identity that created the silence.
     pub identity: String,
 }
 
 impl AlertSilence {
-    /// The subject of a silence of all alerts.
+    /// The subject that silences all alerts.
     pub const ALL: &str = "*";
 }
 
-/// What the next leader needs to go on with the alerts. Only the leader writes this record.
+/// The alerting state that the next leader needs to take over. Only the leader writes this record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AlertState {
-    /// Those that are open, and those whose end some target has not heard of. The key is that of their problem.
+    /// Firing alerts, and resolved alerts that some target has not been notified of yet, by problem key.
     pub alerts: BTreeMap<String, Alert>,
-    /// The targets whose last message has failed, by [`AlertTarget::id`].
+    /// The targets whose last delivery failed, by [`AlertTarget::id`].
     pub failures: BTreeMap<String, DeliveryFailure>,
-    /// The number of the last test of each target that `failures` takes into account.
+    /// For each target, the number of the last test that `failures` reflects.
     pub tests: BTreeMap<String, u64>,
 }
 
-/// A problem that has lasted, with those that follow from it.
+/// A persistent problem, together with its symptoms.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Alert {
-    /// Of its problem.
+    /// The problem's kind.
     pub kind: String,
-    /// Of its problem.
+    /// The problem's subject.
     pub subject: String,
-    /// The deployment that it concerns.
+    /// The affected deployment.
     #[serde(skip_serializing_if = "is_default")]
     pub deployment: Option<DeploymentName>,
-    /// The node that reports it. It does not end while that is silent.
+    /// The node that reports the problem. The alert does not resolve while that node is unresponsive.
     #[serde(skip_serializing_if = "is_default")]
     pub reporter: Option<Hostname>,
-    /// It or one of its effects has been critical.
+    /// Whether the problem or one of its symptoms has been critical.
     pub is_critical: bool,
-    /// One line.
+    /// A one-line description.
     pub what: String,
-    /// One line.
+    /// A one-line remedy.
     pub advice: String,
-    /// Its beginning.
+    /// When the problem started.
     pub since_ms: u64,
-    /// The first of the problems that follow from it: the text of each, by its key.
+    /// The descriptions of the first few symptoms, by problem key.
     #[serde(skip_serializing_if = "is_default")]
     pub effects: BTreeMap<String, String>,
-    /// How many more there are.
+    /// The number of additional symptoms.
     #[serde(skip_serializing_if = "is_default")]
     pub more_effects: usize,
-    /// When each target was last told that it is open, by [`AlertTarget::id`].
+    /// When each target was last notified that the alert is firing, by [`AlertTarget::id`].
     #[serde(skip_serializing_if = "is_default")]
     pub told: BTreeMap<String, u64>,
-    /// `None` while it is open.
+    /// When the alert resolved; `None` while it is firing.
     #[serde(skip_serializing_if = "is_default")]
     pub ended_at_ms: Option<u64>,
-    /// The targets that must still be told of its end.
+    /// The targets that have not been notified of the resolution yet.
     #[serde(skip_serializing_if = "is_default")]
     pub owed: BTreeSet<String>,
 }
 
-/// Why a target has not taken its last message.
+/// Why the last delivery to a target failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeliveryFailure {
-    /// It has no word of the target's answer, and no part of its URL.
+    /// The reason. It never contains any part of the target's response or URL.
     pub reason: String,
-    /// The first failure of this row.
+    /// When the first of the consecutive failures occurred.
     pub since_ms: u64,
-    /// Its service forbids further attempts.
+    /// Whether the target's service forbids retries.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_final: bool,
 }

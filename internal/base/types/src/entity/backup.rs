@@ -1,4 +1,4 @@
-//! Defines the records of backups in a restic repository: where they go and when, and how the last ones have ended.
+//! Defines the records for backups to a restic repository: the destination, the schedules, and the latest results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,39 +9,41 @@ use super::SealedValue;
 use crate::spec::serde_help::is_default;
 use crate::{DeploymentName, Hostname, Schedule, ServiceName};
 
-/// The repository of the cluster, and the schedules of its backups. A cluster has at most one.
+/// The cluster's backup repository and schedules. A cluster has at most one such record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupSettings {
-    /// The address, as restic writes it. It has no password.
+    /// The repository address in restic's syntax. It contains no password.
     pub repository: String,
-    /// The node of a repository in a directory.
+    /// The node that hosts the repository, if the repository is a local directory.
     #[serde(default, skip_serializing_if = "is_default")]
     pub node: Option<Hostname>,
-    /// The login and the cluster's password of the repository, as JSON.
+    /// The repository credentials and the cluster's repository password, as JSON.
     pub secrets: SealedValue,
-    /// When the cluster got this repository, milliseconds since the Unix epoch.
+    /// When this repository was configured, in milliseconds since the Unix epoch.
     pub since_ms: u64,
-    /// Nothing is written to the repository. A restored cluster begins so, as the one that it came from may still run.
+    /// Whether writes to the repository are paused. A restored cluster starts paused, because the original cluster may
+    /// still be running.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_paused: bool,
-    /// The cluster was restored from a backup, and nobody has resumed backups since. It may be a restore test. Since feature level 8.
+    /// Whether the cluster was restored from a backup, and backups have not been resumed since. It may be a restore
+    /// test. Since feature level 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_restored: bool,
-    /// The choices for the store, and for each deployment that has none of its own.
+    /// The policy overrides for the cluster state, and for each deployment that has none of its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cluster: BackupChoices,
-    /// The choices of single deployments.
+    /// The policy overrides for individual deployments.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deployments: BTreeMap<DeploymentName, BackupChoices>,
-    /// The volumes that no backup has, by [`crate::VolumeCopy::name`].
+    /// The volumes that are excluded from backups, by [`crate::VolumeCopy::name`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub left_out: BTreeSet<String>,
-    /// The times of drills.
+    /// The schedule for restore tests.
     #[serde(default, skip_serializing_if = "is_default")]
     pub drill: Option<Schedule>,
 }
 
-/// The parts of a [`BackupPolicy`] that an operator has chosen.
+/// The parts of a [`BackupPolicy`] that an operator has set explicitly.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(missing_docs)]
@@ -63,7 +65,7 @@ pub struct BackupChoices {
 }
 
 impl BackupChoices {
-    /// These choices, and those of `other` where these have none.
+    /// Fills in the unset fields from `other`.
     #[must_use]
     pub fn or(self, other: &BackupChoices) -> BackupChoices {
         BackupChoices {
@@ -78,32 +80,32 @@ impl BackupChoices {
     }
 }
 
-/// When the backups of a deployment are made, and which of them stay.
+/// When a deployment is backed up, and which backups are retained.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupPolicy {
-    /// `None`: only an operator starts them.
+    /// `None` if backups run only on demand.
     pub schedule: Option<Schedule>,
-    /// The backups that stay.
+    /// The retention policy.
     pub keep: Retention,
-    /// The longest time for which its containers may be frozen.
+    /// The maximum time that the deployment's containers may be frozen.
     pub freeze_limit: Duration,
 }
 
-/// The backups that stay. Days, weeks and months are those of UTC, and count only if they have a backup.
+/// Which backups to retain. Days, weeks and months are in UTC, and count only if they have a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// All that are at most this much older than the newest one.
+    /// Keeps all backups that are at most this much older than the newest one.
     pub within: Duration,
-    /// The last one of so many days.
+    /// The number of days for which the last backup is kept.
     pub daily: u32,
-    /// The last one of so many weeks.
+    /// The number of weeks for which the last backup is kept.
     pub weekly: u32,
-    /// The last one of so many months.
+    /// The number of months for which the last backup is kept.
     pub monthly: u32,
 }
 
 impl BackupSettings {
-    /// The policy of a deployment, or without one that of the store.
+    /// Returns the policy for a deployment, or for the cluster state if `deployment` is `None`.
     pub fn policy(&self, deployment: Option<&DeploymentName>) -> BackupPolicy {
         let own = deployment.and_then(|name| self.deployments.get(name));
         let chosen = own.cloned().unwrap_or_default().or(&self.cluster);
@@ -121,22 +123,22 @@ impl BackupSettings {
     }
 }
 
-/// Work on the repository that has a schedule and a result of its own.
+/// A repository task with its own schedule and result.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupSubject {
-    /// The backup of the store, with the project files and images. Every backup has it.
+    /// Backs up the cluster state, with project files and images. Part of every backup.
     Store,
-    /// The backup of the volumes of a deployment.
+    /// Backs up the volumes of a deployment.
     Volumes(DeploymentName),
-    /// The restore of the newest backup to a place that is thrown away.
+    /// A restore test: restores the latest backup to a temporary location.
     Drill,
-    /// The deletion of the backups that need not stay.
+    /// Deletes the backups that the retention policy does not keep.
     Prune,
 }
 
 impl BackupSubject {
-    /// The word for its kind in output and metrics.
+    /// Returns the task name used in output and metrics.
     pub fn task(&self) -> &'static str {
         match self {
             BackupSubject::Store => "store",
@@ -146,7 +148,7 @@ impl BackupSubject {
         }
     }
 
-    /// The deployment whose volumes it is about.
+    /// Returns the deployment whose volumes the task backs up.
     pub fn deployment(&self) -> Option<&DeploymentName> {
         match self {
             BackupSubject::Volumes(deployment) => Some(deployment),
@@ -154,50 +156,50 @@ impl BackupSubject {
         }
     }
 
-    /// The key of its [`BackupResult`].
+    /// Returns the key of the task's [`BackupResult`].
     pub fn key(&self) -> String {
         self.deployment().map_or_else(|| self.task().to_owned(), |name| format!("{}/{name}", self.task()))
     }
 }
 
-/// How the last run for a subject has ended. All times are milliseconds since the Unix epoch.
+/// The result of a task's last run. All times are milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupResult {
-    /// The subject.
+    /// The task.
     pub subject: BackupSubject,
-    /// When the last run began.
+    /// When the last run started.
     pub started_at_ms: u64,
-    /// That run has not ended. `failure` and the figures are still those of the run before.
+    /// Whether that run is still in progress. If so, `failure` and the statistics belong to the previous run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_running: bool,
-    /// How many runs in a row have ended with their leader.
+    /// The number of consecutive runs that were interrupted by the loss of the leader.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cut_offs: u32,
-    /// The reason, if it has failed.
+    /// The error, if the run failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failure: Option<BackupFailure>,
-    /// A drill or a prune has met damage in the repository, and has not succeeded since.
+    /// Whether a restore test or a prune found corruption in the repository, and has not succeeded since.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_met_damage: bool,
-    /// When the last run began that has succeeded.
+    /// When the last successful run started.
     #[serde(default, skip_serializing_if = "is_default")]
     pub succeeded_at_ms: Option<u64>,
-    /// The length of the run.
+    /// The duration of the run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub took_ms: u64,
-    /// The length of its longest freeze.
+    /// The duration of the run's longest freeze.
     #[serde(default, skip_serializing_if = "is_default")]
     pub frozen_ms: u64,
-    /// The bytes that the repository lacked.
+    /// The number of bytes added to the repository.
     #[serde(default, skip_serializing_if = "is_default")]
     pub added_bytes: u64,
-    /// The newest backup of each volume.
+    /// The latest backup of each volume.
     #[serde(default, skip_serializing_if = "is_default")]
     pub volumes: Vec<SavedVolume>,
 }
 
 impl BackupResult {
-    /// The result of a subject that has never run.
+    /// Creates the result for a task that has never run.
     pub fn new(subject: BackupSubject) -> Self {
         BackupResult {
             subject,
@@ -215,29 +217,29 @@ impl BackupResult {
     }
 }
 
-/// A stored error. The code is a text, so that a node can read one that only a newer node knows.
+/// A stored error. The code is a string, so that a node can read codes that only newer nodes define.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFailure {
-    /// As [`crate::ErrorCode::as_str`].
+    /// The code, as returned by [`crate::ErrorCode::as_str`].
     pub code: String,
     /// What happened, where, and what to do.
     pub message: String,
 }
 
-/// One copy of a volume, as a backup has it.
+/// One copy of a volume in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedVolume {
-    /// As [`crate::VolumeCopy::volume`].
+    /// Same as [`crate::VolumeCopy::volume`].
     pub volume: String,
-    /// As [`crate::VolumeCopy::source`].
+    /// Same as [`crate::VolumeCopy::source`].
     pub source: String,
-    /// The host name of the node that had it.
+    /// The hostname of the node that held the copy.
     pub host: String,
-    /// The replicas whose data it was: each service with its number.
+    /// The replicas that owned the data, as pairs of service and replica index.
     #[serde(default, skip_serializing_if = "is_default")]
     pub writers: BTreeSet<(ServiceName, u32)>,
-    /// The room that it took.
+    /// The disk space that the copy used.
     pub bytes: u64,
-    /// The moment of the copy, milliseconds since the Unix epoch.
+    /// When the copy was taken, in milliseconds since the Unix epoch.
     pub saved_at_ms: u64,
 }

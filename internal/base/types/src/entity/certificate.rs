@@ -1,4 +1,4 @@
-//! Defines the records of the certificates that the ingress serves. All exist since feature level 4.
+//! Defines the records for the certificates that the ingress serves. All require feature level 4.
 //!
 //! Times are milliseconds since the Unix epoch.
 
@@ -15,26 +15,27 @@ pub struct IssuedCertificate {
     pub chain: String,
     /// The private key, PEM.
     pub key: SealedValue,
-    /// The name of its issuer.
+    /// The issuer name.
     pub issuer: String,
-    /// Its serial number, lower-case hex.
+    /// The serial number, lower-case hex.
     pub serial: String,
-    /// The start of its life.
+    /// The start of the validity period.
     pub not_before_ms: u64,
-    /// The end of its life.
+    /// The end of the validity period.
     pub not_after_ms: u64,
-    /// When the cluster got it.
+    /// When the certificate was stored in the cluster.
     pub stored_at_ms: u64,
 }
 
 impl IssuedCertificate {
-    /// The length of its life.
+    /// Returns the length of the validity period.
     pub fn life_ms(&self) -> u64 {
         self.not_after_ms.saturating_sub(self.not_before_ms)
     }
 }
 
-/// The certificate that the leader gets and renews for a domain. Only the leader writes this record, and `jaco certificate retry`.
+/// A certificate that the leader obtains and renews for a domain. Only the leader and `jaco certificate retry` write
+/// this record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagedCertificate {
     /// The domain.
@@ -45,13 +46,13 @@ pub struct ManagedCertificate {
     /// Where `issued` came from.
     #[serde(default, skip_serializing_if = "is_default")]
     pub source: Option<CertificateSource>,
-    /// The time for renewal that the CA has suggested (ARI).
+    /// The renewal time that the CA suggested (ARI).
     #[serde(default, skip_serializing_if = "is_default")]
     pub suggested_renewal_ms: Option<u64>,
-    /// Whether the rehearsal on the staging directory is over.
+    /// Whether the dry run against the staging directory has finished.
     #[serde(default, skip_serializing_if = "is_default")]
     pub staging_done: bool,
-    /// The order under way.
+    /// The order in progress.
     #[serde(default, skip_serializing_if = "is_default")]
     pub order: Option<AcmeOrder>,
     /// Why the last attempt failed.
@@ -60,7 +61,7 @@ pub struct ManagedCertificate {
 }
 
 impl ManagedCertificate {
-    /// The record before the first attempt.
+    /// Creates the record for a domain before the first attempt.
     pub fn new(domain: Domain) -> Self {
         ManagedCertificate {
             domain,
@@ -74,50 +75,50 @@ impl ManagedCertificate {
     }
 }
 
-/// Where a managed certificate comes from. A certificate is replaced when its domain gets another source.
+/// Where a managed certificate comes from. The certificate is replaced when its domain's source changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateSource {
     /// An ACME CA.
     Acme {
-        /// The URL of its directory.
+        /// The ACME directory URL.
         directory: String,
     },
-    /// The internal authority.
+    /// The internal CA.
     Internal {
-        /// The serial number of its root.
+        /// The serial number of the root certificate.
         root: String,
     },
 }
 
-/// An order at an ACME CA, with everything that the next leader needs to finish it.
+/// An ACME order, with everything that the next leader needs to finish it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcmeOrder {
-    /// The name of its [`AcmeAccount`].
+    /// The name of the [`AcmeAccount`].
     pub account: String,
-    /// Its URL.
+    /// The order URL.
     pub url: String,
-    /// The private key of the certificate to come, PEM.
+    /// The PEM private key for the requested certificate.
     pub key: SealedValue,
-    /// The answer to its HTTP-01 challenge: `<token>.<thumbprint of the account>`.
+    /// The HTTP-01 challenge response: `<token>.<account thumbprint>`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub key_authorization: Option<String>,
 }
 
-/// A failed attempt to get a certificate.
+/// A failed attempt to obtain a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateFailure {
     /// The kind of failure.
     pub class: FailureClass,
     /// What happened, and what to do.
     pub message: String,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     pub count: u32,
-    /// When it happened.
+    /// When the attempt failed.
     pub at_ms: u64,
-    /// The end of the backoff. `jaco certificate retry` and a change of the settings end it early.
+    /// When the backoff ends. `jaco certificate retry` or a settings change ends it early.
     pub backoff_until_ms: u64,
-    /// The end of the CA's `Retry-After`, or 0. Only a change to another CA ends it early.
+    /// When the CA's `Retry-After` period ends, or 0. Only switching to another CA ends it early.
     pub retry_not_before_ms: u64,
     /// The source that failed.
     pub source: CertificateSource,
@@ -125,28 +126,28 @@ pub struct CertificateFailure {
     pub settings_version: u64,
 }
 
-/// Why an attempt to get a certificate failed.
+/// Why an attempt to obtain a certificate failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureClass {
-    /// The name does not exist, so no order was made.
+    /// The domain does not exist in DNS, so no order was placed.
     NameNotFound,
-    /// The CA did not find the answer to its challenge.
+    /// The CA could not validate the challenge.
     Validation,
     /// A CAA record forbids this CA.
     Caa,
-    /// A limit of the CA is reached.
+    /// One of the CA's rate limits was reached.
     RateLimited,
-    /// A wildcard lacks its DNS record, or the hook failed.
+    /// The DNS record for a wildcard domain is missing, or the hook failed.
     DnsSetup,
-    /// The CA does not answer.
+    /// The CA did not respond.
     CaUnreachable,
-    /// The CA refused for another reason, or its answer makes no sense.
+    /// The CA rejected the request for another reason, or sent an invalid response.
     Protocol,
 }
 
 impl FailureClass {
-    /// The word used in output.
+    /// Returns the name used in output.
     pub fn as_str(self) -> &'static str {
         match self {
             FailureClass::NameNotFound => "name_not_found",
@@ -160,67 +161,67 @@ impl FailureClass {
     }
 }
 
-/// A certificate that an operator has added. It takes the place of managed ones for the domains that it covers.
+/// A certificate that an operator added. It takes precedence over managed certificates for the domains that it covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CustomCertificate {
-    /// The first of its domains.
+    /// The certificate's first domain.
     pub name: Domain,
-    /// All its domains.
+    /// All domains that the certificate covers.
     pub domains: Vec<Domain>,
     /// The certificate.
     pub issued: IssuedCertificate,
 }
 
-/// An account at an ACME CA.
+/// An ACME account.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcmeAccount {
-    /// Directory, contact and the id of the external account, separated by spaces.
+    /// The directory, the contact and the external account ID, separated by spaces.
     pub name: String,
-    /// Its URL.
+    /// The account URL.
     pub url: String,
-    /// Its private key, in the JSON of the ACME library.
+    /// The private key, in the ACME library's JSON format.
     pub credentials: SealedValue,
-    /// The times of its recent orders, which count against the CA's limit.
+    /// The times of recent orders, which count toward the CA's rate limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub orders_ms: Vec<u64>,
 }
 
-/// The `acme_*` settings of the cluster. An empty text means none.
+/// The cluster's `acme_*` settings. An empty string means unset.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AcmeSettings {
     /// Whether any ACME traffic may leave a node.
     pub enabled: bool,
-    /// The URL of the CA's directory.
+    /// The ACME directory URL.
     pub ca: String,
-    /// The roots of a private CA's own HTTPS, PEM.
+    /// The PEM root certificates for a private CA's HTTPS endpoint.
     pub ca_root: String,
-    /// The contact for deployments that name none.
+    /// The contact address for deployments that do not specify one.
     pub email: String,
     /// Whether new domains go straight to the production directory.
     pub skip_staging: bool,
-    /// The certificate profile to ask for.
+    /// The certificate profile to request.
     pub profile: String,
-    /// The key id for external account binding.
+    /// The key ID for external account binding.
     pub eab_key_id: String,
-    /// Its HMAC key.
+    /// The HMAC key for external account binding.
     pub eab_hmac_key: Option<SealedValue>,
 }
 
-/// The authority for `tls: internal`. No node and no login trusts it.
+/// The CA for `tls: internal`. It is never trusted to authenticate nodes or operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InternalAuthority {
-    /// Its name constraints: it signs for these domains and those below them.
+    /// The name constraints: the CA signs only for these domains and their subdomains.
     pub domains: Vec<Domain>,
-    /// Its root certificate.
+    /// The root certificate.
     pub root: IssuedCertificate,
 }
 
-/// The secrets from which every node derives the keys of TLS session tickets.
+/// The secrets from which every node derives its TLS session ticket keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TicketSecrets {
-    /// The newest secret, and the one before it.
+    /// The current secret and the previous one.
     pub secrets: Vec<SealedValue>,
-    /// When the newest was made.
+    /// When the current secret was created.
     pub made_at_ms: u64,
 }

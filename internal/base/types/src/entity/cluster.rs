@@ -1,4 +1,4 @@
-//! Defines the records of the cluster, its nodes and claims.
+//! Defines the records for the cluster, its nodes, and claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -11,27 +11,27 @@ use crate::name::{DeploymentName, Hostname, NodeId, PublicName};
 use crate::spec::serde_help::is_default;
 use crate::status::NodeState;
 
-/// The settings of the cluster. The cluster is initialised when this record exists.
+/// The cluster settings. The cluster is initialized if this record exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMeta {
     /// UUID of the cluster.
     pub cluster_id: String,
-    /// Its name; the UUID when none was given.
+    /// The cluster name. Defaults to the UUID.
     pub name: String,
-    /// Random number; a restore or a recovery makes a new one.
+    /// A random number that is regenerated on each restore or recovery.
     pub incarnation: u64,
-    /// Feature level that every node supports. Record kinds, fields and checks of a higher level are not written.
+    /// The feature level that every node supports. Record kinds, fields and checks from higher levels are not written.
     pub feature_level: u32,
-    /// Cluster time of the init, milliseconds since the Unix epoch.
+    /// Cluster time of the initialization, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,
-    /// Pool that container subnets are cut from.
+    /// The address pool from which container subnets are allocated.
     pub ipam_pool: Ipv4Net,
-    /// Addresses of the mesh.
+    /// The address range of the mesh.
     pub mesh_cidr: Ipv4Net,
-    /// Silence after which a node is down, milliseconds.
+    /// How long a node may be unresponsive before it is marked down, in milliseconds.
     pub node_down_after_ms: u64,
-    /// Whether routes and published ports answer over IPv6 too, unless a node says otherwise. Not in a cluster that an earlier version has
-    /// made: the firewalls of its hosts may know only IPv4.
+    /// Whether routes and published ports also listen on IPv6, unless a node overrides it. Off in clusters that an
+    /// earlier version created, because their host firewalls may cover only IPv4.
     #[serde(default, skip_serializing_if = "is_default")]
     pub serves_ipv6: bool,
 }
@@ -39,58 +39,65 @@ pub struct ClusterMeta {
 impl ClusterMeta {
     /// First feature level at which a new cluster [serves IPv6](Self::serves_ipv6).
     pub const IPV6_LEVEL: u32 = 7;
-    /// First feature level with the mesh. A node of a lower level reaches no container of another node.
+    /// First feature level with the mesh. A lower-level node cannot reach containers on other nodes.
     pub const MESH_LEVEL: u32 = 3;
 
-    /// First feature level with HTTPS and the options of routes. A node of a lower level would serve a route without its protection.
+    /// First feature level with HTTPS and route options. A lower-level node would serve a route without its
+    /// protections.
     pub const HTTPS_LEVEL: u32 = 4;
 
-    /// First feature level with project files, secrets, services that end, and node rules.
+    /// First feature level with project files, secrets, services that run to completion, and node rules.
     pub const PROJECTS_LEVEL: u32 = 5;
-    /// First feature level with rollout records, jobs, spares, autoscaling, placeholders, cordons, and the resources of nodes.
+    /// First feature level with rollout records, jobs, standby replicas, autoscaling, placeholders, cordons, and node
+    /// resources.
     pub const ROLLOUTS_LEVEL: u32 = 6;
-    /// First feature level at which nodes take turns for their upgrades.
+    /// First feature level at which nodes upgrade one at a time.
     pub const UPGRADES_LEVEL: u32 = 6;
-    /// First feature level at which a deployment records its one-shot services. A leader of a lower level would lose that.
+    /// First feature level at which a deployment records its one-shot services. A lower-level leader would drop them.
     pub const ONE_SHOTS_LEVEL: u32 = 7;
-    /// First feature level at which every node serves the calls for volumes.
+    /// First feature level at which every node serves the volume RPCs.
     pub const VOLUME_CALLS_LEVEL: u32 = 7;
     /// First feature level at which nodes build images.
     pub const BUILDS_LEVEL: u32 = 7;
-    /// First feature level with records of the copies of volumes.
+    /// First feature level with records of volume copies.
     pub const VOLUME_COPIES_LEVEL: u32 = 7;
-    /// First feature level at which nodes mark their disks, and ask each other whether they were put back or copied.
+    /// First feature level at which nodes write sequence numbers to their disks, and query each other to detect clones
+    /// and nodes restored from a snapshot.
     pub const MARKS_LEVEL: u32 = 7;
-    /// First feature level at which revisions pin their images, and nodes report their architecture. A node of a lower level would pull
-    /// the tag.
+    /// First feature level at which revisions pin image digests, and nodes report their architecture. A lower-level
+    /// node would pull by tag.
     pub const PINS_LEVEL: u32 = 7;
-    /// First feature level with tokens that are limited to deployments. A node of a lower level would take them for unlimited ones.
+    /// First feature level with scoped tokens. A lower-level node would treat them as unscoped.
     pub const LIMITED_TOKENS_LEVEL: u32 = 7;
 
-    /// The values that `node_down_after` may have.
+    /// The allowed range for `node_down_after`.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
 
-    /// First feature level with `depends_on.restart`. A leader of a lower level would drop it, and not restart in order.
+    /// First feature level with `depends_on.restart`. A lower-level leader would drop it, and not restart services in
+    /// order.
     pub const DEPENDENT_RESTARTS_LEVEL: u32 = 7;
-    /// First feature level with probes, `max_5xx`, the mishaps of replicas, and IPv6 as the default.
+    /// First feature level with probes, `max_5xx`, replica failure history, and IPv6 by default.
     pub const PROBES_LEVEL: u32 = 7;
-    /// The feature level from which the cluster has [`crate::BackupSettings`].
+    /// First feature level with [`crate::BackupSettings`].
     pub const BACKUPS_LEVEL: u32 = 7;
-    /// First feature level with the records of alerts.
+    /// First feature level with alert records.
     pub const ALERTS_LEVEL: u32 = 7;
-    /// First feature level with the dashboard at the ingress. A node of a lower level would give its domain to a route.
+    /// First feature level at which the ingress serves the dashboard. A lower-level node would let a route take the
+    /// dashboard's domain.
     pub const DASHBOARD_LEVEL: u32 = 7;
     /// First feature level with previews.
     pub const PREVIEWS_LEVEL: u32 = 7;
     /// First feature level with sandboxes and their role.
     pub const SANDBOXES_LEVEL: u32 = 7;
-    /// First feature level with diverged copies. A node of a lower level would take them for older ones.
+    /// First feature level with diverged copies. A lower-level node would treat them as outdated copies.
     pub const DIVERGENCE_LEVEL: u32 = 8;
-    /// First feature level with additional contexts and built base images. A node of a lower level would build without them.
+    /// First feature level with additional contexts and built base images. A lower-level node would build without them.
     pub const NAMED_CONTEXTS_LEVEL: u32 = 8;
-    /// First feature level with [`Node::public_addresses`]. A node of a lower level would drop them when it writes the record.
+    /// First feature level with [`Node::public_addresses`]. A lower-level node would drop them when it writes the
+    /// record.
     pub const PUBLIC_ADDRESSES_LEVEL: u32 = 8;
-    /// First feature level with evictions and the newer details of [`crate::NodeConditions`]. A node of a lower level would never clear them.
+    /// First feature level with evictions and the newer details of [`crate::NodeConditions`]. A lower-level node would
+    /// never clear them.
     pub const CONDITIONS_LEVEL: u32 = 8;
 
     /// Whether every node supports [`Self::CONDITIONS_LEVEL`].
@@ -173,12 +180,12 @@ impl ClusterMeta {
         self.feature_level >= Self::HTTPS_LEVEL
     }
 
-    /// Whether networks reach from node to node.
+    /// Whether container networks span nodes.
     pub fn has_mesh(&self) -> bool {
         self.feature_level >= Self::MESH_LEVEL
     }
 
-    /// Silence after which a node is down.
+    /// Returns how long a node may be unresponsive before it is marked down.
     pub fn node_down_after(&self) -> Duration {
         Duration::from_millis(self.node_down_after_ms)
     }
@@ -187,56 +194,58 @@ impl ClusterMeta {
 /// A node of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Identity.
+    /// The node ID.
     pub id: NodeId,
-    /// Name.
+    /// The node name.
     pub hostname: Hostname,
-    /// Address that the other nodes reach it by.
+    /// The address that other nodes use to reach this node.
     pub address: String,
-    /// `host:port` of its API.
+    /// `host:port` of the node's API.
     pub grpc_address: String,
-    /// `host:port` at which the other nodes reach its raft and sessions; empty if it has none.
+    /// `host:port` for Raft and session traffic from other nodes; empty if there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cluster_address: String,
-    /// SHA-256 of the public key in its certificates, lower-case hex. A renewal keeps the key. Several keys are possible
-    /// only for a node that renewed its certificate with a version below feature level 2.
+    /// SHA-256 of the public key in the node's certificates, lower-case hex. Renewal keeps the key. A node has several
+    /// keys only if it renewed its certificate with a version below feature level 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub public_keys: Vec<String>,
-    /// X25519 public key with which its copies of the data keys are sealed, lower-case hex.
+    /// The X25519 public key that encrypts the node's copies of the data keys, lower-case hex.
     #[serde(default, skip_serializing_if = "is_default")]
     pub seal_key: String,
-    /// Version of its daemon.
+    /// The daemon version.
     pub version: String,
-    /// Cluster time of its join, milliseconds since the Unix epoch.
+    /// Cluster time when the node joined, in milliseconds since the Unix epoch.
     pub joined_at_ms: u64,
-    /// Free labels; `zone` is reserved.
+    /// User-defined labels; `zone` is reserved.
     #[serde(default, skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
-    /// Other names and addresses that clients reach it by, which its certificate has as well. Since feature level 2.
+    /// Additional names and addresses that clients use to reach the node. Its certificate includes them. Since feature
+    /// level 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub public_names: Vec<PublicName>,
-    /// The public addresses of its interfaces, such as a floating one. Since feature level 8.
+    /// The public addresses of the node's interfaces, such as a floating IP. Since feature level 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub public_addresses: BTreeSet<Ipv4Addr>,
-    /// Paths that every deployment may bind on this node, as [`crate::node_path`] writes them. Since feature level 2.
+    /// Host paths that any deployment may bind-mount on this node, normalized by [`crate::node_path`]. Since feature
+    /// level 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allowed_binds: BTreeSet<String>,
-    /// The resources that replicas can reserve on it.
+    /// The resources that replicas can reserve on the node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub resources: Amounts,
-    /// The OCI name of its processor's architecture; empty until it has reported one. Since feature level 7.
+    /// The OCI name of the CPU architecture; empty until the node reports it. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub architecture: String,
-    /// It keeps its replicas and gets no new ones.
+    /// Whether the node is cordoned: it keeps its replicas, but no new ones are scheduled on it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cordoned: bool,
 }
 
-/// Amounts of resources by name: [`CPUS`], [`MEMORY`], and the generic ones of `jacod.yaml`.
+/// Resource amounts by name: [`CPUS`], [`MEMORY`], and the generic resources from `jacod.yaml`.
 pub type Amounts = BTreeMap<String, u64>;
-/// Processors, counted in billionths of a core.
+/// CPU, in billionths of a core.
 pub const CPUS: &str = "cpus";
-/// Memory, counted in bytes.
+/// Memory, in bytes.
 pub const MEMORY: &str = "memory";
 
 impl Node {
@@ -248,28 +257,29 @@ impl Node {
     /// Maximum number of public names of a node.
     pub const MAX_PUBLIC_NAMES: usize = 16;
 
-    /// Whether a generic resource may have this name.
+    /// Whether `name` is a valid name for a generic resource.
     pub fn is_resource_name(name: &str) -> bool {
         ![CPUS, MEMORY].contains(&name) && DeploymentName::new(name).is_ok()
     }
 }
 
-/// The state of a node. It is written by the node itself, by the leader while the node is silent, and by joins and drains.
+/// The state of a node. Written by the node itself, by the leader while the node is unresponsive, and by joins and
+/// drains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     /// The node.
     pub id: NodeId,
     /// State.
     pub state: NodeState,
-    /// Problems in words: engine not reachable, port taken, …
+    /// Human-readable problem descriptions, such as an unreachable Docker daemon or a port conflict.
     #[serde(default, skip_serializing_if = "is_default")]
     pub details: BTreeMap<String, String>,
-    /// How often it was unreachable lately.
+    /// How often the node has been unreachable recently.
     #[serde(default, skip_serializing_if = "is_default")]
     pub short_silences: ShortSilences,
 }
 
-/// Counts how often a node became unreachable and came back before it was down, as happens on a link that loses packets.
+/// Counts how often a node became unreachable and recovered before it was marked down, as happens on a lossy link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ShortSilences {
     count: u32,
@@ -277,103 +287,105 @@ pub struct ShortSilences {
 }
 
 impl ShortSilences {
-    /// A node is unsteady from this many silences on. Fewer may be restarts of its daemon.
+    /// The number of outages at which a node is unstable. Fewer may just be daemon restarts.
     const UNSTEADY: u32 = 3;
-    /// The count begins anew after this time without a silence.
+    /// The count resets after this long without an outage.
     const FORGOTTEN_MS: u64 = 1_800_000;
 
-    /// Whether the last silence is not forgotten yet.
+    /// Whether the last outage is recent enough to count.
     pub fn has_recent(self, now_ms: u64) -> bool {
         self.count > 0 && now_ms.abs_diff(self.last_ms) < Self::FORGOTTEN_MS
     }
 
-    /// The count after one more silence.
+    /// Returns the count after one more outage.
     #[must_use]
     pub fn one_more(self, now_ms: u64) -> Self {
         let recent = if self.has_recent(now_ms) { self.count } else { 0 };
         ShortSilences { count: recent.saturating_add(1), last_ms: now_ms }
     }
 
-    /// The record after a return that does not count.
+    /// Returns the record for a recovery that does not count as an outage.
     pub fn uncounted(now_ms: u64) -> Self {
         ShortSilences { count: 0, last_ms: now_ms }
     }
 
-    /// Whether the node has come back within this time.
+    /// Whether the node recovered within the last `length_ms`.
     pub fn has_returned_within(self, length_ms: u64, now_ms: u64) -> bool {
         self.last_ms > 0 && now_ms.abs_diff(self.last_ms) < length_ms
     }
 
-    /// When the node will count as steady again; `None` if it does now.
+    /// Returns when the node will be stable again, or `None` if it is stable.
     pub fn unsteady_until_ms(self, now_ms: u64) -> Option<u64> {
         (self.count >= Self::UNSTEADY && self.has_recent(now_ms)).then(|| self.last_ms + Self::FORGOTTEN_MS)
     }
 }
 
 impl NodeStatus {
-    /// Whether the leader does not hear the node.
+    /// Whether the leader has lost contact with the node.
     pub fn is_silent(&self) -> bool {
         matches!(self.state, NodeState::Unreachable | NodeState::Down)
     }
 }
 
-/// Whether a node takes new replicas. A placement checks the version of this record, and not of [`NodeStatus`], so that
-/// other changes of the status do not refuse it.
+/// Whether a node accepts new replicas. A placement transaction checks the version of this record instead of
+/// [`NodeStatus`], so that unrelated status changes do not cause conflicts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSchedulability {
     /// The node.
     pub id: NodeId,
-    /// It may take new replicas.
+    /// Whether new replicas may be scheduled on the node.
     pub schedulable: bool,
 }
 
-/// Which of the paths that deployments bind exist on a node, and whose data docker compose has there. The node writes this record.
+/// Which bind mount sources exist on a node, and which Docker Compose projects have data there. The node writes this
+/// record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPaths {
     /// The node.
     pub node: NodeId,
-    /// Whether each path exists, by its [`crate::store_key`].
+    /// Whether each path exists, keyed by [`crate::store_key`].
     pub exists: BTreeMap<String, bool>,
-    /// The compose projects that have volumes there, by their [`crate::store_key`].
-    /// It tells a first apply what a silent node would say.
+    /// The Compose projects that have volumes on the node, keyed by [`crate::store_key`]. A first apply uses this when
+    /// the node is unresponsive.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compose_projects: BTreeSet<String>,
 }
 
 impl HostPaths {
-    /// Maximum number of paths that a node looks for, and of projects that it reports. Further paths count as present.
+    /// Maximum number of paths that a node checks, and of projects that it reports. Any further paths are assumed to
+    /// exist.
     pub const MAX_PATHS: usize = 1024;
 
-    /// Whether the path exists; `None` until the node has looked.
+    /// Whether the path exists; `None` until the node has checked.
     pub fn has(&self, path: &str) -> Option<bool> {
         self.exists.get(&crate::store_key(path)).copied().or((self.exists.len() >= Self::MAX_PATHS).then_some(true))
     }
 }
 
-/// What a claim makes unique.
+/// The kind of resource that a claim reserves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClaimKind {
-    /// (domain, path) of a route: `domain/path`.
+    /// The domain and path of a route: `domain/path`.
     Route,
     /// A domain, so that all deployments with routes on it use the same TLS mode: `domain`.
     Domain,
     /// A published host port: `tcp/8080`.
     Port,
-    /// A container name or the prefix of replica ids.
+    /// A container name or a replica ID prefix.
     ContainerName,
-    /// An engine network name.
+    /// A Docker network name.
     NetworkName,
-    /// An engine volume name.
+    /// A Docker volume name.
     VolumeName,
-    /// A subnet of the cluster's pool, below feature level 3.
+    /// A subnet from the address pool, below feature level 3.
     Subnet,
-    /// A subnet that a compose file fixes.
+    /// A static subnet from a compose file.
     FixedSubnet,
 }
 
 impl ClaimKind {
-    /// The word used in keys and messages.
+    /// Returns the name used in keys and messages.
     pub fn as_str(self) -> &'static str {
         match self {
             ClaimKind::Route => "route",
@@ -388,14 +400,14 @@ impl ClaimKind {
     }
 }
 
-/// Makes something unique in the cluster: a transaction that takes it checks that no such claim exists yet.
+/// Reserves a resource cluster-wide: the transaction that creates a claim checks that it does not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// What kind of thing is unique.
+    /// The kind of resource.
     pub kind: ClaimKind,
-    /// The thing.
+    /// The resource's name.
     pub key: String,
-    /// The deployment that it belongs to. For a domain that several deployments use, one of them.
+    /// The owning deployment. For a domain that several deployments use, any one of them.
     pub owner: DeploymentName,
     /// For a domain: its TLS mode. Empty otherwise.
     #[serde(default, skip_serializing_if = "is_default")]

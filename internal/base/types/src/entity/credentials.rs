@@ -1,29 +1,29 @@
-//! Defines the records of cluster secrets and registry logins, and chooses the login for an image.
+//! Defines the records for cluster secrets and registry credentials, and selects the credentials for an image.
 
 use serde::{Deserialize, Serialize};
 
 use super::{SealedValue, SealedValues};
 use crate::name::SecretName;
 
-/// A value of `jaco secret set`. Compose files use it as an `external` secret or config.
+/// A value stored with `jaco secret set`. Compose files use it as an `external` secret or config.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
-    /// Its name.
+    /// The secret name.
     pub name: SecretName,
-    /// The value, sealed in base64.
+    /// The value, base64-encoded and encrypted.
     pub value: SealedValue,
-    /// As [`crate::SecretSpec::version`].
+    /// Same as [`crate::SecretSpec::version`].
     pub version: u64,
     /// Time of the last change, milliseconds since the Unix epoch.
     pub updated_at_ms: u64,
 }
 
-/// A login of `jaco registry login`.
+/// Credentials stored with `jaco registry login`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegistryCredential {
-    /// `host[:port][/namespace…]`, as [`RegistryCredential::key_of`] writes it.
+    /// `host[:port][/namespace…]`, normalized by [`RegistryCredential::key_of`].
     pub registry: String,
-    /// The user.
+    /// The username.
     pub username: String,
     /// The password or token.
     pub password: SealedValue,
@@ -60,7 +60,7 @@ fn host_of(key: &str) -> &str {
 }
 
 impl RegistryCredential {
-    /// The key of a registry as a user names it; `None` for a text that names none.
+    /// Normalizes a user-supplied registry name into a record key. Returns `None` if the name is invalid.
     pub fn key_of(given: &str) -> Option<String> {
         let lower = given.trim().to_ascii_lowercase();
         let bare = lower.split(['?', '#']).next()?.rsplit("://").next()?.trim_end_matches('/');
@@ -74,11 +74,11 @@ impl RegistryCredential {
         (!host.is_empty() && key.len() <= 255 && is_plain).then_some(key)
     }
 
-    /// The repository of an image, written like a key.
+    /// Returns an image's repository, normalized like a record key.
     pub fn repository_of(image: &str) -> Option<String> {
         let name = image.split('@').next()?;
         let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
-        // This must be the engine's own rule. Otherwise a password could go to another host.
+        // This must match Docker's own rule. Otherwise a password could be sent to another host.
         let is_host =
             |first: &str| first == "localhost" || first.contains(|c: char| ".:".contains(c) || c.is_uppercase());
         Self::key_of(&match name.split_once('/') {
@@ -88,12 +88,13 @@ impl RegistryCredential {
         })
     }
 
-    /// The key of the registry that an image is pulled from.
+    /// Returns the key of the registry that an image is pulled from.
     pub fn registry_of(image: &str) -> Option<String> {
         Some(host_of(&Self::repository_of(image)?).to_owned())
     }
 
-    /// The login with the longest path above the image. The only login of a host also covers its other paths.
+    /// Returns the credentials whose path is the longest prefix of the image. If a host has only one set of
+    /// credentials, it applies to all paths on that host.
     pub fn for_image<'a>(all: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
         let repository = Self::repository_of(image)?;
         let of_host: Vec<&Self> = all.filter(|login| host_of(&login.registry) == host_of(&repository)).collect();

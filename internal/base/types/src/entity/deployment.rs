@@ -1,4 +1,4 @@
-//! Defines the records of deployments, their revisions, routes and published ports.
+//! Defines the records for deployments, revisions, routes and published ports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,39 +11,39 @@ use crate::spec::serde_help::is_default;
 use crate::spec::{DeploymentSpec, Protocol, RouteOptions, RouteTls, ServiceSpec};
 use crate::status::DeploymentStatus;
 
-/// The present state of a deployment.
+/// The current state of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployment {
     /// Name.
     pub name: DeploymentName,
-    /// The revision that must run.
+    /// The revision that should be running.
     pub active_revision: u64,
-    /// The revision that was active before, if any.
+    /// The previously active revision, if any.
     #[serde(default, skip_serializing_if = "is_default")]
     pub previous_revision: Option<u64>,
-    /// Counts applies and rollbacks, so that a repeated apply of the same revision counts as a new attempt.
+    /// Incremented by each apply and rollback, so that reapplying the same revision counts as a new attempt.
     pub attempt: u64,
     /// Whether all replicas run as desired; written by the scheduler.
     pub status: DeploymentStatus,
-    /// Why it is pending: `reason`, and further facts.
+    /// Why the deployment is pending: `reason`, and further details.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status_details: BTreeMap<String, String>,
-    /// How its revisions have fared.
+    /// The outcomes of the deployment's revisions.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outcomes: RevisionOutcomes,
-    /// The numbers of replicas that the autoscaler has chosen.
+    /// The replica counts that the autoscaler chose.
     #[serde(default, skip_serializing_if = "is_default")]
     pub autoscaled: BTreeMap<ServiceName, u32>,
 }
 
 impl Deployment {
-    /// The number of replicas that a service of the active revision must have now.
+    /// Returns the desired replica count for a service of the active revision.
     pub fn replicas_of(&self, name: &ServiceName, service: &ServiceSpec) -> u32 {
         let chosen = self.autoscaled.get(name).copied().unwrap_or(1);
         service.autoscaling().map_or(service.replicas, |limits| chosen.max(limits.min).min(limits.max))
     }
 
-    /// The last revision that ran, apart from the active one.
+    /// Returns the last revision that ran, other than the active one.
     pub fn last_other_that_ran(&self) -> Option<u64> {
         self.outcomes.ran.iter().copied().rfind(|revision| *revision != self.active_revision)
     }
@@ -57,7 +57,8 @@ pub enum RevisionKind {
     Apply,
     /// `rollback` to this revision.
     Rollback,
-    /// `scale`: the previous revision with other numbers of replicas. This and the following kinds exist since feature level 2.
+    /// `scale`: the previous revision with different replica counts. This kind and the following ones require feature
+    /// level 2.
     Scale,
     /// `restart`.
     Restart,
@@ -68,7 +69,7 @@ pub enum RevisionKind {
 }
 
 impl RevisionKind {
-    /// The word used in output.
+    /// Returns the name used in output.
     pub fn as_str(self) -> &'static str {
         match self {
             RevisionKind::Apply => "apply",
@@ -81,64 +82,67 @@ impl RevisionKind {
     }
 }
 
-/// A revision of a deployment. At least the newest ten are kept, and every revision that a replica still refers to.
+/// A revision of a deployment. At least the latest ten are kept, plus every revision that a replica still references.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeploymentRevision {
     /// Deployment.
     pub deployment: DeploymentName,
-    /// Number; grows with each revision, also when the deployment is created again within a month after its deletion.
+    /// The revision number. It keeps increasing even if the deployment is recreated within a month of its deletion.
     pub revision: u64,
     /// The resolved spec.
     pub spec: Arc<DeploymentSpec>,
-    /// `jaco.yaml` as sent.
+    /// `jaco.yaml` as submitted.
     pub jaco_yaml: String,
-    /// The compose text as sent: one document, already merged and interpolated.
+    /// The compose file as submitted: one document, already merged and interpolated.
     pub compose_yaml: String,
-    /// The identity that last made it active.
+    /// The identity that last activated the revision.
     pub identity: String,
-    /// Time at which it last became active, milliseconds since the Unix epoch.
+    /// When the revision was last activated, in milliseconds since the Unix epoch.
     pub applied_at_ms: u64,
-    /// How it last became active.
+    /// The command that last activated the revision.
     pub kind: RevisionKind,
-    /// Whether the identity that made it active may bind only paths that a node allows every deployment to mount. Each
-    /// node then checks its own list before it makes a container.
+    /// Whether the activating identity may bind-mount only the host paths that a node allows for all deployments. If
+    /// so, each node checks its own allowlist before it creates a container.
     #[serde(default, skip_serializing_if = "is_default")]
     pub limited_binds: bool,
-    /// Both manifests and the settings in which users write secrets (see [`super::RevisionTexts`]), sealed with the
-    /// cluster's data key. The fields above are then without them. `None` in revisions from before feature level 2, until
-    /// the leader seals them.
+    /// Both manifests and the settings that may contain secrets (see [`super::RevisionTexts`]), encrypted with the
+    /// cluster's data key. If present, the fields above omit them. `None` in revisions from before feature level 2,
+    /// until the leader encrypts them.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sealed: Option<SealedValue>,
 }
 
-/// The highest revision number of a deployment, and the nodes that have its data. Kept for a month after the deployment is deleted.
+/// A deployment's highest revision number, and the nodes that hold its data. Kept for a month after the deployment is
+/// deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevisionCounter {
     /// Deployment.
     pub deployment: DeploymentName,
     /// Highest revision number so far.
     pub highest: u64,
-    /// Cluster time of the deletion, milliseconds since the Unix epoch. `None` while the deployment exists, and for a moment afterwards.
+    /// Cluster time of the deletion, in milliseconds since the Unix epoch. `None` while the deployment exists, and
+    /// briefly afterwards.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deleted_at_ms: Option<u64>,
-    /// The node that has the data of each replica: by volume or host path ([`crate::store_key`]), then by the replica's place.
+    /// The node that holds each replica's data, keyed by volume or host path ([`crate::store_key`]) and then by replica
+    /// index.
     #[serde(default, skip_serializing_if = "is_default")]
     pub data_nodes: BTreeMap<String, BTreeMap<u32, NodeId>>,
 }
 
-/// A route in force.
+/// An active route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// Domain.
     pub domain: Domain,
-    /// Normalised prefix, empty for the catch-all.
+    /// The normalized path prefix; empty for the catch-all route.
     #[serde(default, skip_serializing_if = "is_default")]
     pub path: String,
-    /// Deployment that owns it.
+    /// The owning deployment.
     pub deployment: DeploymentName,
-    /// Service that answers.
+    /// The backend service.
     pub service: ServiceName,
-    /// Its container port.
+    /// The service's container port.
     pub port: u16,
     /// TLS mode.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -146,22 +150,22 @@ pub struct Route {
     /// Whether the prefix is removed before proxying.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strip_path: bool,
-    /// Its further keys, without their secrets. Those are sealed in the active revision.
+    /// The remaining route options, without their secrets, which are encrypted in the active revision.
     #[serde(default, skip_serializing_if = "is_default")]
     pub options: RouteOptions,
 }
 
-/// A published port in force.
+/// An active published port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRoute {
     /// Protocol.
     pub protocol: Protocol,
     /// Port on every node.
     pub host_port: u16,
-    /// Deployment that owns it.
+    /// The owning deployment.
     pub deployment: DeploymentName,
-    /// Service that answers.
+    /// The backend service.
     pub service: ServiceName,
-    /// Its container port.
+    /// The service's container port.
     pub target: u16,
 }

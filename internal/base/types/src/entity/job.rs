@@ -1,10 +1,10 @@
-//! Defines the record of a job's runs.
+//! Defines the record that tracks a job's runs.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{DeploymentName, ReplicaId, RunState, RunTrigger, Schedule, ServiceName};
 
-/// The active and the recent runs of a job.
+/// The active and recent runs of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     /// Deployment.
@@ -13,11 +13,12 @@ pub struct Job {
     pub name: ServiceName,
     /// The runs, oldest first.
     pub runs: Vec<JobRun>,
-    /// Present while its schedule is in force.
+    /// Present while the job's schedule is active.
     pub timer: Option<JobTimer>,
 }
 
-/// The next time of a scheduled job. It is stored together with each new run, so no leader starts a run twice.
+/// The next run time of a scheduled job. It is written atomically with each new run, so that no leader starts a run
+/// twice.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTimer {
     /// The schedule that it was computed from.
@@ -31,33 +32,33 @@ pub struct JobTimer {
 /// One run of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobRun {
-    /// Grows with each run.
+    /// The run number, which increases with each run.
     pub number: u32,
-    /// The replica that carries it out.
+    /// The replica that executes the run.
     pub replica: ReplicaId,
-    /// Its cause.
+    /// What triggered the run.
     pub trigger: RunTrigger,
-    /// The revision whose settings it has.
+    /// The revision whose settings the run uses.
     pub revision: u64,
     /// State.
     pub state: RunState,
-    /// Why it is pending or has failed, or why nothing is known of it while it runs; otherwise empty.
+    /// Why the run is pending or failed, or why its state is unknown while it is running; otherwise empty.
     pub reason: String,
-    /// When it was due, milliseconds since the Unix epoch.
+    /// When the run was due, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,
-    /// `None` while it is active.
+    /// `None` while the run is active.
     pub ended_at_ms: Option<u64>,
 }
 
 impl JobRun {
-    /// Whether it is pending or running.
+    /// Whether the run is pending or running.
     pub fn is_active(&self) -> bool {
         self.ended_at_ms.is_none()
     }
 }
 
 impl Job {
-    /// Its `pre_deploy` run, while that has a container at work.
+    /// Returns the job's `pre_deploy` run, if its container is running.
     pub fn running_migration(&self) -> Option<&JobRun> {
         self.runs.iter().find(|run| run.trigger == RunTrigger::PreDeploy && run.state == RunState::Running)
     }

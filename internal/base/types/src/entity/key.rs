@@ -1,11 +1,12 @@
-//! Gives each type of record its kind number and its key in the store.
+//! Assigns each record type its kind number and its key in the store.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::*;
 
-/// The closed set of record kinds. The numbers are stored: never reuse or change one.
+/// The closed set of record kinds. The numbers are stored: never reuse or change one. Never rename a kind either: see
+/// [`Kind::as_str`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u32)]
 pub enum Kind {
@@ -109,13 +110,13 @@ pub enum Kind {
     Sandbox = 49,
 }
 
-/// A record type of the store.
+/// A record type in the store.
 pub trait Stored: Serialize + DeserializeOwned + Sized + SealedValues {
-    /// Its kind.
+    /// The record kind.
     const KIND: Kind;
-    /// Its key among the records of its kind.
+    /// Returns the record's key, which is unique within its kind.
     fn key(&self) -> String;
-    /// The record in `entity`; `None` when it is of another kind.
+    /// Returns the record in `entity`, or `None` if it is of another kind.
     fn from_entity(entity: &Entity) -> Option<&Self>;
     /// Wraps the record as an [`Entity`].
     fn into_entity(self) -> Entity;
@@ -132,44 +133,46 @@ macro_rules! entities {
             /// Every kind.
             pub const ALL: &'static [Kind] = &[$(Kind::$type,)*];
 
-            /// The kind's name, as in this code.
+            /// Returns the name of the record type. Encrypted values are bound to this name, and clients use it to
+            /// watch records.
             pub fn as_str(self) -> &'static str {
                 match self { $(Kind::$type => stringify!($type),)* }
             }
 
-            /// The kind with this stored number, or `None` when a newer version wrote it.
+            /// Returns the kind with this stored number, or `None` if a newer version wrote it.
             pub fn from_number(number: u32) -> Option<Kind> {
                 Kind::ALL.iter().copied().find(|kind| *kind as u32 == number)
             }
         }
 
         impl Entity {
-            /// The record's kind.
+            /// Returns the record's kind.
             pub fn kind(&self) -> Kind {
                 match self { $(Entity::$type(_) => Kind::$type,)* }
             }
 
-            /// The record's key.
+            /// Returns the record's key.
             pub fn key(&self) -> String {
                 match self { $(Entity::$type(record) => record.key(),)* }
             }
 
-            /// The record's sealed values.
+            /// Returns the record's encrypted values.
             pub fn sealed_values(&self) -> Vec<&SealedValue> {
                 match self { $(Entity::$type(record) => record.sealed_values(),)* }
             }
 
-            /// The record's sealed values, to be replaced.
+            /// Returns the record's encrypted values, for replacing them.
             pub fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
                 match self { $(Entity::$type(record) => record.sealed_values_mut(),)* }
             }
 
-            /// The stored body.
+            /// Encodes the body for storage.
             pub fn encode(&self) -> Result<Vec<u8>, serde_json::Error> {
                 match self { $(Entity::$type(record) => serde_json::to_vec(record),)* }
             }
 
-            /// Reads a stored body. Fields this version does not know are ignored here; the store keeps the bytes.
+            /// Decodes a stored body. Fields that this version does not know are ignored; the store keeps the original
+            /// bytes.
             pub fn decode(kind: Kind, body: &[u8]) -> Result<Entity, serde_json::Error> {
                 match kind { $(Kind::$type => serde_json::from_slice(body).map(Entity::$type),)* }
             }
@@ -192,7 +195,7 @@ macro_rules! entities {
     };
 }
 
-// Numbers inside keys are padded so that the order of keys is the order of numbers.
+// Numbers in keys are zero-padded so that keys sort in numeric order.
 entities! {
     ClusterMeta, |_record| CLUSTER_KEY.to_owned();
     Node, |record| record.id.to_string();
@@ -245,39 +248,39 @@ entities! {
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 
-/// The key of [`ClusterMeta`] and of the other kinds of which a cluster has one record.
+/// The key of [`ClusterMeta`] and the other singleton records.
 pub const CLUSTER_KEY: &str = "cluster";
 
 impl DeploymentRevision {
-    /// Key of one revision. The revisions of a deployment are in order.
+    /// Returns the key of a revision. A deployment's keys sort in revision order.
     pub fn key_of(deployment: &crate::DeploymentName, revision: u64) -> String {
         format!("{deployment}/{revision:020}")
     }
 }
 
 impl Route {
-    /// Key of the route of a domain and a normalised path.
+    /// Returns the key of the route for a domain and a normalized path.
     pub fn key_of(domain: &crate::Domain, path: &str) -> String {
         format!("{domain}{path}")
     }
 }
 
 impl PortRoute {
-    /// Key of a published port.
+    /// Returns the key of a published port.
     pub fn key_of(protocol: crate::Protocol, host_port: u16) -> String {
         format!("{}/{host_port:05}", protocol.as_str())
     }
 }
 
 impl Subnet {
-    /// Key of a network's subnet on a node.
+    /// Returns the key of a network's subnet on a node.
     pub fn key_of(scope: &crate::Scope, node: crate::NodeId) -> String {
         format!("{}/{}/{node}", scope.owner(), scope.network)
     }
 }
 
 impl Claim {
-    /// Key of a claim.
+    /// Returns the key of a claim.
     pub fn key_of(kind: ClaimKind, key: &str) -> String {
         format!("{}:{key}", kind.as_str())
     }

@@ -1,54 +1,56 @@
-//! Defines the marks by which a cluster notices that a node's disk was put back to an earlier state, or copied.
+//! Defines the sequence numbers that detect when a node's disk was restored from a snapshot or cloned.
 //!
-//! A node writes each new mark to its disk first, and to the store afterwards. So no crash can leave the store with a mark that the disk
-//! has never had.
+//! A node writes each new sequence number to its disk first, and then to the store. A crash therefore cannot leave the
+//! store with a sequence number that the disk never had.
 
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
 use crate::{Mount, NodeId, Reschedule, ServiceSpec, is_data_path};
 
-/// A point in the life of a node's disk. A disk that was never marked has the default.
+/// Identifies a point in the history of a node's disk. The default value means that none has been written yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Mark {
-    /// Grows with each mark of the node.
+    /// Increases each time the node writes a sequence number.
     pub count: u64,
-    /// A random number. It tells apart two machines that have counted on from the same disk.
+    /// A random number that distinguishes two machines that continued counting from the same disk image.
     pub id: u64,
 }
 
 impl Mark {
-    /// Whether a disk with this mark has never had `known`, a mark that was committed for its node.
+    /// Whether a disk with this sequence number never contained `known`, which was committed for its node.
     pub fn lacks(self, known: Mark) -> bool {
         known.count > self.count || (known.count == self.count && known.id != self.id)
     }
 }
 
-/// The newest mark of a node, and what follows from a disk that lacked it. The node writes this record.
+/// A node's latest sequence number, and the consequences if its disk lacked it. The node writes this record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeMark {
     /// The node.
     pub node: NodeId,
-    /// The mark.
+    /// The sequence number.
     pub mark: Mark,
-    /// `host:port` of the machine that has made the mark. Unlike the address of the node, no other machine can set it in passing.
+    /// `host:port` of the machine that wrote the sequence number. Unlike the node's address, no other machine can
+    /// overwrite it as a side effect.
     #[serde(default, skip_serializing_if = "is_default")]
     pub address: String,
-    /// The node was put back while it had data. Its replicas with data wait until an operator accepts that data.
+    /// Whether the node was restored from a snapshot while it held data. Its stateful replicas wait until an operator
+    /// accepts that data.
     #[serde(default, skip_serializing_if = "is_default")]
     pub data_waits: bool,
-    /// The node has applied changes that the only voter has lost. It can never follow that voter again.
+    /// Whether the node applied changes that the only voter has lost. It can never follow that voter again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_ahead: bool,
 }
 
 impl NodeMark {
-    /// The record of a node that has no mark yet.
+    /// Creates the record for a node that has no sequence number yet.
     pub fn unmarked(node: NodeId) -> Self {
         NodeMark { node, mark: Mark::default(), address: String::new(), data_waits: false, is_ahead: false }
     }
 
-    /// Why the replicas with data wait on the node of this name, and the ways out.
+    /// Returns the message that explains why the node's stateful replicas are waiting, and how to resolve it.
     pub fn why_data_waits(hostname: &str) -> String {
         format!(
             "{hostname} was put back to an earlier state, and its data with it; restore newer backups with `jaco volume restore` \
@@ -56,7 +58,7 @@ impl NodeMark {
         )
     }
 
-    /// Why the node of this name is left out when it is ahead, and the ways out.
+    /// Returns the message that explains why a node that is ahead of the only voter is excluded, and how to resolve it.
     pub fn why_left_out(hostname: &str) -> String {
         format!(
             "{hostname} has changes that the only voter lost when it was put back; go on without them with `jaco node remove \
@@ -66,7 +68,7 @@ impl NodeMark {
 }
 
 impl ServiceSpec {
-    /// Whether a replica has data on its node that it must not lose unasked.
+    /// Whether a replica has data on its node that must not be lost without confirmation.
     pub fn keeps_data(&self) -> bool {
         let is_system_bind = |mount: &Mount| matches!(mount, Mount::Bind { source, .. } if !is_data_path(source));
         let has_data = self.container.mounts.iter().any(|mount| mount.is_writable_state() && !is_system_bind(mount));

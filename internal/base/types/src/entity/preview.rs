@@ -1,4 +1,4 @@
-//! Defines the record of a preview.
+//! Defines the record that tracks a preview.
 
 use std::collections::BTreeSet;
 
@@ -6,32 +6,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::{DeploymentName, NodeId};
 
-/// Says that a deployment is a preview, and that its data goes with it. It outlives the deployment until that data is gone.
+/// Marks a deployment as a preview, whose data is deleted with it. The record outlives the deployment until that data
+/// is gone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preview {
-    /// The preview's own name as a deployment.
+    /// The preview's deployment name.
     pub name: DeploymentName,
-    /// The deployment of which it is a copy.
+    /// The deployment that the preview is a copy of.
     pub original: DeploymentName,
-    /// Its number among the previews of the original, below [`Preview::SLOTS`]. A new preview checks all of them, so that applies
-    /// at the same moment cannot pass the limit together.
+    /// The preview's slot among those of the original, below [`Preview::SLOTS`]. Creating a preview checks all slots,
+    /// so that concurrent applies cannot exceed the limit.
     pub slot: u32,
-    /// In cluster time.
+    /// The expiry, in cluster time.
     pub expires_at_ms: u64,
-    /// The nodes that have looked, and had no volume under its name. Only on these is such a volume known to be the preview's.
+    /// The nodes that checked and found no existing volume under the preview's name. Only on these nodes is such a
+    /// volume known to belong to the preview.
     #[serde(default)]
     pub began_empty_on: BTreeSet<NodeId>,
-    /// It has expired or was deleted, and the nodes delete its data.
+    /// Whether the preview has expired or was deleted, so that the nodes delete its data.
     pub has_ended: bool,
-    /// The nodes that have done so.
+    /// The nodes that have deleted the data.
     pub cleared_by: BTreeSet<NodeId>,
 }
 
 impl Preview {
-    /// Those that have ended keep their slots for a while, so there are more than previews.
+    /// The number of slots. It exceeds the preview limit, because ended previews keep their slots for a while.
     pub const SLOTS: u32 = 2 * crate::PreviewRules::MOST;
 
-    /// The key of the record.
+    /// Returns the record key.
     pub fn key_of(original: &DeploymentName, slot: u32) -> String {
         format!("{original}/{slot}")
     }

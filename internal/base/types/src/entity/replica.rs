@@ -1,4 +1,4 @@
-//! Defines the records of replicas: the desired state and the observed one.
+//! Defines the records for the desired and observed state of replicas.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,18 +12,18 @@ use crate::spec::SpecHash;
 use crate::spec::serde_help::is_default;
 use crate::status::ReplicaState;
 
-/// The place of a replica within its service.
+/// Identifies a replica within its service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaIndex {
-    /// Number `0..n`.
+    /// An index in `0..n`.
     Index(u32),
     /// The host, for a global service.
     Host(Hostname),
 }
 
 impl ReplicaIndex {
-    /// The number; `None` for a replica of a global service.
+    /// Returns the numeric index, or `None` for a replica of a global service.
     pub fn number(&self) -> Option<u32> {
         match self {
             ReplicaIndex::Index(number) => Some(*number),
@@ -41,39 +41,39 @@ impl std::fmt::Display for ReplicaIndex {
     }
 }
 
-/// Whether a new container starts before the old one stops, or after.
+/// Whether a new container starts before or after the old one stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplaceOrder {
     /// The new container runs before the old one stops.
     StartFirst,
-    /// The old container is gone before the new one starts. Needed when both would write to the same volume, or have the
-    /// same fixed name or address.
+    /// The old container is gone before the new one starts. Required if both would write to the same volume, or have
+    /// the same fixed name or address.
     StopFirst,
 }
 
-/// The purpose of a desired record.
+/// The purpose of a desired-state record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaRole {
-    /// The replica on the node where it belongs.
+    /// The replica on its assigned node.
     #[default]
     Current,
-    /// The container that serves on the old node until the replica runs on its new one. It is never created again.
+    /// The container that keeps serving on the old node until the replica runs on its new node. It is never recreated.
     OldCopy,
-    /// A further container that serves while the replica's node is silent.
+    /// A standby replica: an extra container that serves while the replica's node is unresponsive.
     Spare,
-    /// The run of a job.
+    /// A job run.
     Run,
-    /// A run that is over. Its container is stopped, and kept for its log.
+    /// A finished job run. Its container is stopped, and kept for its logs.
     EndedRun,
 }
 
-/// A replica that must run. Only the scheduler writes this record.
+/// The desired state of a replica. Only the scheduler writes this record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")] // The derived code becomes plain functions, which the two traits below call.
+#[serde(remote = "Self")] // Derives inherent functions, which the two trait impls below call.
 pub struct ReplicaDesired {
-    /// Identity and container name.
+    /// The replica ID, which is also the container name.
     pub id: ReplicaId,
     /// Deployment.
     pub deployment: DeploymentName,
@@ -84,33 +84,36 @@ pub struct ReplicaDesired {
     /// The purpose of the record.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: ReplicaRole,
-    /// Node it runs on.
+    /// The assigned node.
     pub node: NodeId,
     /// That node's name.
     pub hostname: Hostname,
-    /// Revision whose spec it runs. A new revision with an unchanged spec keeps the container.
+    /// The revision whose spec the replica runs. A new revision with an unchanged spec keeps the container.
     pub revision: u64,
     /// Hash of that spec's container settings.
     pub spec_hash: SpecHash,
-    /// Grows when the replica needs another container, because of another spec or another node. Observations name their generation.
+    /// Increases when the replica needs a new container, because its spec or node changed. Each observation refers to a
+    /// generation.
     pub generation: u64,
     /// The deployment's attempt that this record belongs to. A new attempt resets the failure counters.
     pub attempt: u64,
     /// Order in which the old container stops and the new one starts.
     pub order: ReplaceOrder,
-    /// Dependencies that are not ready yet. Until they are, the replica must not start; if it runs already, it goes on.
+    /// The dependencies that are not ready yet. The replica must not start until they are, but keeps running if it has
+    /// already started.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting_on: Vec<ServiceName>,
-    /// Present during a rollout, and for the run of a job.
+    /// The health verification. Present during a rollout, and for a job run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trial: Option<Trial>,
-    /// The revision of the container that serves until this generation does. That container may listen on other ports.
+    /// The revision of the container that serves until this generation takes over. That container may listen on
+    /// different ports.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outgoing_revision: Option<u64>,
 }
 
 impl ReplicaDesired {
-    /// Whether it belongs to a job.
+    /// Whether the replica is a job run.
     pub fn is_run(&self) -> bool {
         matches!(self.role, ReplicaRole::Run | ReplicaRole::EndedRun)
     }
@@ -120,7 +123,8 @@ impl ReplicaDesired {
         self.role == ReplicaRole::OldCopy
     }
 
-    /// The record that keeps this replica's container serving during a move; `None` when its id would be too long.
+    /// Returns the record that keeps this replica's container serving while it is rescheduled, or `None` if the ID
+    /// would be too long.
     pub fn to_old_copy(&self) -> Option<Self> {
         Some(ReplicaDesired { id: self.id.old_copy().ok()?, role: ReplicaRole::OldCopy, ..self.clone() })
     }
@@ -133,8 +137,8 @@ impl Serialize for ReplicaDesired {
 }
 
 impl<'de> Deserialize<'de> for ReplicaDesired {
-    /// Older versions write no role: they mark an old copy by the ending of its id alone. Global replicas never move, but
-    /// their host name may have the same ending.
+    /// Older versions write no role, and identify an old copy only by its ID suffix. Global replicas are never
+    /// rescheduled, but their hostname may have the same suffix.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut record = ReplicaDesired::deserialize(deserializer)?;
         if matches!(record.index, ReplicaIndex::Index(_)) && record.id.as_str().ends_with(OLD_COPY) {
@@ -149,64 +153,64 @@ impl<'de> Deserialize<'de> for ReplicaDesired {
 pub struct Endpoint {
     /// Network key.
     pub network: NetworkName,
-    /// The container's address in it.
+    /// The container's address in that network.
     pub address: IpAddr,
 }
 
 /// The container of the previous generation, while it still serves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outgoing {
-    /// Its generation, 0 when unknown.
+    /// The container's generation; 0 if unknown.
     pub generation: u64,
-    /// Engine id.
+    /// The Docker container ID.
     pub container_id: String,
-    /// Its addresses.
+    /// The container's addresses.
     pub endpoints: Vec<Endpoint>,
 }
 
-/// A step of a replica's history.
+/// A state transition in a replica's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateChange {
-    /// State reached.
+    /// The new state.
     pub state: ReplicaState,
-    /// Its code, if any.
+    /// The error code, if any.
     #[serde(default, skip_serializing_if = "is_default")]
     pub code: Option<ErrorCode>,
     /// The node's clock, milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
-/// How a run of a replica has failed.
+/// The most recent failure of a replica's container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastEnding {
     /// The node's clock, milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// `None` when its health check has failed, and the process did not end by itself.
+    /// `None` if the health check failed and the process did not exit on its own.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exit_code: Option<i64>,
-    /// Whether memory ran out.
+    /// Whether the container ran out of memory.
     #[serde(default, skip_serializing_if = "is_default")]
     pub out_of_memory: bool,
 }
 
-/// What has gone wrong with a replica, also if it runs again. Since feature level 7.
+/// A replica's past failures, which are kept even after it recovers. Since feature level 7.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Mishaps {
-    /// The last failure since its generation began.
+    /// The last failure in the current generation.
     #[serde(skip_serializing_if = "is_default")]
     pub last_ending: Option<LastEnding>,
-    /// When the kernel has killed any of its processes for memory, newest last.
+    /// The times at which the kernel OOM-killed any of the replica's processes, newest last.
     #[serde(skip_serializing_if = "is_default")]
     pub memory_kills_ms: Vec<u64>,
 }
 
 impl Mishaps {
     const KEPT_KILLS: usize = 10;
-    /// The engine may tell of one kill twice, and in two ways.
+    /// Kills within this window count as one, because Docker may report a kill twice, in two different ways.
     const ONE_KILL_MS: u64 = 1_000;
 
-    /// Adds a kill, unless it is known.
+    /// Records an OOM kill, unless it is a duplicate.
     pub fn note_memory_kill(&mut self, at_ms: u64) {
         if self.memory_kills_ms.iter().all(|known| known.abs_diff(at_ms) >= Self::ONE_KILL_MS) {
             self.memory_kills_ms.push(at_ms);
@@ -218,13 +222,13 @@ impl Mishaps {
 /// The state of a replica as its node reports it. Only that node writes this record, and only when something changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaObserved {
-    /// Identity.
+    /// The replica ID.
     pub id: ReplicaId,
     /// Deployment.
     pub deployment: DeploymentName,
     /// Service.
     pub service: ServiceName,
-    /// The node that reports.
+    /// The reporting node.
     pub node: NodeId,
     /// Generation that this observation describes.
     pub generation: u64,
@@ -232,48 +236,49 @@ pub struct ReplicaObserved {
     pub attempt: u64,
     /// State.
     pub state: ReplicaState,
-    /// Reason for the state; `None` if the replica runs or starts as it should.
+    /// The reason for the state; `None` if the replica is running or starting normally.
     #[serde(default, skip_serializing_if = "is_default")]
     pub code: Option<ErrorCode>,
-    /// One line of text beside the code.
+    /// A one-line message that accompanies the code.
     #[serde(default, skip_serializing_if = "is_default")]
     pub message: Option<String>,
-    /// Facts: `exit_code`, `waiting_on`, `image`, …
+    /// Details such as `exit_code`, `waiting_on` and `image`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub details: BTreeMap<String, String>,
-    /// Engine id of the container.
+    /// The Docker container ID.
     #[serde(default, skip_serializing_if = "is_default")]
     pub container_id: Option<String>,
-    /// Image reference it was made from.
+    /// The image reference that the container was created from.
     #[serde(default, skip_serializing_if = "is_default")]
     pub image: String,
-    /// Its addresses, first the one in the network of its default route; empty while it must not get traffic.
+    /// The container's addresses, starting with the one in the network of its default route. Empty while it must not
+    /// receive traffic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub endpoints: Vec<Endpoint>,
-    /// The container it replaces, while that one still serves.
+    /// The container that is being replaced, while it still serves.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outgoing: Option<Outgoing>,
-    /// The state of its trial; `None` when it has passed or has none.
+    /// The state of the health verification; `None` if it has passed or there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trial: Option<TrialState>,
-    /// Its addresses while it is up and does not serve. Siblings must find each other to become healthy.
+    /// The container's addresses while it is up but not serving yet. Peer replicas may need to find each other to
+    /// become healthy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub starting_endpoints: Vec<Endpoint>,
-    /// Start time of the container by the engine's clock, milliseconds since the Unix epoch.
+    /// The container's start time according to Docker, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub started_at_ms: Option<u64>,
-    /// Restarts since the generation began.
+    /// The number of restarts in the current generation.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart_count: u32,
-    /// Failures in a row without a `running` of 10 s in between.
+    /// The number of consecutive failures without 10 seconds of `running` in between.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failures: u32,
-    /// Whether its container has volumes without a name, from the manifest or the image, or has changed its copy of a project
-    /// file. Such data is lost when the
-    /// replica leaves the node.
+    /// Whether the container has anonymous volumes, from the manifest or the image, or has modified its copy of a
+    /// project file. That data is lost when the replica leaves the node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_anonymous_volumes: bool,
-    /// Its last failure, and its last ten kills for memory.
+    /// The last failure and the last ten OOM kills.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mishaps: Mishaps,
     /// The last ten states, newest last.
@@ -282,7 +287,7 @@ pub struct ReplicaObserved {
 }
 
 impl ErrorCode {
-    /// Whether a replica with this code never runs before a user changes something.
+    /// Whether a replica with this code cannot run until a user changes something.
     pub fn is_permanent(self) -> bool {
         [
             ErrorCode::RestartExhausted,
@@ -298,26 +303,27 @@ impl ErrorCode {
 }
 
 impl ReplicaObserved {
-    /// Whether its process has ended, and its node does not start it again: it has completed, or has no attempt left.
+    /// Whether the process has exited and will not be restarted: it completed, or has no restart attempts left.
     pub fn has_ended(&self) -> bool {
         self.state == ReplicaState::Completed
             || (self.code == Some(ErrorCode::RestartExhausted) && self.details.contains_key(crate::FINAL_DETAIL))
     }
 
-    /// Whether its container has started, and its health check has not passed yet.
+    /// Whether the container has started but has not passed its health check yet.
     pub fn awaits_health(&self) -> bool {
         self.details.contains_key(crate::AWAITS_HEALTH_DETAIL)
     }
 
-    /// Whether it cannot run before a user changes something, however long one waits.
+    /// Whether the replica cannot run until a user changes something.
     pub fn has_permanent_problem(&self) -> bool {
         self.code.is_some_and(|code| code.is_permanent() || self.details.contains_key(crate::PERMANENT_DETAIL))
     }
 
-    /// The engine id and the addresses of the container that may get the replica's traffic.
+    /// Returns the ID and addresses of the container that may receive the replica's traffic.
     ///
-    /// That is the running container of the current generation. Until a replacement has passed its trial, the old container stays in use. Otherwise the
-    /// service would have no container between the scheduler's write and the node's next report.
+    /// This is the running container of the current generation. The old container stays in use until its replacement
+    /// passes health verification. Otherwise the service would have no container between the scheduler's write and the
+    /// node's next report.
     pub fn serving(&self, desired: &ReplicaDesired) -> Option<(Option<&str>, &[Endpoint])> {
         let reported = (self.container_id.as_deref(), self.endpoints.as_slice());
         let runs = self.state == ReplicaState::Running && !self.endpoints.is_empty();
@@ -327,7 +333,8 @@ impl ReplicaObserved {
         if let Some(outgoing) = &self.outgoing {
             return Some((Some(&outgoing.container_id), &outgoing.endpoints));
         }
-        // The node has not reported the new generation yet. If the replica has moved, its old container is left out: that node may be down.
+        // The node has not reported the new generation yet. If the replica was rescheduled, skip its old container:
+        // that node may be down.
         (self.generation < desired.generation && self.node == desired.node && runs).then_some(reported)
     }
 }

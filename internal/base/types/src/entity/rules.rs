@@ -1,62 +1,62 @@
-//! Lists for each kind of records who may change and see them, and which parts of the daemon a change wakes.
+//! Defines, for each record kind, who may write and read it, and which daemon components a change wakes.
 
 use super::{Entity, Kind};
 use crate::{DeploymentName, NodeId, Role};
 
-/// A part of the daemon that changes of records wake. The runtime of a node is not in the list: it looks only at changes that concern its
-/// own replicas.
+/// A daemon component that is woken by record changes. The node runtime is not listed, because it watches only changes
+/// to its own replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// The leader's loop that places replicas.
+    /// The leader's control loop that places replicas.
     Scheduler,
-    /// The leader's loops for nodes: raft's membership, drains and removals.
+    /// The leader's control loops for Raft membership, drains and removals.
     Membership,
-    /// The routing table of each node.
+    /// Each node's routing table.
     Ingress,
-    /// The firewall, the mesh, the names and the bridges of each node.
+    /// Each node's firewall, mesh, DNS and bridges.
     Discovery,
-    /// The rights of callers whose streams are open.
+    /// The permission checks for callers with open streams.
     Access,
-    /// The certificate of each node.
+    /// Each node's own certificate.
     Certificate,
-    /// The leader's loop that replaces the data key.
+    /// The leader's control loop that rotates the data key.
     Rotation,
-    /// The leader's loop that gets the certificates of domains.
+    /// The leader's control loop that obtains domain certificates.
     Issuer,
-    /// The loops of each node for blobs, secrets and host paths.
+    /// Each node's control loops for blobs, secrets and host paths.
     Files,
-    /// The loop of each node that follows upgrades.
+    /// Each node's control loop for upgrades.
     Upgrade,
-    /// The loop of each node that ends previews, and deletes their data.
+    /// Each node's control loop that ends previews and deletes their data.
     Previews,
-    /// The loop of each node that keeps its sandboxes and their pools.
+    /// Each node's control loop that manages its sandboxes and their pools.
     Sandboxes,
 }
 
-/// The clients that may read records of a kind as they are.
+/// Which clients may read the raw records of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Visibility {
-    /// None: keys and hashes leave the daemon in backups only.
+    /// No client. Keys and hashes leave the daemon only in backups.
     Hidden,
-    /// Those on the control socket. The records hold manifests with their secrets.
+    /// Only clients on the control socket. The records contain manifests with their secrets.
     ControlSocket,
-    /// Every client that may read.
+    /// Any client with read permission.
     Shown,
 }
 
-/// The rules for one kind of records.
+/// The rules for one record kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KindRules {
-    /// The role that an operator needs for a change.
+    /// The role that an operator needs to change such a record.
     pub changed_by: Role,
-    /// The clients that may read it.
+    /// Which clients may read such a record.
     pub visibility: Visibility,
-    /// The parts of the daemon that a change wakes at once. Others may read the record on their own occasions.
+    /// The daemon components that a change wakes immediately. Others may read the record on their own schedule.
     pub wakes: &'static [Part],
 }
 
 impl Kind {
-    /// The rules for records of this kind. A new kind gets its row here.
+    /// Returns the rules for this kind. Add a row here for each new kind.
     pub const fn rules(self) -> KindRules {
         use Part::{Access, Certificate, Discovery, Files, Ingress, Issuer, Membership, Rotation, Scheduler};
         use Role::{Admin, Deployer, Viewer};
@@ -109,14 +109,15 @@ impl Kind {
         KindRules { changed_by, visibility, wakes }
     }
 
-    /// Whether a change of such a record wakes this part of the daemon.
+    /// Whether a change to a record of this kind wakes the component.
     pub fn wakes(self, part: Part) -> bool {
         self.rules().wakes.contains(&part)
     }
 }
 
 impl Entity {
-    /// The node that the record is assigned to, for kinds of which a node has many. Records about a node itself are found by their key.
+    /// Returns the node that the record is assigned to, for kinds that have many records per node. Records about a node
+    /// itself are looked up by key.
     pub fn assigned_node(&self) -> Option<NodeId> {
         match self {
             Entity::ReplicaDesired(record) => Some(record.node),
@@ -171,7 +172,7 @@ impl Entity {
         }
     }
 
-    /// The deployment that the record belongs to.
+    /// Returns the deployment that the record belongs to.
     pub fn deployment(&self) -> Option<&DeploymentName> {
         match self {
             Entity::Deployment(record) => Some(&record.name),

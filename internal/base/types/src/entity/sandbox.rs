@@ -1,4 +1,4 @@
-//! Defines the record of a sandbox. It exists since feature level 7.
+//! Defines the record that tracks a sandbox. Since feature level 7.
 
 use std::collections::BTreeMap;
 
@@ -8,53 +8,53 @@ use super::{SealedValue, SealedValues};
 use crate::spec::serde_help::is_default;
 use crate::{DeploymentName, NodeId, SandboxId, ServiceName};
 
-/// A container that has an owner and a deadline. It is never moved, and never started again.
+/// A container with an owner and an expiry time. It is never rescheduled or restarted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
-    /// Its id, which is part of its URLs.
+    /// The sandbox ID, which is part of its URLs.
     pub id: SandboxId,
-    /// The deployment of its template.
+    /// The deployment that defines the template.
     pub deployment: DeploymentName,
-    /// Its template.
+    /// The template.
     pub template: ServiceName,
-    /// The revision whose settings it has.
+    /// The revision whose settings the sandbox uses.
     pub revision: u64,
-    /// An identity, or a name that a deployer has given.
+    /// An identity, or a name that a deployer supplied.
     pub owner: String,
-    /// Its number among the owner's sandboxes of this template. It is part of the key, so creations at the same moment cannot pass the
-    /// limit together.
+    /// The sandbox's slot among the owner's sandboxes of this template. It is part of the key, so concurrent requests
+    /// cannot exceed the limit.
     pub slot: u32,
-    /// The identity that has created it. It ends when that is revoked.
+    /// The identity that created the sandbox. The sandbox is terminated when that identity is revoked.
     pub creator: String,
-    /// Its node.
+    /// The node that runs the sandbox.
     pub node: NodeId,
     /// Milliseconds since the Unix epoch.
     pub created_at_ms: u64,
-    /// Its deadline, in the same way.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
-    /// The token that opens its commands and files.
+    /// The token that grants access to the sandbox's commands and files.
     pub token: SealedValue,
-    /// Whether its URLs need a token.
+    /// Whether the sandbox's URLs require a token.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_private: bool,
-    /// What its creator has noted.
+    /// Metadata supplied by the creator.
     #[serde(default, skip_serializing_if = "is_default")]
     pub metadata: BTreeMap<String, String>,
-    /// Made from its creator and the idempotency key of the request, if that had one.
+    /// A hash of the creator and the request's idempotency key, if it had one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub request_hash: Option<u64>,
-    /// Why it has stopped before its deadline. The record then only leads to its log.
+    /// Why the sandbox stopped before it expired. The record is then kept only to locate its logs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stopped: Option<String>,
 }
 
 impl Sandbox {
-    /// The beginning of the keys of an owner's sandboxes of one template.
+    /// Returns the key prefix for an owner's sandboxes of one template.
     pub fn prefix_of(deployment: &DeploymentName, template: &ServiceName, owner: &str) -> String {
         format!("{deployment}/{template}/{owner}/")
     }
 
-    /// Whether it may run at this time.
+    /// Whether the sandbox may run at this time.
     pub fn is_live(&self, now_ms: u64) -> bool {
         self.stopped.is_none() && now_ms < self.expires_at_ms
     }

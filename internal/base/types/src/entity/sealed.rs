@@ -1,4 +1,4 @@
-//! Finds the values in records that are sealed with the cluster's data key.
+//! Finds the values in a record that are encrypted with the cluster's data key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,15 +12,15 @@ use crate::secret::SecretText;
 use crate::spec::ContainerTexts;
 use crate::spec::serde_help::is_default;
 
-/// Finds the sealed values of a record. A rotation of the data key seals exactly these values again, so every type of
-/// record must implement this trait.
+/// Lists the encrypted values of a record. A data key rotation re-encrypts exactly these values, so every record type
+/// must implement this trait.
 pub trait SealedValues {
-    /// The record's sealed values.
+    /// Returns the record's encrypted values.
     fn sealed_values(&self) -> Vec<&SealedValue> {
         Vec::new()
     }
 
-    /// The record's sealed values, to be replaced.
+    /// Returns the record's encrypted values, for replacing them.
     fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
         Vec::new()
     }
@@ -130,7 +130,8 @@ impl SealedValues for BackupSettings {
     }
 }
 
-/// Records without sealed values. The copies in a [`DataKey`] do not count: each is sealed with a node's own key, not with a data key.
+/// Implements the trait for records without encrypted values. The copies in a [`DataKey`] do not count: each is
+/// encrypted with a node's own key, not with a data key.
 macro_rules! nothing_sealed {
     ($($type:ty)*) => { $(impl SealedValues for $type {})* };
 }
@@ -141,7 +142,8 @@ nothing_sealed! {
     Upgrade VolumeCopy NodeMark BackupResult AlertSilence AlertState DashboardSite DashboardLogin Preview
 }
 
-/// The texts that a stored revision keeps sealed: both manifests, and the settings in which users write secrets. `Debug` hides them.
+/// The parts of a stored revision that are encrypted: both manifests, and the settings that may contain secrets.
+/// `Debug` redacts them.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RevisionTexts {
@@ -151,10 +153,10 @@ pub struct RevisionTexts {
     compose_yaml: String,
     #[serde(skip_serializing_if = "is_default")]
     services: BTreeMap<ServiceName, ContainerTexts>,
-    /// The secrets of all routes, in their order.
+    /// The secrets of all routes, in order.
     #[serde(skip_serializing_if = "is_default")]
     routes: Vec<SecretText>,
-    /// The values of secrets, volume options and service labels, in their order.
+    /// The values of secrets, volume options and service labels, in order.
     #[serde(skip_serializing_if = "is_default")]
     values: Vec<SecretText>,
 }
@@ -166,7 +168,8 @@ impl fmt::Debug for RevisionTexts {
 }
 
 impl DeploymentRevision {
-    /// Takes out the texts to be sealed. Each service keeps the hash of its settings, so that its containers still count as current.
+    /// Removes and returns the values to encrypt. Each service keeps its spec hash, so that its containers still count
+    /// as up to date.
     pub fn take_texts(&mut self) -> RevisionTexts {
         let mut services = BTreeMap::new();
         for (name, service) in &mut Arc::make_mut(&mut self.spec).services {
@@ -193,7 +196,7 @@ impl DeploymentRevision {
         Arc::make_mut(&mut self.spec).routes.iter_mut().flat_map(|route| route.options.secrets_mut())
     }
 
-    /// Puts back the texts that [`DeploymentRevision::take_texts`] took out, so that the revision is as before.
+    /// Restores the values that [`DeploymentRevision::take_texts`] removed.
     pub fn put_texts(&mut self, texts: RevisionTexts) {
         let RevisionTexts { jaco_yaml, compose_yaml, mut services, routes, values } = texts;
         self.secret_values().zip(values).for_each(|(place, secret)| *place = secret);

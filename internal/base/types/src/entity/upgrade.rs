@@ -1,46 +1,46 @@
-//! Defines the record of the upgrade of one node.
+//! Defines the record that tracks a node upgrade.
 
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
 use crate::{ErrorCode, NodeId, UpgradeState};
 
-/// The latest upgrade of a node. A cluster has one such record, so only one node has its turn at a time.
+/// The latest node upgrade. A cluster has only one such record, which acts as a lock, so nodes upgrade one at a time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
-    /// A random number of the program that began it. A repeated call is known by it.
+    /// A random ID from the process that started the upgrade. It identifies retries of the same request.
     pub id: u64,
     /// The node.
     pub node: NodeId,
     /// State.
     pub state: UpgradeState,
-    /// The folder of the release, if `jaco cluster upgrade` has asked for it.
+    /// The URL of the release directory, if `jaco cluster upgrade` requested the upgrade.
     #[serde(default, skip_serializing_if = "is_default")]
     pub url: String,
-    /// The release may be older than the node's.
+    /// Whether the release may be older than the node's version.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allow_downgrade: bool,
-    /// How it has ended.
+    /// The result of the upgrade.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outcome: UpgradeOutcome,
 }
 
-/// How an upgrade has ended.
+/// The result of an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpgradeOutcome {
-    /// The version before; empty if the upgrade failed before that was known.
+    /// The previous version; empty if the upgrade failed before it was known.
     pub from: String,
-    /// The version of the release; empty in the same case.
+    /// The target version; empty in the same case.
     pub to: String,
-    /// The code of its failure.
+    /// The error code, if the upgrade failed.
     pub code: Option<ErrorCode>,
-    /// The reason of its failure.
+    /// The error message.
     pub message: String,
 }
 
 impl Upgrade {
-    /// Whether its node has the turn.
+    /// Whether the node holds the upgrade lock.
     pub fn is_open(&self) -> bool {
         matches!(self.state, UpgradeState::Requested | UpgradeState::Running)
     }

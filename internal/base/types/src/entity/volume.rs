@@ -1,8 +1,9 @@
-//! Defines the record of one copy of a volume: a named one, an anonymous one, a file of the project that a container has changed,
-//! or a path of the host.
+//! Defines the record for one copy of a volume: a named volume, an anonymous volume, a project file that a container
+//! has modified, or a host path.
 //!
-//! The rule that these records hold: **a container starts only on a valid copy.** If that is missing, its replica waits and names the
-//! ways out. Only an explicit choice starts it on an empty volume.
+//! These records enforce one invariant: **a container starts only on a valid copy.** If that copy is missing, the
+//! replica waits and reports the recovery options. It starts on an empty volume only if an operator explicitly chooses
+//! that.
 
 mod owner;
 mod stored;
@@ -14,66 +15,71 @@ use serde::{Deserialize, Serialize};
 pub use self::owner::{DataOwner, OwnedData, OwnerIndex};
 use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ServiceName, VolumeName, time_text};
 
-/// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
-/// up. A volume has several valid copies when several replicas write to it, each on its own node.
+/// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes
+/// or abandons the copy. A volume has several valid copies if several replicas write to it, each on its own node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "stored::StoredCopy", into = "stored::StoredCopy")]
 pub struct VolumeCopy {
-    /// The volume's name in the engine. A file gets a random name of the same form as an anonymous volume's.
+    /// The Docker volume name. A file gets a random name in the same format as an anonymous volume.
     pub volume: String,
     /// The node.
     pub node: NodeId,
-    /// The deployment that has made it. A backup corrects it by the volume's label.
+    /// The deployment that created the copy. A backup corrects this from the volume's label.
     pub deployment: DeploymentName,
-    /// Its key in the compose file, its directory in the project, its host path, or its [`DataOwner`].
+    /// The key in the compose file, the project directory, the host path, or the [`DataOwner`].
     pub source: String,
     /// The kind of data.
     pub kind: CopyKind,
-    /// Whether containers may start on it.
+    /// Whether containers may start on the copy.
     pub state: CopyState,
-    /// Counts the copies of the volume, in the order in which they became valid; 0 unless it [was chosen](Self::was_chosen).
+    /// Numbers the volume's copies in the order in which they became valid; 0 unless the copy [was
+    /// chosen](Self::was_chosen).
     pub generation: u64,
-    /// A container or a restore has had it for writing, so an empty volume cannot stand in for it.
+    /// Whether a container or a restore has had write access, so that an empty volume is not a valid substitute.
     pub is_written: bool,
-    /// The archive of the project that its node has unpacked into it last.
+    /// The project archive that the node last extracted into the copy.
     pub seed: Option<BlobId>,
-    /// The replicas whose data it is, running or not. Empty for a superseded copy, and for one that no numbered replica is known to have used.
+    /// The replicas that own the data, whether or not they are running. Empty for a superseded copy, and for one that
+    /// no indexed replica is known to have used.
     pub writers: BTreeSet<Writer>,
 }
 
-/// The kind of data that a [`VolumeCopy`] stands for.
+/// The kind of data that a [`VolumeCopy`] represents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyKind {
-    /// A named volume that the cluster has created.
+    /// A named volume that the cluster created.
     Named,
-    /// An external volume. Its node does not list it.
+    /// An external volume. The node does not list it.
     External,
     /// The source of a bind mount.
     HostPath,
-    /// An anonymous volume or a changed project file. The owner is the only writer, until its containers stop mounting the data.
+    /// An anonymous volume or a modified project file. The owner is the only writer, until its containers stop mounting
+    /// the data.
     Unnamed(DataOwner),
 }
 
 /// Whether containers may start on a [`VolumeCopy`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyState {
-    /// They may.
+    /// Containers may start on the copy.
     Valid,
-    /// The copy was lost with its cluster, and the repository has it. Even global services and those with `reschedule: always` wait for it.
+    /// The copy was lost with its cluster, but the backup repository has it. Even global services and those with
+    /// `reschedule: always` wait for it.
     AwaitsRestore,
-    /// Another copy has taken its place, as after a move. No container starts on it.
+    /// Another copy has superseded this one, for example after a move. No container starts on it.
     Older,
-    /// The same, but that copy lacks some of its writes. Since feature level 8; below that such a copy is an older one.
+    /// Superseded by a copy that lacks some of this one's writes. Since feature level 8; at lower levels, such a copy
+    /// is treated as outdated.
     Diverged(Divergence),
 }
 
-/// The period of the writes that only a diverged copy has, in milliseconds since the Unix epoch.
+/// The time range of the writes that exist only in a diverged copy, in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
-    /// The time of the backup that has replaced it. `None` if no common state is known.
+    /// The time of the backup that replaced the copy. `None` if no common state is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_ms: Option<u64>,
-    /// When it was given up, or its node was declared down before that.
+    /// When the copy was abandoned, or when its node was marked down if that was earlier.
     pub until_ms: u64,
 }
 
@@ -85,7 +91,7 @@ impl std::fmt::Display for Divergence {
 }
 
 impl Divergence {
-    /// What to do about the diverged copy with this name and host. No hint advises deleting such a copy.
+    /// Returns the advice for the diverged copy with this name and host. It never suggests deleting the copy.
     pub fn advice(name: &str, host: &str) -> String {
         format!(
             "`jaco volume open {name} --node {host} --as NAME` runs it as a second deployment, and `jaco volume backup \
@@ -94,7 +100,7 @@ impl Divergence {
     }
 }
 
-/// Whether a name has the form that the engine makes up for anonymous volumes: 64 hexadecimal digits.
+/// Whether a name has the format that Docker generates for anonymous volumes: 64 hexadecimal digits.
 pub fn is_random_name(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -102,27 +108,28 @@ pub fn is_random_name(name: &str) -> bool {
 /// A replica that writes to a copy.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Writer {
-    /// Its deployment.
+    /// The replica's deployment.
     pub deployment: DeploymentName,
-    /// Its service.
+    /// The replica's service.
     pub service: ServiceName,
-    /// Its number.
+    /// The replica index.
     pub number: u32,
 }
 
 impl VolumeCopy {
-    /// The beginning of [`VolumeCopy::name_of_host_path`].
+    /// The prefix of [`VolumeCopy::name_of_host_path`].
     pub const HOST_PATH_PREFIX: &str = "jaco-path-";
 
-    /// The key of a copy. Those of one volume are next to each other.
+    /// Returns the key of a copy. The keys of one volume's copies sort together.
     pub fn key_of(volume: &str, node: NodeId) -> String {
         format!("{volume}/{node}")
     }
 
-    /// The generation of a copy from docker compose. An operator has chosen it, so also services that only read it must follow it.
+    /// The generation of a copy that was imported from Docker Compose. An operator chose it, so even services that only
+    /// read it must follow it.
     pub const FROM_COMPOSE: u64 = 1;
 
-    /// A valid copy that nothing has used yet.
+    /// Creates a valid copy that has not been used yet.
     pub fn new(volume: String, node: NodeId, deployment: DeploymentName, source: String) -> Self {
         VolumeCopy {
             volume,
@@ -138,34 +145,35 @@ impl VolumeCopy {
         }
     }
 
-    /// The same for data without a name.
+    /// Creates a valid, unused copy of an anonymous volume or a writable file mount.
     pub fn unnamed(volume: String, node: NodeId, deployment: DeploymentName, owner: DataOwner) -> Self {
         let source = format!("{}-{}:{}", owner.service, owner.index, owner.data.path());
         VolumeCopy { kind: CopyKind::Unnamed(owner), ..VolumeCopy::new(volume, node, deployment, source) }
     }
 
-    /// The record that a container has had a path of its node. If the path is missing later, it is not made again.
+    /// Creates the record that a container has mounted a host path on its node. If the path is missing later, it is not
+    /// recreated.
     pub fn of_host_path(path: &str, node: NodeId, deployment: DeploymentName) -> Self {
         let copy = VolumeCopy::new(VolumeCopy::name_of_host_path(path), node, deployment, path.to_owned());
         VolumeCopy { is_written: true, kind: CopyKind::HostPath, ..copy }
     }
 
-    /// What stands for the volume's name in such a record.
+    /// Returns the synthetic volume name for a host path record.
     pub fn name_of_host_path(path: &str) -> String {
         format!("{}{}", VolumeCopy::HOST_PATH_PREFIX, crate::store_key(path))
     }
 
-    /// Whether it is such a record.
+    /// Whether this is a host path record.
     pub fn is_host_path(&self) -> bool {
         self.kind == CopyKind::HostPath
     }
 
-    /// Whether the data was created outside the cluster, so that its node does not list it.
+    /// Whether the data was created outside the cluster, so that the node does not list it.
     pub fn is_external(&self) -> bool {
         matches!(self.kind, CopyKind::External | CopyKind::HostPath)
     }
 
-    /// The owner of an anonymous volume or a file.
+    /// Returns the owner of an anonymous volume or a file.
     pub fn owner(&self) -> Option<&DataOwner> {
         match &self.kind {
             CopyKind::Unnamed(owner) => Some(owner),
@@ -173,7 +181,7 @@ impl VolumeCopy {
         }
     }
 
-    /// Whether another copy has taken its place.
+    /// Whether another copy has superseded this one.
     pub fn is_superseded(&self) -> bool {
         match self.state {
             CopyState::Valid | CopyState::AwaitsRestore => false,
@@ -181,7 +189,7 @@ impl VolumeCopy {
         }
     }
 
-    /// Present for a diverged copy.
+    /// Returns the divergence, if the copy is diverged.
     pub fn divergence(&self) -> Option<Divergence> {
         match self.state {
             CopyState::Diverged(divergence) => Some(divergence),
@@ -189,17 +197,17 @@ impl VolumeCopy {
         }
     }
 
-    /// Whether its state is [`CopyState::AwaitsRestore`].
+    /// Whether the state is [`CopyState::AwaitsRestore`].
     pub fn awaits_restore(&self) -> bool {
         self.state == CopyState::AwaitsRestore
     }
 
-    /// Whether the scheduler or an operator has made it the valid copy. Otherwise its node has only reported it.
+    /// Whether the scheduler or an operator selected this as the valid copy. Otherwise its node has merely reported it.
     pub fn was_chosen(&self) -> bool {
         self.generation > 0
     }
 
-    /// The record of data without a name, once its owner mounts it.
+    /// Returns the record of an anonymous volume or a file after its owner has mounted it.
     pub fn attached(self) -> Self {
         let writer = |owner: &DataOwner| Writer {
             deployment: self.deployment.clone(),
@@ -209,7 +217,7 @@ impl VolumeCopy {
         VolumeCopy { writers: self.owner().into_iter().map(writer).collect(), ..self.clone() }
     }
 
-    /// Whether this replica is one of its writers.
+    /// Whether the replica is one of the copy's writers.
     pub fn is_written_by(&self, replica: &ReplicaDesired) -> bool {
         self.writers.iter().any(|writer| {
             writer.deployment == replica.deployment
@@ -218,26 +226,28 @@ impl VolumeCopy {
         })
     }
 
-    /// Whether it stands for [`OwnedData::Unknown`], which no container could mount.
+    /// Whether the copy represents [`OwnedData::Unknown`], which no container can mount.
     pub fn has_unknown_path(&self) -> bool {
         self.owner().is_some_and(|owner| owner.data == OwnedData::Unknown)
     }
 
-    /// Whether it is a file of the project.
+    /// Whether the copy is a project file.
     pub fn is_file(&self) -> bool {
         self.owner().is_some_and(|owner| owner.data.is_file())
     }
 
-    /// Whether it is data without a name that this replica of the spec would mount. Each run of a job begins without any.
+    /// Whether this is an anonymous volume or a file that the replica would mount. A job run always starts without any.
     pub fn is_taken_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
         self.owner().is_some_and(|owner| owner.index == OwnerIndex::from(replica.index.clone()))
             && !replica.is_run()
             && self.is_for(spec, &replica.service)
     }
 
-    /// Whether it is data without a name that a service of this spec would mount, in the replica with the owner's index.
+    /// Whether this is an anonymous volume or a file that the service would mount, in the replica with the owner's
+    /// index.
     ///
-    /// A file is known by its path in the project, so a renamed service finds it. Nothing tells whose heir an anonymous volume would be.
+    /// A file is identified by its project path, so a renamed service still finds it. An anonymous volume has no such
+    /// identity, so it cannot pass to another service.
     pub fn is_for(&self, spec: &DeploymentSpec, service: &ServiceName) -> bool {
         let Some(owner) = self.owner().filter(|owner| self.deployment == spec.name && !owner.index.is_run()) else {
             return false;
@@ -250,13 +260,14 @@ impl VolumeCopy {
         writes(service) && (owner.service == *service || !writes(&owner.service))
     }
 
-    /// Whether a replica takes either this copy or the other. An anonymous volume that has started empty has another name than its forerunner.
+    /// Whether this copy and `other` are alternatives for the same replica. An anonymous volume that was started empty
+    /// has a different name than its predecessor.
     pub fn is_rival_of(&self, other: &VolumeCopy) -> bool {
         self.volume == other.volume
             || (self.owner().is_some() && self.kind == other.kind && self.deployment == other.deployment)
     }
 
-    /// The same for a volume of a spec.
+    /// Creates a valid, unused copy of a volume in a spec.
     pub fn of_spec(spec: &DeploymentSpec, key: &VolumeName, node: NodeId) -> Self {
         let copy =
             VolumeCopy::new(spec.engine_volume(key), node, spec.name.clone(), spec.volume_source(key).to_owned());
@@ -264,17 +275,18 @@ impl VolumeCopy {
         VolumeCopy { kind: if is_external { CopyKind::External } else { CopyKind::Named }, ..copy }
     }
 
-    /// The name by which commands take it.
+    /// Returns the name that commands accept.
     pub fn name(&self) -> String {
         if self.is_host_path() { self.source.clone() } else { format!("{}/{}", self.deployment, self.source) }
     }
 
-    /// The record after another copy has taken its place.
+    /// Returns the record after another copy has superseded this one.
     pub fn superseded(&self) -> Self {
         VolumeCopy { state: CopyState::Older, writers: BTreeSet::new(), ..self.clone() }
     }
 
-    /// Why no container may start on it. `is_there` says whether the node still has its content.
+    /// Returns why no container may start on the copy, if anything prevents it. `exists` is whether the node still has
+    /// its content.
     pub fn objection(&self, is_there: bool) -> Option<String> {
         let name = self.name();
         if let Some(writes) = self.divergence() {
@@ -293,7 +305,7 @@ impl VolumeCopy {
         }
     }
 
-    /// What an operator can do when it is missing.
+    /// Returns what an operator can do if the copy is missing.
     pub fn ways_out(&self) -> String {
         let name = self.name();
         if self.has_unknown_path() {
@@ -315,18 +327,20 @@ impl VolumeCopy {
 }
 
 impl DeploymentSpec {
-    /// What commands call a volume after the deployment's name.
+    /// Returns the part of a volume's name that follows `<deployment>/` in commands.
     pub fn volume_source<'a>(&'a self, key: &'a VolumeName) -> &'a str {
         let volume = self.volumes.get(key);
         let path = volume.and_then(|volume| Some(volume.project.as_ref()?.path.as_str()));
         path.or_else(|| volume?.literal_name.as_deref().map(crate::given_volume_name)).unwrap_or(key.as_str())
     }
 
-    /// Whether the engine's volume is all there is of the data: it is neither made by others, nor the mount of a share or a path.
+    /// Whether the Docker volume itself stores the data: it is neither external, nor a mount of a network share or a
+    /// host path.
     pub fn holds_its_data(&self, key: &VolumeName) -> bool {
         self.volumes.get(key).is_none_or(|volume| !volume.external && volume.driver_opts.is_empty())
     }
 }
 
-/// The longest time for which a backup may freeze containers. The ingress waits a minute for a replica that takes no data.
+/// The maximum time that a backup may freeze containers. The ingress waits one minute for a replica that is not
+/// accepting data.
 pub const LONGEST_FREEZE: std::time::Duration = std::time::Duration::from_secs(50);

@@ -1,7 +1,8 @@
-//! Stores a token so that a version which does not know limits cannot read a limited one.
+//! Serializes tokens so that a version without scoped tokens cannot read a scoped one.
 //!
-//! Such a version skips fields that it does not know, and would take the token for an unlimited one. It needs `role`, so a limited token
-//! has its role inside `limit`. The feature level alone is not enough: a node that replays the log may serve for a moment before it stops.
+//! Such a version ignores unknown fields, and would treat the token as unscoped. It requires `role`, so a scoped token
+//! stores its role inside `limit`. The feature level alone is not enough: a node that replays the log may serve
+//! requests briefly before it stops.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,7 @@ pub(super) struct StoredToken {
     certificate_keys: BTreeSet<String>,
 }
 
-/// A later version may narrow a limit by further fields, which must not be skipped.
+/// Unknown fields must not be ignored, because a later version may use them to narrow the scope.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Limit {
@@ -94,7 +95,7 @@ mod tests {
     const LIMITED: &str =
         r#"{"identity":"ci","hash":"ab","limit":{"role":"deployer","deployments":["shop"]},"issued_at_ms":1}"#;
 
-    /// What versions below feature level 7 need of the record.
+    /// The part of the record that versions below feature level 7 require.
     #[derive(Deserialize)]
     struct EarlierToken {
         role: Role,

@@ -1,4 +1,4 @@
-//! Defines the owner of an anonymous volume or a changed project file, by which a new container finds that data.
+//! Identifies the owner of an anonymous volume or a modified project file, so that a new container can find that data.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use jiff::civil::DateTime;
 
 use crate::{ReplicaIndex, ServiceName};
 
-/// The replica and the path by which data without a name is found.
+/// The replica and the path that identify an anonymous volume or a writable file mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataOwner {
     /// The replica's service.
@@ -24,12 +24,13 @@ impl DataOwner {
     }
 }
 
-/// The container that has written the data.
+/// The container that wrote the data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OwnerIndex {
-    /// That of a replica, whose next container takes the data over.
+    /// A replica's container. The replica's next container inherits the data.
     Replica(ReplicaIndex),
-    /// That of a `jaco run` or a spare, created at this second in UTC. No container takes its data over.
+    /// The container of a `jaco run` or a standby replica, created at this second in UTC. No container inherits its
+    /// data.
     Run(DateTime),
 }
 
@@ -37,13 +38,13 @@ impl OwnerIndex {
     /// Part of the stored format and of directory names.
     const RUN_FORMAT: &str = "run-%Y%m%d-%H%M%S";
 
-    /// `None` for a time that no calendar has.
+    /// Returns `None` if the time is out of range.
     pub fn of_run(created_at_ms: u64) -> Option<Self> {
         let time = jiff::Timestamp::from_second((created_at_ms / 1000).try_into().ok()?).ok()?;
         Some(OwnerIndex::Run(jiff::tz::Offset::UTC.to_datetime(time)))
     }
 
-    /// The number of a replica that is not global.
+    /// Returns the replica index, unless the owner is a global replica or a run.
     pub fn number(&self) -> Option<u32> {
         match self {
             OwnerIndex::Replica(index) => index.number(),
@@ -51,18 +52,18 @@ impl OwnerIndex {
         }
     }
 
-    /// Whether it is [`OwnerIndex::Run`].
+    /// Whether this is [`OwnerIndex::Run`].
     pub fn is_run(&self) -> bool {
         matches!(self, OwnerIndex::Run(_))
     }
 }
 
-/// A run is stored in the place of a host name.
+/// A run is stored in place of a hostname.
 impl From<ReplicaIndex> for OwnerIndex {
     fn from(index: ReplicaIndex) -> Self {
         let ReplicaIndex::Host(host) = &index else { return OwnerIndex::Replica(index) };
         let run = DateTime::strptime(Self::RUN_FORMAT, host.as_str()).ok().map(OwnerIndex::Run);
-        // The parser also takes numbers without their leading zeros, which would not be written back unchanged.
+        // The parser also accepts numbers without leading zeros, which would not round-trip.
         run.filter(|run| run.to_string() == host.as_str()).unwrap_or(OwnerIndex::Replica(index))
     }
 }
@@ -83,15 +84,15 @@ pub enum OwnedData {
     AnonymousVolume(String),
     /// A file, by its path in the project.
     File(String),
-    /// A backup from below feature level 7 says only that the replica had some.
+    /// A backup from below feature level 7 records only that the replica had such data.
     Unknown,
 }
 
 impl OwnedData {
-    /// Stands for the path of [`OwnedData::Unknown`] in names and in the stored format.
+    /// The placeholder path for [`OwnedData::Unknown`], used in names and in the stored format.
     pub const UNKNOWN_PATH: &str = "unknown";
 
-    /// The path, as the name of a copy has it.
+    /// Returns the path as it appears in the name of a copy.
     pub fn path(&self) -> &str {
         match self {
             OwnedData::AnonymousVolume(path) | OwnedData::File(path) => path,
@@ -99,7 +100,7 @@ impl OwnedData {
         }
     }
 
-    /// Whether it is [`OwnedData::File`].
+    /// Whether this is [`OwnedData::File`].
     pub fn is_file(&self) -> bool {
         matches!(self, OwnedData::File(_))
     }

@@ -1,4 +1,4 @@
-//! Converts a [`VolumeCopy`] to and from its stored format, which has flags and special values in the place of enums.
+//! Converts a [`VolumeCopy`] to and from its stored format, which uses flags and sentinel values instead of enums.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub(super) struct StoredCopy {
     volume: String,
     node: NodeId,
     deployment: DeploymentName,
-    /// Only that of a host path begins with a slash.
+    /// Starts with a slash only for a host path.
     source: String,
     #[serde(default, skip_serializing_if = "is_default")]
     generation: u64,
@@ -32,7 +32,7 @@ pub(super) struct StoredCopy {
     writers: BTreeSet<Writer>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<StoredOwner>,
-    /// Only beside `is_older`.
+    /// Set only together with `is_older`.
     #[serde(default, skip_serializing_if = "is_default")]
     divergence: Option<Divergence>,
 }
@@ -130,7 +130,7 @@ impl From<&DataOwner> for StoredOwner {
 mod tests {
     use super::*;
 
-    /// Decodes the rest of a record as release 0.0.3 wrote it, and checks that it is encoded to the same bytes.
+    /// Decodes a record that ends in `rest`, as written by release 0.0.3, and checks that it encodes to the same bytes.
     fn decoded(rest: &str) -> VolumeCopy {
         let node = serde_json::to_string(&NodeId(7)).unwrap();
         let text = format!(r#"{{"volume":"v","node":{node},"deployment":"shop",{rest}}}"#);
