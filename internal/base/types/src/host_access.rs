@@ -1,9 +1,9 @@
-//! Lists the settings of a deployment that reach the host. Pure.
+//! Lists the settings of a deployment that grant host access. Does no I/O.
 //!
-//! The container engine is root on its node, so a setting such as a bind of `/` makes the author of a manifest root there
-//! too. This module only lists such settings; whether an identity may use them is decided elsewhere.
+//! The container engine runs as root, so a setting such as a bind mount of `/` gives the manifest's author root on the
+//! node. This module only lists such settings; authorization happens elsewhere.
 //!
-//! Invariant: every struct of the spec is destructured without `..`, so the code does not compile until a new field is handled here.
+//! Invariant: every spec struct is destructured without `..`, so a new field does not compile until it is handled here.
 
 mod rules;
 #[cfg(test)]
@@ -20,19 +20,19 @@ use crate::spec::{
 
 pub use rules::{is_time_zone_path, node_path};
 
-/// Ports below this one belong to the host's own services, such as SSH on port 22.
+/// Lower ports are reserved for the host's own services, such as SSH on port 22.
 const FIRST_FREE_PORT: u16 = 1024;
 
 /// Maximum number of paths that a node may allow every deployment to mount.
 pub const MAX_ALLOWED_BINDS: usize = 64;
 
-/// Settings by their key in the compose file, each with the values that reach the host.
+/// The values that grant host access, by compose key.
 pub type SettingsByKey = BTreeMap<&'static str, Vec<String>>;
 
-/// The settings of one service that give it more access to its node than every container has.
+/// The settings that give a service more access to its node than an ordinary container has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostAccess {
-    /// Settings that reach the host.
+    /// Settings that grant host access.
     pub host: SettingsByKey,
     /// Settings that remove the isolation between a container and its host: `privileged`, and every `security_opt` except
     /// `no-new-privileges`.
@@ -40,7 +40,7 @@ pub struct HostAccess {
 }
 
 impl HostAccess {
-    /// Lists the settings of a service of this deployment. `allowed_binds` are the paths, in the form of
+    /// Lists the settings of one service in this deployment. `allowed_binds` are the host paths, normalized by
     /// [`node_path`], that its nodes allow every deployment to mount.
     pub fn of(service: &ServiceSpec, deployment: &DeploymentSpec, allowed_binds: &BTreeSet<String>) -> HostAccess {
         let mut access = HostAccess::default();
@@ -55,7 +55,7 @@ impl HostAccess {
         self.host.is_empty() && self.privileged.is_empty()
     }
 
-    /// The keys of all settings, each once, in the order of their names.
+    /// Returns the keys of all settings, sorted and deduplicated.
     pub fn fields(&self) -> BTreeSet<&'static str> {
         self.host.keys().chain(self.privileged.keys()).copied().collect()
     }
@@ -99,13 +99,13 @@ impl HostAccess {
             image_source: _,
             depends_on,
             ports,
-            // Concerns only ports that the daemon has opened itself.
+            // Affects only ports that the daemon itself has opened.
             keep_client_address: _,
             hidden_environment: _,
             restarts: _,
             stopped: _,
             sealed_hash: _,
-            // The node that builds checks the rights for the build's network.
+            // The building node checks the permission for the build's network.
             build: _,
             built_from: _,
             // Handled by `container` and `mounts`.
@@ -147,9 +147,10 @@ impl HostAccess {
             seed_choices: _,
             secrets: _,
             hooks: _,
-            // It reaches nothing but the container's own address.
+            // A probe connects only to the container's own address.
             probe: _,
-            // Networks, names and addresses. The process could write names and addresses into its own files as well.
+            // Networks, DNS names and addresses. The process could just as well write names and addresses into its own
+            // files.
             networks,
             links: _,
             expose: _,
@@ -159,8 +160,8 @@ impl HostAccess {
             extra_hosts: _,
             // Handled by `mounts`.
             mounts: _,
-            // Mounts of another service of the same deployment, whose own settings are listed as well. The runtime never
-            // takes the mounts of a container with an older spec.
+            // Mounts of another service in the same deployment, whose own settings are listed too. The runtime never
+            // inherits mounts from a container with an older spec.
             volumes_from,
             cap_drop: _,
             annotations,
@@ -196,7 +197,7 @@ impl HostAccess {
                           }: &_| ();
         networks.values().for_each(attachment);
 
-        // Annotations control the low-level runtime: devices, properties of the systemd unit, files for its output.
+        // Annotations control the low-level runtime: devices, systemd unit properties, and output files.
         self.add_unless("annotations", annotations.keys(), |_| false);
         let tmpfs = tmpfs.iter().filter(|(_, options)| !rules::are_own_tmpfs_options(options));
         tmpfs.for_each(|(target, options)| self.add("tmpfs", format!("{target}:{options}")));
@@ -216,8 +217,8 @@ impl HostAccess {
         self.add_unless("userns_mode", userns_mode, |_| false);
         self.add_unless("cgroup", cgroup, |mode| mode == "private");
         self.add_unless("cgroup_parent", cgroup_parent, |_| false);
-        // The node's default runtime may be a sandbox, and a container with another runtime would be outside of it. A
-        // manifest that wants the default need not name it.
+        // The node's default runtime may be a sandbox, which another runtime would bypass. A manifest that wants the
+        // default does not need to name it.
         self.add_unless("runtime", runtime, |_| false);
         self.add_unless("sysctls", sysctls.keys(), rules::is_own_sysctl);
         for (name, Ulimit { soft: _, hard: _ }) in ulimits {
@@ -250,7 +251,7 @@ impl HostAccess {
             cpu_quota: _,
             oom_score_adj,
         } = resources;
-        // With a negative score the kernel would kill the host's own programs before this container.
+        // With a negative score, the kernel would kill the host's own processes before this container.
         if let Some(score) = oom_score_adj.filter(|score| *score < 0) {
             self.add("oom_score_adj", score.to_string());
         }
@@ -260,11 +261,12 @@ impl HostAccess {
         for mount in mounts {
             match mount {
                 Mount::Volume { source, target: _, read_only: _, nocopy: _, subpath } => {
-                    // A literal name gives no access to another deployment's volume: the runtime checks to which
-                    // deployment it belongs.
+                    // A literal name gives no access to another deployment's volume, because the runtime checks the
+                    // volume's owner.
                     let VolumeSpec { literal_name: _, external, labels: _, driver_opts, bound_path, project: _ } =
                         deployment.volumes.get(source).cloned().unwrap_or_default();
-                    // A preview has only those that its original opens, which takes the right to reach the host.
+                    // A preview has only the external volumes that its original shares with it, which itself requires
+                    // host access.
                     if external && deployment.preview.is_none() {
                         self.add("volumes", format!("{source} (external)"));
                     }
@@ -286,7 +288,7 @@ impl HostAccess {
                         self.add("volumes", format!("{source} ({word})"));
                     }
                 }
-                // Its source is a path on the client. The node mounts a directory of the daemon.
+                // The source is a path on the client. The node mounts a directory that the daemon manages.
                 Mount::Project(crate::ProjectMount { source: _, target: _, read_only: _, content: _ }) => {}
                 Mount::Anonymous { target: _, read_only: _ } => {}
                 Mount::Tmpfs(TmpfsMount { target: _, size: _, mode: _, read_only: _ }) => {}
@@ -296,7 +298,7 @@ impl HostAccess {
 }
 
 impl ContainerSpec {
-    /// Whether the container has full privileges, but not the label with which the manifest's author confirms them.
+    /// Whether the container is privileged but lacks the label with which the manifest's author must confirm that.
     pub fn lacks_privileged_label(&self) -> bool {
         let is_privileged =
             self.privileged || self.security_opt.iter().any(|option| !rules::is_no_new_privileges(option));
@@ -304,8 +306,8 @@ impl ContainerSpec {
     }
 }
 
-/// Lists the services of a deployment whose settings reach the host. `allowed_binds` returns the paths that the nodes of
-/// a service allow every deployment to mount.
+/// Lists the services of a deployment whose settings grant host access. `allowed_binds` returns the host paths that a
+/// service's nodes allow every deployment to mount.
 pub fn host_access(
     deployment: &DeploymentSpec,
     allowed_binds: impl Fn(&ServiceSpec) -> BTreeSet<String>,
@@ -322,7 +324,8 @@ pub fn host_access(
         preview_rules: _,
         preview: _,
     } = deployment;
-    // A network is a bridge of its own scope, and a route leads through the ingress. Only a fixed subnet changes the routes of hosts.
+    // Each network is an isolated bridge, and routes go through the ingress. Only a static subnet changes the hosts'
+    // routing tables.
     networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
     routes
         .iter()

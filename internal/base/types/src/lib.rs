@@ -1,6 +1,6 @@
-//! Defines the types that all crates share: names, ids, specs, records, states and error codes.
+//! Defines the types that all crates share: names, IDs, specs, records, states and error codes.
 //!
-//! Constructors refuse invalid values. There is no async code and no I/O here.
+//! Constructors reject invalid values. This crate has no async code and does no I/O.
 
 mod actor;
 mod audit;

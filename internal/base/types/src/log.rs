@@ -1,24 +1,24 @@
-//! Defines the lines of logs, and the containers that print them.
+//! Defines log lines and the containers that produce them.
 
 use crate::{DeploymentName, ReplicaId, ServiceName};
 
-/// Where a line comes from.
+/// The source of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogStream {
-    /// Standard output; with a terminal, all output.
+    /// Standard output, or all output if the container has a TTY.
     Stdout,
     /// Standard error.
     Stderr,
-    /// A gap: it stands for lines that are missing. Its text gives the reason.
+    /// A gap marker that replaces missing lines. Its text gives the reason.
     Lost,
-    /// A request that the ingress has answered with a status of 500 or more, as an object of JSON.
+    /// A request that the ingress responded to with a 5xx status, as a JSON object.
     Ingress,
-    /// The output of the build of an image.
+    /// The output of an image build.
     Build,
 }
 
 impl LogStream {
-    /// Its name in the API.
+    /// Returns the name used in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             LogStream::Stdout => "stdout",
@@ -30,35 +30,35 @@ impl LogStream {
     }
 }
 
-/// One line of a log.
+/// A log line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// The engine's time of the line, nanoseconds since the Unix epoch. It is 0 for a complaint of the engine itself. A later line may have
-    /// an earlier time.
+    /// Docker's timestamp, in nanoseconds since the Unix epoch. It is 0 for an error from Docker itself. Timestamps are
+    /// not monotonic.
     pub time_ns: u64,
-    /// Where it comes from.
+    /// The source of the line.
     pub stream: LogStream,
-    /// Without its newline. Bytes that are not UTF-8 are replaced.
+    /// The text, without its newline. Invalid UTF-8 is replaced.
     pub text: String,
 }
 
-/// A container of a replica that has been started at least once.
+/// A replica's container that has been started at least once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedContainer {
-    /// Engine id.
+    /// The Docker container ID.
     pub id: String,
-    /// Its deployment.
+    /// The deployment.
     pub deployment: DeploymentName,
-    /// Its service or job.
+    /// The service or job.
     pub service: ServiceName,
-    /// Its replica.
+    /// The replica.
     pub replica: ReplicaId,
-    /// The revision that it runs for. `None` if the records do not tell any more.
+    /// The revision that the container belongs to. `None` if the records no longer show it.
     pub revision: Option<u64>,
-    /// The start of its last run, milliseconds since the Unix epoch.
+    /// When the container last started, in milliseconds since the Unix epoch.
     pub started_at_ms: u64,
-    /// Whether its process exists.
+    /// Whether the container's process exists.
     pub is_up: bool,
-    /// False with the driver `none`.
+    /// False if the log driver is `none`.
     pub has_log: bool,
 }

@@ -1,4 +1,4 @@
-//! Defines names and ids whose values are checked when they are made.
+//! Defines names and IDs that are validated on construction.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -8,15 +8,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::Actor;
 
-/// A name that breaks its rule.
+/// A name that failed validation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {given:?} is not valid: {rule}")]
 pub struct InvalidName {
-    /// What kind of name it is, for example "deployment name".
+    /// The kind of name, such as "deployment name".
     pub what: &'static str,
-    /// The refused text. Names and domains are cut to 80 characters, node ids are not.
+    /// The rejected input, truncated to 80 characters.
     pub given: String,
-    /// The rule it breaks, as a sentence for the user.
+    /// The violated rule, as a clause for the user.
     pub rule: &'static str,
 }
 
@@ -34,7 +34,7 @@ macro_rules! name_type {
         pub struct $type(String);
 
         impl $type {
-            /// Checks the rule of this kind of name.
+            /// Validates the name.
             pub fn new(text: impl Into<String>) -> Result<Self, InvalidName> {
                 let text = text.into();
                 let check: fn(&str) -> bool = $check;
@@ -45,7 +45,7 @@ macro_rules! name_type {
                 }
             }
 
-            /// The name as text.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -98,19 +98,19 @@ macro_rules! name_type {
 }
 
 name_type!(
-    /// The name of a secret of the cluster.
+    /// The name of a cluster secret.
     SecretName, "secret name", "it has 1 to 128 letters, digits, `_`, `.` and `-`", compose_key
 );
 
 name_type!(
-    /// The id of a sandbox. It is random, so that its URLs cannot be guessed.
+    /// A sandbox ID. It is random, so that the sandbox's URLs cannot be guessed.
     SandboxId, "sandbox id", "it has 20 lower-case letters and digits", |text| {
         text.len() == 20 && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
     }
 );
 
 impl SandboxId {
-    /// The id with five bits of each of these bytes.
+    /// Creates an ID from five bits of each random byte.
     pub fn of(random: [u8; 20]) -> SandboxId {
         const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
         SandboxId(random.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect())
@@ -127,33 +127,34 @@ name_type!(
 );
 
 impl BlobId {
-    /// The name of content with this SHA-256 and size.
+    /// Returns the ID of the content with this SHA-256 digest and size.
     pub fn of(digest: [u8; 32], bytes: u64) -> Self {
         BlobId(format!("{}-{bytes}", hex::encode(digest)))
     }
 
-    /// The size of the content.
+    /// Returns the size of the content.
     pub fn bytes(&self) -> u64 {
         self.0.split_once('-').and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or_default()
     }
 }
 
-/// `[A-Za-z0-9][A-Za-z0-9_.-]*`, at most `max` bytes: what the engine accepts in a container's name.
+/// Whether the text is a valid Docker container name, `[A-Za-z0-9][A-Za-z0-9_.-]*`, of at most `max` bytes.
 fn engine_name(text: &str, max: usize) -> bool {
     text.len() <= max
         && text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'))
 }
 
-/// A key of the compose file's `services`, `networks` or `volumes`: `[A-Za-z0-9._-]+`, at most 128 bytes.
+/// Whether the text is a valid key under `services`, `networks` or `volumes` in a compose file: `[A-Za-z0-9._-]+`, at
+/// most 128 bytes.
 fn compose_key(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= 128
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'))
 }
 
-/// A DNS host name: labels of letters, digits and inner hyphens, at most 253 bytes. Underscores are accepted, because
-/// real host names have them.
+/// Whether the text is a DNS hostname: labels of letters, digits and inner hyphens, at most 253 bytes. Underscores are
+/// accepted, because real hostnames contain them.
 fn host_name(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= 253
@@ -195,28 +196,28 @@ name_type!(
     compose_key
 );
 name_type!(
-    /// A node's host name: its name in the cluster.
+    /// A node's hostname, which is its name in the cluster.
     Hostname,
     "host name",
     "it is a DNS name: labels of letters, digits and inner hyphens, at most 253 characters",
     host_name
 );
 name_type!(
-    /// A name or an address that clients reach a node by, besides its host name and its own addresses.
+    /// An additional name or address that clients use to reach a node, besides its hostname and its own addresses.
     PublicName,
     "public name",
     "it is a DNS name or an IP address",
     |text| text.parse::<std::net::IpAddr>().is_ok() || host_name(text)
 );
 name_type!(
-    /// The identity of a replica and the name of its container: `<deployment>-<service>-<index or host>`.
+    /// A replica ID, which is also its container name: `<deployment>-<service>-<index or host>`.
     ReplicaId,
     "replica id",
     "it starts with a letter or digit, goes on with letters, digits, `_`, `.` or `-`, and has at most 255 characters",
     |text| engine_name(text, 255)
 );
 name_type!(
-    /// The name of an operator's identity, which tokens and client certificates are bound to.
+    /// The name of an operator identity, which tokens and client certificates are bound to.
     OperatorName,
     "identity",
     "it starts with a letter or digit, goes on with letters, digits, `_`, `.`, `-` or `@`, has at most 63 characters, \
@@ -228,22 +229,23 @@ name_type!(
 );
 
 impl OperatorName {
-    /// Whether a name is reserved for the system; an operator cannot have it, and the error is `reserved_identity`.
+    /// Whether a name is reserved for the system. Using it for an operator fails with `reserved_identity`.
     ///
-    /// Reserved are the names that the audit log uses for the daemon's own parts, and every name with a `:`.
+    /// The reserved names are those that the audit log uses for daemon components, and every name that contains `:`.
     pub fn is_reserved(text: &str) -> bool {
         const FURTHER_PARTS: [&str; 3] = ["scheduler", "rollout", "discovery"];
         text.contains(':') || !matches!(Actor::from(text), Actor::Operator(_)) || FURTHER_PARTS.contains(&text)
     }
 }
 
-/// A domain a route serves, in lower case. `*.example.org` stands for every name one label below `example.org`.
+/// A domain that a route serves, in lower case. `*.example.org` matches every name exactly one label below
+/// `example.org`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Domain(String);
 
 impl Domain {
-    /// Checks that the text is a host name and folds it to lower case; a trailing dot is dropped.
+    /// Validates the domain, converts it to lower case, and removes a trailing dot.
     pub fn new(text: &str) -> Result<Self, InvalidName> {
         let folded = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         if host_name(folded.strip_prefix("*.").unwrap_or(&folded)) {
@@ -257,7 +259,7 @@ impl Domain {
         }
     }
 
-    /// The name after `*.`; `None` if this is no wildcard.
+    /// Returns the name after `*.`, or `None` if this is not a wildcard.
     pub fn wildcard_base(&self) -> Option<&str> {
         self.0.strip_prefix("*.")
     }
@@ -267,18 +269,18 @@ impl Domain {
         self == other || other.0.split_once('.').is_some_and(|(_, base)| self.wildcard_base() == Some(base))
     }
 
-    /// Whether this is `zone` or any name below it.
+    /// Whether this is `zone` or one of its subdomains.
     pub fn is_within(&self, zone: &str) -> bool {
         self.0.strip_suffix(zone).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     }
 
-    /// The domain as text, lower case.
+    /// Returns the domain as a lower-case string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-/// Whether the text is one e-mail address, without a display name.
+/// Whether the text is a single email address without a display name.
 pub fn is_email_address(text: &str) -> bool {
     text.split_once('@').is_some_and(|(local, host)| {
         (1..=64).contains(&local.len())
@@ -307,7 +309,7 @@ impl fmt::Display for Domain {
     }
 }
 
-/// A node's identity: random 64 bits, never reused. A node that lost its disk gets a new one.
+/// A node ID: 64 random bits, never reused. A node that loses its disk gets a new ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeId(pub u64);
@@ -345,29 +347,29 @@ impl From<NodeId> for String {
 }
 
 impl ReplicaId {
-    /// The id of replica `index` of a service whose replicas are numbered.
+    /// Returns the ID of replica `index` of a replicated service.
     pub fn indexed(deployment: &DeploymentName, service: &ServiceName, index: u32) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{deployment}-{service}-{index}"))
     }
 
-    /// The id of the replica of a `global` service on one host.
+    /// Returns the ID of a `global` service's replica on one host.
     pub fn global(deployment: &DeploymentName, service: &ServiceName, host: &Hostname) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{deployment}-{service}-{host}"))
     }
 
-    /// The id of the replica's old copy: the record under which it goes on serving on its old node while it moves to another one. The
-    /// runtime gives the old copy's container that name, too.
+    /// Returns the ID of the replica's old copy: the record under which it keeps serving on its old node while it is
+    /// rescheduled. The runtime also renames the old container to this ID.
     pub fn old_copy(&self) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{self}{OLD_COPY}"))
     }
 
-    /// The id of the replica's spare.
+    /// Returns the ID of the replica's standby.
     pub fn spare(&self) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{self}.spare"))
     }
 }
 
-/// Ending of the ids of old copies.
+/// The ID suffix of old copies.
 pub(crate) const OLD_COPY: &str = ".old";
 
 #[cfg(test)]

@@ -1,22 +1,22 @@
-//! Checks texts that a node reports about itself, before they enter the replicated store.
+//! Validates the strings that a node reports about itself, before they enter the cluster state.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// Longest version, bytes.
+/// Maximum length of a version, in bytes.
 const VERSION_BYTES: usize = 64;
 
-/// A text in a node's record that comes from the node itself.
+/// A self-reported field of a node's record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeText {
     /// An IP address.
     Address,
     /// An IP address with a port.
     Endpoint,
-    /// The version of its daemon.
+    /// The daemon version.
     Version,
 }
 
-/// Why a node's text is refused.
+/// Why a self-reported value is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidNodeText {
     /// Not an IP address.
@@ -31,10 +31,10 @@ pub enum InvalidNodeText {
 }
 
 impl NodeText {
-    /// Checks a text.
+    /// Validates a value.
     ///
     /// # Errors
-    /// [`InvalidNodeText`], which does not contain the refused text.
+    /// [`InvalidNodeText`], which does not include the rejected value.
     pub fn check(self, text: &str) -> Result<(), InvalidNodeText> {
         match self {
             NodeText::Address => text.parse::<IpAddr>().map(|_| ()).map_err(|_| InvalidNodeText::Address),

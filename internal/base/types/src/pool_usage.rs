@@ -1,4 +1,4 @@
-//! Counts how much of the address pool is in use.
+//! Calculates how much of the address pool is in use.
 
 use ipnet::Ipv4Net;
 
@@ -12,12 +12,12 @@ pub struct PoolUsage {
     pub pool: Ipv4Net,
     /// Blocks that a node owns, or that host routes cover.
     pub used: u32,
-    /// All blocks.
+    /// The total number of blocks.
     pub total: u32,
 }
 
 impl PoolUsage {
-    /// Counts the blocks of all nodes, and those that their hosts route elsewhere.
+    /// Counts the blocks that nodes own, and those that their hosts route elsewhere.
     pub fn of<'a>(
         pool: Ipv4Net,
         blocks: impl Iterator<Item = &'a AddressBlock>,
@@ -35,7 +35,7 @@ impl PoolUsage {
         PoolUsage { pool, used: Ipv4Net::aggregate(&parts).iter().map(blocks).sum(), total: blocks(&pool) }
     }
 
-    /// The warning from 75 % on. Its text changes once more, at 90 %.
+    /// Returns a warning at 75% usage or more. Its text changes once more, at 90%.
     pub fn warning(&self) -> Option<String> {
         let percent = [90, 75].into_iter().find(|percent| self.used * 100 >= self.total * percent)?;
         Some(format!(

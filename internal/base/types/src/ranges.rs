@@ -1,4 +1,4 @@
-//! Compares address ranges, such as those of a cluster with the routes of a host.
+//! Compares address ranges, such as the cluster's ranges with a host's routes.
 
 use std::net::Ipv4Addr;
 
@@ -11,18 +11,18 @@ pub fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
     a.contains(&b) || b.contains(&a)
 }
 
-/// Whether a range is a part of another one, and smaller.
+/// Whether `part` is a strict subnet of `whole`.
 pub fn is_part_of(part: Ipv4Net, whole: Ipv4Net) -> bool {
     whole.contains(&part) && part.prefix_len() > whole.prefix_len()
 }
 
-/// The first address that a host of the range can have.
+/// Returns the first host address in the range.
 pub fn first_host(range: Ipv4Net) -> Ipv4Addr {
     Ipv4Addr::from(u32::from(range.network()).saturating_add(1))
 }
 
-/// Refuses a machine that would lose one of its networks to the cluster. A route to a part of the pool does no harm, because the cluster
-/// leaves that part unused.
+/// Rejects a host that has a route which the cluster's ranges would shadow. A route to only part of the pool is
+/// harmless, because the cluster leaves that part unused.
 pub fn check_host_routes(cluster: &ClusterMeta, routes: &[Ipv4Net]) -> Result<(), UserError> {
     for route in routes {
         let (field, range) = if route.contains(&cluster.ipam_pool) {

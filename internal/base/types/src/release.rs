@@ -1,10 +1,10 @@
-//! Reads the version and the address of a release.
+//! Parses release versions and validates release URLs.
 
 use crate::{ErrorCode, UserError};
 
 const LONGEST_URL: usize = 1024;
 
-/// Reads `major.minor.patch`, and ignores a suffix.
+/// Parses `major.minor.patch`, ignoring any suffix.
 pub fn parse_version(text: &str) -> Option<(u64, u64, u64)> {
     let numbers = text.split(['-', '+']).next()?;
     let mut parts = numbers.split('.').map(|part| part.parse::<u64>().ok());
@@ -12,7 +12,8 @@ pub fn parse_version(text: &str) -> Option<(u64, u64, u64)> {
     parts.next().is_none().then_some(version)
 }
 
-/// Checks the URL of a release. It must hold no password or token, because the store and the list of processes show it.
+/// Validates a release URL. It must not contain a password or token, because it is visible in the cluster state and the
+/// process list.
 ///
 /// # Errors
 /// `validation_failed`.

@@ -1,4 +1,4 @@
-//! Defines the roles and rights of identities.
+//! Defines the roles and permissions of identities.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,13 +13,13 @@ use crate::name::InvalidName;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Uses its own sandboxes, and sees nothing else. Since feature level 7.
+    /// Can use its own sandboxes, and see nothing else. Since feature level 7.
     Sandbox,
-    /// Reads.
+    /// Read-only access.
     Viewer,
-    /// Reads, and changes deployments.
+    /// Read access, and can change deployments.
     Deployer,
-    /// Everything.
+    /// Full access.
     Admin,
 }
 
@@ -27,7 +27,7 @@ impl Role {
     /// Every role, lowest first.
     pub const ALL: &'static [Role] = &[Role::Sandbox, Role::Viewer, Role::Deployer, Role::Admin];
 
-    /// The text form, lower case.
+    /// Returns the role name in lower case.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Sandbox => "sandbox",
@@ -37,64 +37,64 @@ impl Role {
         }
     }
 
-    /// The role with this text.
+    /// Parses a role name.
     pub fn parse(text: &str) -> Option<Role> {
         Role::ALL.iter().copied().find(|role| role.as_str() == text)
     }
 
-    /// Whether this role is at least the one a call needs.
+    /// Whether this role is at least the required one.
     pub fn allows(self, needed: Role) -> bool {
         self >= needed
     }
 
-    /// Whether it may create, enter and end sandboxes. A viewer only sees them.
+    /// Whether this role may create, access and remove sandboxes. A viewer can only see them.
     pub fn may_use_sandboxes(self) -> bool {
         self != Role::Viewer
     }
 }
 
-/// Everything an identity may do: its role, and whether its manifests may ask for full privileges on the nodes.
+/// An identity's permissions: its role, and whether it may run privileged containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rights {
-    /// Its role.
+    /// The role.
     pub role: Role,
-    /// Whether it may apply privileged services, provided that its role may apply at all.
+    /// Whether the identity may apply privileged services, provided that its role may apply at all.
     pub allows_privileged: bool,
 }
 
 impl Rights {
-    /// All rights, as every caller on the control socket has them.
+    /// All permissions. Every caller on the control socket has these.
     pub const ALL: Rights = Rights { role: Role::Admin, allows_privileged: true };
 
-    /// Whether its manifests may use settings that reach the host.
+    /// Whether the identity's manifests may use settings that grant host access.
     pub fn may_reach_host(self) -> bool {
         self.allows_privileged || self.role.allows(Role::Admin)
     }
 
-    /// Whether these rights include the `given` ones, so that their holder may give them to another identity.
+    /// Whether these permissions include `given`, so that their holder may grant them to another identity.
     pub fn covers(self, given: Rights) -> bool {
         self.role.allows(given.role) && (self.allows_privileged || !given.allows_privileged)
     }
 }
 
-/// The identity that asks for a change, with its rights.
+/// The identity that requests a change, with its permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Requester {
     /// The name that the audit log shows.
     pub identity: String,
-    /// Its rights.
+    /// The identity's permissions.
     pub rights: Rights,
-    /// The deployments that it may change.
+    /// The deployments that the identity may change.
     pub deployments: DeploymentLimit,
 }
 
 impl Requester {
-    /// The caller on a node's control socket.
+    /// Returns the requester for a caller on a node's control socket.
     pub fn local() -> Requester {
         Requester::unlimited("local", Rights::ALL)
     }
 
-    /// An identity that may reach every deployment.
+    /// Returns a requester that may access every deployment.
     pub fn unlimited(identity: &str, rights: Rights) -> Requester {
         Requester { identity: identity.to_owned(), rights, deployments: DeploymentLimit::NONE }
     }

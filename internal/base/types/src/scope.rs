@@ -1,4 +1,4 @@
-//! Identifies a network in the whole cluster, and names its objects on a node.
+//! Identifies a network cluster-wide, and derives its Docker network and bridge names.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::name::{DeploymentName, NetworkName};
 
-/// One network on all nodes. Containers reach each other when they share a scope, and only then.
+/// Identifies one network across all nodes. Containers can reach each other only if they share a network.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Scope {
     /// The deployment that the network belongs to; `None` for an external network.
@@ -18,22 +18,23 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// The scope of a deployment's own network.
+    /// Identifies a deployment's own network.
     pub fn of(deployment: &DeploymentName, network: &NetworkName) -> Self {
         Scope { deployment: Some(deployment.clone()), network: network.clone() }
     }
 
-    /// The scope of an external network.
+    /// Identifies an external network.
     pub fn external(name: &NetworkName) -> Self {
         Scope { deployment: None, network: name.clone() }
     }
 
-    /// The name of the deployment; empty for an external network.
+    /// Returns the deployment name; empty for an external network.
     pub fn owner(&self) -> &str {
         self.deployment.as_ref().map_or("", DeploymentName::as_str)
     }
 
-    /// The engine's name of the network: `jaco_<deployment>_<network>`, and `jaco_<deployment>__default` for the implicit one.
+    /// Returns the Docker network name: `jaco_<deployment>_<network>`, or `jaco_<deployment>__default` for the default
+    /// network.
     pub fn engine_name(&self) -> String {
         match self.network.as_str() {
             "default" | "_default" => format!("jaco_{}__default", self.owner()),
@@ -41,9 +42,10 @@ impl Scope {
         }
     }
 
-    /// The name of the Linux bridge: `jaco-` and 40 bits of SHA-256 over deployment and network, 15 characters in all.
+    /// Returns the Linux bridge name: `jaco-` and 40 bits of the SHA-256 of the deployment and network, 15 characters
+    /// in total.
     pub fn bridge_name(&self) -> String {
-        // Neither name can hold a zero byte, so no two pairs hash the same text.
+        // Neither name can contain a NUL byte, so different pairs never hash the same input.
         let hash = Sha256::digest(format!("{}\0{}", self.owner(), self.network));
         format!("jaco-{}", hex::encode(&hash[..5]))
     }

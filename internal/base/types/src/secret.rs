@@ -1,30 +1,30 @@
-//! Finds and hides secrets in commands, variables, URLs and messages. Pure.
+//! Finds and redacts secrets in commands, environment variables, URLs and messages. Does no I/O.
 //!
-//! Hidden are the password of a URL, and the value of an option, variable or header field whose name secrets usually
-//! have. The value of a short option is shown, because `-p 8080` and `-p hunter2` look alike.
+//! It redacts URL passwords, and the value of any option, variable or header whose name suggests a secret. Values of
+//! short options are shown, because `-p 8080` and `-p hunter2` look alike.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 /// The text that is shown in place of a secret.
 pub const HIDDEN: &str = "(hidden)";
 
-/// A text that `Debug` does not show.
+/// A string that `Debug` redacts.
 #[derive(Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct SecretText(String);
 
 impl SecretText {
-    /// Any bytes, as base64.
+    /// Wraps arbitrary bytes as base64.
     pub fn encode(bytes: &[u8]) -> Self {
         SecretText(BASE64_STANDARD.encode(bytes))
     }
 
-    /// The bytes that were given to [`SecretText::encode`].
+    /// Returns the bytes that were passed to [`SecretText::encode`].
     pub fn decode(&self) -> Option<Vec<u8>> {
         BASE64_STANDARD.decode(&self.0).ok()
     }
 
-    /// The text.
+    /// Returns the plaintext.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -42,19 +42,20 @@ impl std::fmt::Debug for SecretText {
     }
 }
 
-/// Whether secrets usually have this name; it may be that of a variable, an option or a label.
+/// Whether the name of a variable, option or label suggests a secret.
 pub fn is_secret_name(name: &str) -> bool {
     let name = name.to_ascii_uppercase().replace(['.', '-'], "_");
     let marks = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "CREDENTIAL", "PRIVATE", "APIKEY"];
     marks.iter().any(|mark| name.contains(mark))
         || name.split('_').any(|word| {
-            // The end of the word is enough, for `requirepass` and `masterauth`.
+            // Match suffixes, to catch `requirepass` and `masterauth`.
             let ends_with_mark = ["PASS", "AUTH"].iter().any(|mark| word.ends_with(mark));
             ends_with_mark || matches!(word, "KEY" | "KEYS" | "PWD" | "DSN" | "SALT" | "AUTHORIZATION")
         })
 }
 
-/// Replaces each secret in a text by [`HIDDEN`]. If the text is one of several arguments, `before` is the one before it.
+/// Replaces each secret in `text` with [`HIDDEN`]. If the text is one of several arguments, `before` is the preceding
+/// one.
 pub fn hide_secrets(text: &str, before: Option<&str>) -> String {
     let is_option = |word: &str| word.starts_with('-') && word.chars().all(is_name_char) && is_secret_name(word);
     if before.is_some_and(is_option) && !text.starts_with('-') {
@@ -74,7 +75,7 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.')
 }
 
-/// Hides the passwords of URLs: the text between `://user:` and `@`.
+/// Redacts URL passwords: the text between `://user:` and `@`.
 fn hide_passwords(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut rest = text;
@@ -93,7 +94,8 @@ fn hide_passwords(text: &str) -> String {
     shown
 }
 
-/// Start and end of the password in `url`, which is a URL without its scheme. `scheme` is the text up to and including `://`.
+/// Returns the start and end of the password in `url`, which is a URL without its scheme. `scheme` is the text up to
+/// and including `://`.
 fn password(scheme: &str, url: &str) -> Option<(usize, usize)> {
     let path = url.find(['/', '?', '#']).unwrap_or(url.len());
     // A password must not contain a slash, but some do.
@@ -108,7 +110,8 @@ fn password(scheme: &str, url: &str) -> Option<(usize, usize)> {
     }
 }
 
-/// Hides the value after each name that secrets usually have: `--password …`, `PASSWORD=…`, `X-Api-Key: …`, `"password": …`.
+/// Redacts the value after each name that suggests a secret: `--password …`, `PASSWORD=…`, `X-Api-Key: …`,
+/// `"password": …`.
 fn hide_named(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut rest = text;
@@ -116,7 +119,8 @@ fn hide_named(text: &str) -> String {
         let (between, from) = rest.split_at(begin);
         let (name, after) = from.split_at(from.find(|c| !is_name_char(c)).unwrap_or(from.len()));
         shown.push_str(between);
-        // Only here can a colon follow the name of a field. Elsewhere it is part of a sentence, such as an error message.
+        // Only in this position does a colon mark a field name. Elsewhere it is part of a sentence, such as an error
+        // message.
         let begins_field = !name.starts_with('-') && (shown.is_empty() || shown.ends_with(['"', '\'']));
         shown.push_str(name);
         rest = after;
@@ -131,7 +135,7 @@ fn hide_named(text: &str) -> String {
     shown
 }
 
-/// Start and length of a name's value in the text `after` the name; `None` when no value follows.
+/// Returns the start and length of the value in the text `after` a name, or `None` if no value follows.
 fn value(after: &str, is_option: bool, begins_field: bool) -> Option<(usize, usize)> {
     let unquoted = after.strip_prefix(['"', '\'']).unwrap_or(after);
     let is_space = |text: &str| text.starts_with(char::is_whitespace);
@@ -140,7 +144,7 @@ fn value(after: &str, is_option: bool, begins_field: bool) -> Option<(usize, usi
     } else if let Some(rest) =
         unquoted.strip_prefix(':').filter(|rest| begins_field && (is_space(rest) || unquoted != after))
     {
-        // `image:tag` and `host:port` are no fields.
+        // `image:tag` and `host:port` are not fields.
         (rest.trim_start(), true)
     } else if is_option && is_space(after) && !after.trim_start().starts_with('-') {
         (after.trim_start(), false)
@@ -161,7 +165,7 @@ fn value(after: &str, is_option: bool, begins_field: bool) -> Option<(usize, usi
 mod tests {
     use super::*;
 
-    /// The argument before, the text, and the text as it is shown.
+    /// The preceding argument, the input, and the expected output.
     const CASES: &[(&str, &str, &str)] = &[
         // URLs.
         ("", "postgres://app:hunter2@db/app", "postgres://app:(hidden)@db/app"),
@@ -180,9 +184,9 @@ mod tests {
         ("", "--password=hun ter2", "--password=(hidden)"),
         ("", "API_TOKEN=hunter2", "API_TOKEN=(hidden)"),
         ("", "--with=open", "--with=open"),
-        // This might be a port as well as a password.
+        // This could be a port or a password.
         ("-p", "hunter2", "hunter2"),
-        // Lines for a shell.
+        // Shell command lines.
         ("", "redis-server --requirepass hunter2 --port 1", "redis-server --requirepass (hidden) --port 1"),
         ("", "run --db-password='hun ter2' on", "run --db-password=(hidden) on"),
         ("", "env PGPASSWORD=hunter2 psql", "env PGPASSWORD=(hidden) psql"),

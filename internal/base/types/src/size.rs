@@ -1,6 +1,6 @@
-//! Writes sizes for people.
+//! Formats human-readable sizes.
 
-/// A number of bytes in decimal units, as engines print image sizes.
+/// Formats a byte count in decimal units, as Docker prints image sizes.
 pub fn size_text(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
     let mut value = count as f64;

@@ -1,7 +1,7 @@
-//! Describes a deployment in resolved form: its manifests were read, merged and checked.
+//! Defines the resolved form of a deployment, after its manifests are parsed, merged and validated.
 //!
-//! The daemon stores this form with each revision, and later steps never read YAML again. Serialising leaves out every
-//! field that has its default, so a new field changes neither stored bytes nor any [`SpecHash`].
+//! The daemon stores this form with each revision, so later steps never parse YAML again. Serialization omits every
+//! field that has its default value, so a new field changes neither the stored bytes nor any [`SpecHash`].
 
 mod autoscale;
 mod build;

@@ -1,4 +1,4 @@
-//! Defines the states of replicas, deployments, nodes and rollouts that users see.
+//! Defines the user-visible states of replicas, deployments, nodes and rollouts.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,12 +12,12 @@ macro_rules! states {
             /// Every state.
             pub const ALL: &'static [$type] = &[$($type::$variant,)*];
 
-            /// The text form, lower `snake_case`.
+            /// Returns the state in lower `snake_case`.
             pub fn as_str(self) -> &'static str {
                 match self { $($type::$variant => $text,)* }
             }
 
-            /// The state with this text.
+            /// Parses a state.
             pub fn parse(text: &str) -> Option<Self> {
                 match text { $($text => Some($type::$variant),)* _ => None }
             }
@@ -32,15 +32,15 @@ macro_rules! states {
 }
 
 states! {
-    /// The state of the upgrade of a node.
+    /// The state of a node upgrade.
     UpgradeState {
-        /// An operator has asked for it, and the node has not begun.
+        /// An operator requested the upgrade, and the node has not started it.
         Requested = "requested",
-        /// The node installs the release, or tries it.
+        /// The node is installing the release or running the post-upgrade health check.
         Running = "running",
-        /// The node runs the release.
+        /// The node runs the new release.
         Succeeded = "succeeded",
-        /// The release was refused, or the node has gone back.
+        /// The release was rejected, or the node rolled back.
         Failed = "failed",
     }
 }
@@ -48,21 +48,21 @@ states! {
 states! {
     /// The state of a replica.
     ReplicaState {
-        /// Scheduled and not running yet: it waits, retries a pull, or its health check is starting.
+        /// Scheduled but not running yet: it is waiting, retrying a pull, or its health check is starting.
         Pending = "pending",
-        /// The first pull is under way.
+        /// The first image pull is in progress.
         Pulling = "pulling",
         /// Healthy.
         Running = "running",
-        /// The engine reports it unhealthy.
+        /// Docker reports the container as unhealthy.
         Degraded = "degraded",
         /// Being replaced.
         Updating = "updating",
-        /// It failed; its error code says why.
+        /// Failed; the error code gives the reason.
         Failed = "failed",
         /// The cluster no longer wants it to run.
         Stopped = "stopped",
-        /// Its process has ended with 0, and its service lets it end.
+        /// The process exited with code 0, and the restart policy does not restart it.
         Completed = "completed",
     }
 }
@@ -80,19 +80,19 @@ states! {
 states! {
     /// The state of a node.
     NodeState {
-        /// It has joined or come back, and has not reported itself ready yet.
+        /// The node has joined or returned, and has not reported itself ready yet.
         Joining = "joining",
-        /// It takes replicas.
+        /// The node accepts replicas.
         Ready = "ready",
-        /// Its packet filter is not in force; no new containers.
+        /// The firewall rules are not in effect, so the node starts no new containers.
         IsolationUnavailable = "isolation_unavailable",
-        /// A drain took too long.
+        /// A drain timed out.
         DrainTimeout = "drain_timeout",
-        /// It takes no new replicas, and its own move to other nodes.
+        /// The node accepts no new replicas, and its replicas are being rescheduled.
         Draining = "draining",
-        /// Its heartbeats are missing; its replicas have not moved yet.
+        /// Heartbeats are missing; the node's replicas have not been rescheduled yet.
         Unreachable = "unreachable",
-        /// Its heartbeats have been missing for `node_down_after`.
+        /// Heartbeats have been missing for `node_down_after`.
         Down = "down",
     }
 }
@@ -102,33 +102,33 @@ states! {
     RolloutState {
         /// Replicas are being replaced.
         InProgress = "in_progress",
-        /// It waits for `jaco rollout resume` or `abort`, or for a new apply.
+        /// Waiting for `jaco rollout resume` or `abort`, or for a new apply.
         Paused = "paused",
         /// Every replica has the new spec.
         Completed = "completed",
-        /// The deployment has returned to its baseline.
+        /// The deployment rolled back to its last stable revision.
         Aborted = "aborted",
     }
 }
 
 states! {
-    /// The state of a job's run.
+    /// The state of a job run.
     RunState {
-        /// It has no node yet.
+        /// Not assigned to a node yet.
         Pending = "pending",
-        /// Its container starts or runs.
+        /// The container is starting or running.
         Running = "running",
-        /// Its process has ended with 0.
+        /// The process exited with code 0.
         Succeeded = "succeeded",
-        /// It has ended in any other way.
+        /// The run ended in any other way.
         Failed = "failed",
     }
 }
 
 states! {
-    /// The cause of a job's run.
+    /// What triggered a job run.
     RunTrigger {
-        /// A changeover.
+        /// A deployment update.
         PreDeploy = "pre_deploy",
         /// The job's schedule.
         Schedule = "schedule",

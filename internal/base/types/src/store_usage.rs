@@ -1,26 +1,26 @@
-//! Reports how full the cluster's store is.
+//! Reports how much of its quota the cluster state uses.
 
 use std::fmt;
 
-/// Share of the quota from which operators are warned, percent.
+/// The quota usage, in percent, at which operators are warned.
 const WARNED_FROM: u64 = 80;
 
-/// The size of the store and its quota. Operators' changes must not make the store larger than the quota.
+/// The size of the cluster state and its quota. Operators' changes must not exceed the quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StoreUsage {
-    /// Bytes of keys and bodies of all records.
+    /// The total size of all record keys and bodies.
     pub bytes: u64,
-    /// Quota, bytes; 0 where it is not known.
+    /// The quota in bytes; 0 if unknown.
     pub quota: u64,
 }
 
 impl StoreUsage {
-    /// Share of the quota in use, percent, rounded down.
+    /// Returns the quota usage in percent, rounded down.
     pub fn percent(self) -> u64 {
         self.bytes.saturating_mul(100).checked_div(self.quota).unwrap_or(0)
     }
 
-    /// Whether operators are warned about it.
+    /// Whether the usage warrants a warning.
     pub fn is_nearly_full(self) -> bool {
         self.percent() >= WARNED_FROM
     }
@@ -32,7 +32,7 @@ impl fmt::Display for StoreUsage {
     }
 }
 
-/// A size as people write it, in MiB with one digit.
+/// Formats a size in MiB with one decimal place.
 fn mebibytes(bytes: u64) -> String {
     let tenths = bytes.saturating_mul(10) >> 20;
     format!("{}.{} MiB", tenths / 10, tenths % 10)

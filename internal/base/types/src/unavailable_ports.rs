@@ -1,18 +1,18 @@
-//! Reads and writes the detail of a node's status that lists published ports which the node cannot open.
+//! Formats and parses the node status detail that lists the published ports which the node cannot open.
 //!
-//! Its text has the form `tcp/8080: reason; udp/53: reason`.
+//! The format is `tcp/8080: reason; udp/53: reason`.
 
 use std::collections::BTreeMap;
 
 use crate::spec::Protocol;
 
-/// Name of the detail.
+/// The key of the detail.
 pub const PORTS_DETAIL: &str = "ports";
 
 /// Published ports that a node cannot open, with the reasons.
 pub type UnavailablePorts = BTreeMap<(Protocol, u16), String>;
 
-/// The detail's text; `None` without any such port.
+/// Formats the detail. Returns `None` if there are no such ports.
 pub fn write_unavailable_ports(ports: &UnavailablePorts) -> Option<String> {
     let write_entry = |((protocol, port), reason): (&(Protocol, u16), &String)| {
         // `; ` separates two ports, so a reason must not contain it.
@@ -21,7 +21,7 @@ pub fn write_unavailable_ports(ports: &UnavailablePorts) -> Option<String> {
     (!ports.is_empty()).then(|| ports.iter().map(write_entry).collect::<Vec<_>>().join("; "))
 }
 
-/// Reads the detail's text. Entries that cannot be read are left out.
+/// Parses the detail, skipping invalid entries.
 pub fn read_unavailable_ports(text: &str) -> UnavailablePorts {
     text.split("; ").filter_map(read_entry).collect()
 }

@@ -1,22 +1,22 @@
-//! Judges how much a replica needs attention.
+//! Ranks replicas by how urgently they need attention.
 
 use crate::{ErrorCode, ReplicaState};
 
-/// How much a replica needs attention. Lists for people are sorted by this first.
+/// How urgently a replica needs attention. This is the primary sort key in human-readable lists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// The replica does not run, or is not healthy.
+    /// The replica is failing or unhealthy.
     Failing,
-    /// The replica does not run yet.
+    /// The replica is not running yet.
     Coming,
-    /// The replica runs.
+    /// The replica is running.
     Running,
     /// The replica is being removed.
     Going,
 }
 
 impl Urgency {
-    /// The urgency for a state, and for the code of its reason.
+    /// Returns the urgency for a state and its error code.
     pub fn of(state: ReplicaState, code: Option<&str>) -> Urgency {
         let fails = code.is_some_and(|code| code != ErrorCode::DependsOnUnmet.as_str());
         match state {

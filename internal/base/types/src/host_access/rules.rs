@@ -1,11 +1,11 @@
-//! Separates values that every container may have from values that reach the host.
+//! Distinguishes values that any container may use from values that grant host access.
 
 use crate::spec::{DeviceMapping, DeviceRequest, Healthcheck, Logging};
 
-/// Files and folders that hold the node's time zone and nothing else.
+/// Files and directories that contain only the node's time zone.
 const TIME_ZONE_PATHS: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo"];
 
-/// The capabilities that the engine gives to every container, without the prefix `CAP_`.
+/// The capabilities that Docker grants to every container, without the `CAP_` prefix.
 const DEFAULT_CAPABILITIES: [&str; 14] = [
     "AUDIT_WRITE",
     "CHOWN",
@@ -23,7 +23,7 @@ const DEFAULT_CAPABILITIES: [&str; 14] = [
     "SYS_CHROOT",
 ];
 
-/// Kernel parameters of the container's own IPC namespace; those of `net.` and `fs.mqueue.` are its own as well.
+/// The sysctls in the container's own IPC namespace. Those under `net.` and `fs.mqueue.` are namespaced too.
 const IPC_SYSCTLS: [&str; 8] = [
     "kernel.msgmax",
     "kernel.msgmnb",
@@ -63,10 +63,10 @@ const TMPFS_OPTIONS: [&str; 24] = [
     "uid",
 ];
 
-/// Log drivers that write to the engine's own files, to the journal or nowhere, whatever their options are.
+/// Log drivers that write only to Docker's own files, to the journal, or nowhere, regardless of their options.
 const LOCAL_LOG_DRIVERS: [&str; 4] = ["json-file", "local", "journald", "none"];
 
-/// Options that every log driver understands and that name neither a file nor an address.
+/// Options that every log driver supports and that refer to neither a file nor an address.
 const LOG_OPTIONS: [&str; 13] = [
     "cache-compress",
     "cache-max-file",
@@ -83,12 +83,12 @@ const LOG_OPTIONS: [&str; 13] = [
     "tag",
 ];
 
-/// File names of the sockets of container engines. A process that can write to one is root on the node.
+/// File names of container engine sockets. A process that can write to one has root access to the node.
 const ENGINE_SOCKETS: [&str; 4] = ["containerd.sock", "crio.sock", "docker.sock", "podman.sock"];
 
-/// Brings an absolute path into one spelling: no doubled slashes, no `.`, and `/run` for `/var/run`, which is a link to it.
+/// Normalizes an absolute path: removes repeated slashes and `.`, and replaces `/var/run` with its link target, `/run`.
 ///
-/// `None` for a relative path, and for one with `..`: where that leads depends on the links on the node.
+/// Returns `None` for a relative path, and for one with `..`, whose meaning depends on the node's symbolic links.
 pub fn node_path(path: &str) -> Option<String> {
     let parts: Vec<&str> = path.strip_prefix('/')?.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
     if parts.contains(&"..") {
@@ -101,7 +101,7 @@ pub fn node_path(path: &str) -> Option<String> {
     Some(format!("/{}", parts.join("/")))
 }
 
-/// Whether a path holds only the node's time zone. Every deployment may read such a path.
+/// Whether a path contains only the node's time zone. Any deployment may read such a path.
 pub fn is_time_zone_path(path: &str) -> bool {
     node_path(path).is_some_and(|path| TIME_ZONE_PATHS.contains(&path.as_str()))
 }
@@ -110,12 +110,12 @@ pub(super) fn is_engine_socket(path: &str) -> bool {
     path.rsplit('/').next().is_some_and(|name| ENGINE_SOCKETS.contains(&name))
 }
 
-/// Whether mounts that the container makes appear on the node.
+/// Whether mounts that the container creates propagate to the node.
 pub(super) fn is_shared_propagation(word: &str) -> bool {
     !["private", "rprivate", "slave", "rslave"].contains(&word)
 }
 
-/// Whether a path inside a volume could lead out of it.
+/// Whether a subpath could escape its volume.
 pub(super) fn leaves_volume(subpath: &str) -> bool {
     subpath.starts_with('/') || subpath.split('/').any(|part| part == "..")
 }
@@ -125,14 +125,14 @@ pub(super) fn are_own_tmpfs_options(options: &str) -> bool {
     words.all(|word| word.is_empty() || TMPFS_OPTIONS.contains(&word))
 }
 
-/// Whether every container has this capability anyway. Like the engine, accepts any letter case, with or without `CAP_`.
+/// Whether every container has this capability by default. Like Docker, ignores case and an optional `CAP_` prefix.
 pub(super) fn is_default_capability(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     DEFAULT_CAPABILITIES.contains(&name.strip_prefix("CAP_").unwrap_or(&name))
 }
 
-/// Whether each container has its own value of this kernel parameter. Names that hide a path, such as
-/// `net./../kernel.core_pattern`, do not count.
+/// Whether this sysctl is namespaced per container. Names that conceal a path, such as `net./../kernel.core_pattern`,
+/// do not count.
 pub(super) fn is_own_sysctl(name: &str) -> bool {
     let is_plain =
         |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
@@ -140,7 +140,7 @@ pub(super) fn is_own_sysctl(name: &str) -> bool {
     is_own && name.split('.').all(is_plain)
 }
 
-/// Whether a process limit lets the container's processes run before those of the host.
+/// Whether a ulimit lets the container's processes take priority over the host's.
 pub(super) fn is_priority_limit(name: &str) -> bool {
     ["nice", "rtprio"].contains(&name.to_ascii_lowercase().as_str())
 }
@@ -149,7 +149,7 @@ pub(super) fn device(DeviceMapping { host, container: _, permissions: _ }: &Devi
     host.clone()
 }
 
-/// Describes a requested device that is not a GPU; `None` for a GPU.
+/// Describes a requested device, or returns `None` if it is a GPU.
 pub(super) fn other_than_gpu(request: &DeviceRequest) -> Option<String> {
     let DeviceRequest { driver, count: _, device_ids, capabilities, options: _ } = request;
     let is_gpu = match driver.as_str() {
@@ -165,9 +165,10 @@ pub(super) fn other_than_gpu(request: &DeviceRequest) -> Option<String> {
     (!is_gpu).then(|| if driver.is_empty() { capabilities.concat().join(" ") } else { driver.clone() })
 }
 
-/// Lists the log settings that may lead to a file, a socket or an address of the host.
+/// Lists the logging settings that could write to a file, socket or address on the host.
 ///
-/// Without a driver's name the options go to the node's default driver, which may be any; so only [`LOG_OPTIONS`] are harmless there.
+/// If no driver is named, the options go to the node's default driver, which could be any driver, so only
+/// [`LOG_OPTIONS`] are safe.
 pub(super) fn foreign_logging(Logging { driver, options }: &Logging) -> Vec<String> {
     match driver {
         Some(driver) if LOCAL_LOG_DRIVERS.contains(&driver.as_str()) => Vec::new(),
@@ -176,12 +177,12 @@ pub(super) fn foreign_logging(Logging { driver, options }: &Logging) -> Vec<Stri
     }
 }
 
-/// Whether a security option only takes something away from the container.
+/// Whether a security option only restricts the container.
 pub(super) fn is_no_new_privileges(option: &str) -> bool {
     ["no-new-privileges", "no-new-privileges=true", "no-new-privileges:true"].contains(&option)
 }
 
-/// No field of a health check reaches the host, because the check runs inside the container.
+/// No health check field grants host access, because the check runs inside the container.
 pub(super) fn judge_healthcheck(check: &Healthcheck) {
     let Healthcheck { test: _, interval: _, timeout: _, start_period: _, start_interval: _, retries: _ } = check;
 }

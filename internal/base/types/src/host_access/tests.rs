@@ -1,4 +1,4 @@
-//! Tests for every field of a container which values reach the host.
+//! Tests which values of each container field grant host access.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn listed(settings: &SettingsByKey) -> String {
     settings.iter().map(|(field, values)| format!("{field}={}", values.join(","))).collect::<Vec<_>>().join(" ")
 }
 
-/// The settings of a deployment's only service that reach the host, and its privileged ones. Its nodes allow every
+/// Returns the host access settings and the privileged settings of a deployment's only service. Its nodes allow every
 /// deployment to mount `/srv/allowed`.
 fn access_of(deployment: &DeploymentSpec) -> (String, String) {
     let allowed = |_: &ServiceSpec| ["/srv/allowed", "/run/docker.sock"].map(str::to_owned).into();
@@ -27,7 +27,7 @@ fn access_of(deployment: &DeploymentSpec) -> (String, String) {
     (listed(&access.host), listed(&access.privileged))
 }
 
-/// Fields of a container in stored form, and those of their settings that reach the host.
+/// Container fields in stored form, and which of their settings grant host access.
 const TABLE: &[(&str, &str)] = &[
     (r#"{"image": "a", "container_name": "b", "command": ["c"], "entrypoint": ["d"], "environment": {"E": "f"}}"#, ""),
     (r#"{"digest": "sha256:00"}"#, ""),
@@ -84,7 +84,7 @@ fn settings_that_reach_the_host_are_listed_and_no_others() {
     for (container, expected) in TABLE {
         let mut deployment = deployment(container);
         assert_eq!(access_of(&deployment), ((*expected).to_owned(), String::new()), "{container}");
-        // A stored revision has sealed texts, and its settings are checked without opening them.
+        // A stored revision has encrypted values, and its settings are checked without decrypting them.
         deployment.services.values_mut().for_each(|service| drop(service.container.take_texts()));
         assert_eq!(access_of(&deployment).0, *expected, "sealed: {container}");
     }
@@ -119,7 +119,8 @@ fn a_bind_reaches_the_host_unless_its_exact_path_is_free() {
     let read_only = r#", "read_only": true"#;
     for source in ["/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo", "/etc//localtime", "/etc/./timezone/"] {
         assert_eq!(access_of(&bind(source, read_only)).0, "", "{source}");
-        // A container with write access could put a link there that leads other containers to any file of the node.
+        // A container with write access could create a symbolic link there that points other containers to any file on
+        // the node.
         assert_eq!(access_of(&bind(source, "")).0, format!("volumes={source}"));
         let made = format!(r#"{read_only}, "create_host_path": true"#);
         assert_eq!(access_of(&bind(source, &made)).0, format!("volumes={source}"));

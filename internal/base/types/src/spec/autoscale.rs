@@ -1,4 +1,4 @@
-//! Defines `autoscale`: the limits and targets by which the leader chooses the number of replicas.
+//! Defines `autoscale`: the limits and targets that the leader uses to choose a replica count.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,9 +7,9 @@ use super::Resources;
 /// The settings of an autoscaled service. Each target is an average per replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Autoscale {
-    /// Fewest replicas. With 0 the service sleeps while its routes get no requests.
+    /// The minimum replica count. With 0, the service scales to zero while its routes receive no requests.
     pub min: u32,
-    /// Most replicas.
+    /// The maximum replica count.
     pub max: u32,
     /// Percent of [`Resources::expected_nano_cpus`].
     pub cpu: Option<u32>,
@@ -38,12 +38,12 @@ impl Default for Autoscale {
 }
 
 impl Resources {
-    /// The reservation, else the limit, else one core.
+    /// Returns the reservation, or else the limit, or else one core.
     pub fn expected_nano_cpus(&self) -> u64 {
         self.reserved_nano_cpus.or(self.nano_cpus).unwrap_or(1_000_000_000)
     }
 
-    /// The reservation, else the limit.
+    /// Returns the reservation, or else the limit.
     pub fn expected_memory(&self) -> Option<u64> {
         self.memory_reservation.or(self.memory)
     }

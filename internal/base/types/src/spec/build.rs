@@ -1,4 +1,4 @@
-//! Describes how the image of a service is built, and computes the fingerprint that tells whether it must be built again.
+//! Describes how a service's image is built, and computes the fingerprint that determines whether it must be rebuilt.
 
 use std::collections::BTreeMap;
 
@@ -9,41 +9,41 @@ use super::files::SecretSource;
 use crate::ServiceName;
 use crate::secret::SecretText;
 
-/// The `build` of a service. It is never stored: its arguments may be secret, and a revision needs only the image.
+/// A service's `build` section. It is never stored: its arguments may be secret, and a revision needs only the image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuildSpec {
-    /// Where the files come from.
+    /// The build context.
     pub context: BuildContext,
-    /// Further contexts, by their names in the Dockerfile.
+    /// Additional contexts, by their names in the Dockerfile.
     pub additional_contexts: BTreeMap<String, AdditionalContext>,
-    /// The instructions.
+    /// The Dockerfile.
     pub dockerfile: Dockerfile,
-    /// The stage to build, in place of the last one.
+    /// The stage to build, instead of the last one.
     pub target: Option<String>,
     /// The values of `ARG`.
     pub args: BTreeMap<String, SecretText>,
     /// Labels of the image.
     pub labels: BTreeMap<String, String>,
-    /// The secrets that steps may mount, by their id in the Dockerfile.
+    /// The secrets that build steps may mount, by their ID in the Dockerfile.
     pub secrets: BTreeMap<String, SecretSource>,
-    /// The network of its steps.
+    /// The network for build steps.
     pub network: BuildNetwork,
-    /// Whether base images are looked up at their registries, even if the node has them.
+    /// Whether to check the registries for newer base images, even if the node has them.
     pub pull: bool,
-    /// Whether every step runs, even if the node has its result.
+    /// Whether to run every step, ignoring the build cache.
     pub no_cache: bool,
-    /// The service has an `image` too, and is built only with `jaco apply --build`.
+    /// Whether the service also has an `image`, and is built only with `jaco apply --build`.
     pub is_optional: bool,
-    /// Why an optional build is refused once it is asked for. Until then its problems do no harm.
+    /// Why an optional build would be rejected. The error is reported only if the build is requested.
     pub obstacle: Option<String>,
 }
 
 /// Where the files of a build come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BuildContext {
-    /// A directory of the client, by its path from the compose file's folder.
+    /// A directory on the client, relative to the compose file's directory.
     Directory(String),
-    /// A git repository or an archive, which the engine fetches.
+    /// A Git repository or an archive that Docker fetches.
     Url(String),
 }
 
@@ -58,41 +58,41 @@ pub enum AdditionalContext {
     Service(ServiceName),
 }
 
-/// The instructions of a build.
+/// The Dockerfile of a build.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Dockerfile {
-    /// A file, by its normal path from the context. It may lie outside of a directory.
+    /// A file, as a normalized path relative to the context. It may be outside a directory context.
     Path(String),
-    /// The text itself.
+    /// The inline content.
     Inline(SecretText),
 }
 
-/// The network of the steps of a build.
+/// The network for build steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BuildNetwork {
-    /// The engine's default bridge.
+    /// Docker's default bridge.
     #[default]
     Default,
     /// No network.
     None,
-    /// That of the node.
+    /// The node's host network.
     Host,
 }
 
 impl BuildSpec {
-    /// The argument that keeps the cache mounts of deployments apart. A manifest may not set it.
+    /// The build argument that isolates each deployment's cache mounts. A manifest may not set it.
     pub const CACHE_NAMESPACE: &str = "BUILDKIT_CACHE_MOUNT_NS";
 
     /// Maximum number of additional contexts and base images of one build.
     pub const MAX_NAMED_CONTEXTS: usize = 32;
 
-    /// Whether a text can be the name in `--build-context=NAME=VALUE`.
+    /// Whether `name` is valid in `--build-context=NAME=VALUE`.
     pub fn is_context_name(name: &str) -> bool {
         (1..=255).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/:[]".contains(c))
     }
 
-    /// The names and paths of the additional contexts that are directories.
+    /// Returns the names and paths of the additional contexts that are directories.
     pub fn additional_directories(&self) -> impl Iterator<Item = (&String, &String)> {
         self.additional_contexts.iter().filter_map(|(name, context)| match context {
             AdditionalContext::Files(BuildContext::Directory(path)) => Some((name, path)),
@@ -102,7 +102,8 @@ impl BuildSpec {
         })
     }
 
-    /// The value of each named context. `resolved` has those that the manifest cannot give: directories and built images.
+    /// Returns the value of each named context. `resolved` supplies those that the manifest cannot: directories and
+    /// built images.
     fn named_contexts(&self, resolved: &BTreeMap<String, String>) -> BTreeMap<String, String> {
         let value = |context: &AdditionalContext| match context {
             AdditionalContext::Files(BuildContext::Url(url)) => url.clone(),
@@ -115,10 +116,10 @@ impl BuildSpec {
         declared.chain(resolved.clone()).collect()
     }
 
-    /// The flags of `docker build` for its settings, each joined to its value.
+    /// Returns the `docker build` flags for these settings, each in the form `--flag=value`.
     ///
-    /// `contexts` has the value of `--build-context` for each additional directory and each built base image. `secret_source` says where
-    /// the secret with an index is.
+    /// `contexts` has the `--build-context` value for each additional directory and each built base image.
+    /// `secret_source` returns the source of the secret with a given index.
     pub fn docker_flags(
         &self,
         pull: bool,
@@ -144,24 +145,24 @@ impl BuildSpec {
         flags
     }
 
-    /// A hash of all inputs of the build. `files` is the [`files_digest`](super::files_digest). `bases` has the fingerprints of the
-    /// images that are built for other services, by their names in the Dockerfile.
+    /// Returns a hash of all build inputs. `files` is the [`files_digest`](super::files_digest). `bases` has the
+    /// fingerprints of the images that are built for other services, by their names in the Dockerfile.
     ///
-    /// The values of secrets are no input, as for Docker's own cache. Revisions store the result, so a change of its form would
-    /// build every service again.
+    /// Secret values are not an input, as in Docker's own cache. Revisions store the result, so changing its format
+    /// would rebuild every service.
     pub fn fingerprint(&self, files: &str, architecture: &str, bases: &BTreeMap<String, String>) -> String {
         let url = match &self.context {
             BuildContext::Directory(_) => "",
             BuildContext::Url(url) => url,
         };
-        // An inline text is one of the files.
+        // An inline Dockerfile is hashed as one of the files.
         let dockerfile = match &self.dockerfile {
             Dockerfile::Path(path) => path,
             Dockerfile::Inline(_) => "",
         };
         let secrets = Vec::from_iter(self.secrets.keys());
         let settings = (&self.target, &self.args, &self.labels, secrets, self.network, self.pull, self.no_cache);
-        // Cannot fail: all maps have texts as keys.
+        // Cannot fail: all maps have string keys.
         let mut inputs = serde_json::to_vec(&(files, architecture, url, dockerfile, settings)).unwrap_or_default();
         let named_contexts = self.named_contexts(bases);
         if !named_contexts.is_empty() {

@@ -1,4 +1,4 @@
-//! Defines the settings of one container, in the engine's terms and independent of its node.
+//! Defines a container's settings in Docker's terms, independent of the node that runs it.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -10,20 +10,20 @@ use super::serde_help::{is_default, nanos};
 use super::{Hooks, Mount, SecretMount, SeedChoice, VolumesFrom};
 use crate::name::{BlobId, NetworkName, ServiceName, VolumeName};
 
-/// Maximum number of container ports of `expose` that are passed to the engine; with more, none is. They open nothing: other programs
-/// on the node, such as proxies, read them from the engine to choose a port.
+/// Maximum number of `expose` ports that are passed to Docker; if there are more, none are passed. They open nothing:
+/// other software on the node, such as a proxy, reads them from Docker to choose a port.
 pub const MAX_EXPOSED_PORTS: usize = 256;
 
-/// All settings whose change needs a new container. [`crate::SpecHash`] is the hash of this struct.
+/// All settings that require a new container when they change. [`crate::SpecHash`] is the hash of this struct.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerSpec {
     /// Image reference as written.
     pub image: String,
-    /// The pin: the digest that the tag had when it was last looked up. Since feature level 7.
+    /// The pinned digest: what the tag last resolved to. Since feature level 7.
     #[serde(skip_serializing_if = "is_default")]
     pub digest: Option<String>,
-    /// `container_name`: the container's name in place of the replica id.
+    /// `container_name`: the name to use instead of the replica ID.
     #[serde(skip_serializing_if = "is_default")]
     pub container_name: Option<String>,
     /// Replaces the image's command; `Some` and empty clears it.
@@ -41,34 +41,34 @@ pub struct ContainerSpec {
     /// Working directory.
     #[serde(skip_serializing_if = "is_default")]
     pub working_dir: Option<String>,
-    /// Host name inside the container.
+    /// Hostname inside the container.
     #[serde(skip_serializing_if = "is_default")]
     pub hostname: Option<String>,
     /// Domain name inside the container.
     #[serde(skip_serializing_if = "is_default")]
     pub domainname: Option<String>,
-    /// The user's labels. The runtime adds those of JACO, which win over equal names.
+    /// The user's labels. The runtime adds JACO's labels, which take precedence.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
     /// OCI annotations.
     #[serde(skip_serializing_if = "is_default")]
     pub annotations: BTreeMap<String, String>,
-    /// Health check; `None` leaves the image's own in force.
+    /// Health check; `None` keeps the image's own.
     #[serde(skip_serializing_if = "is_default")]
     pub healthcheck: Option<Healthcheck>,
-    /// Volumes, binds and tmpfs mounts of the `volumes` key.
+    /// The volumes, bind mounts and tmpfs mounts from the `volumes` key.
     #[serde(skip_serializing_if = "is_default")]
     pub mounts: Vec<Mount>,
-    /// The `tmpfs` key: target to mount options (`size=64m,mode=1777`, may be empty).
+    /// The `tmpfs` key: mount options by target (such as `size=64m,mode=1777`; may be empty).
     #[serde(skip_serializing_if = "is_default")]
     pub tmpfs: BTreeMap<String, String>,
-    /// Services of the same deployment whose mounts this container has as well.
+    /// Services in the same deployment whose mounts this container inherits.
     #[serde(skip_serializing_if = "is_default")]
     pub volumes_from: Vec<VolumesFrom>,
-    /// How the container is connected.
+    /// The network mode.
     #[serde(skip_serializing_if = "is_default")]
     pub network_mode: NetworkMode,
-    /// The networks it joins with [`NetworkMode::Networks`].
+    /// The networks that the container joins in [`NetworkMode::Networks`].
     #[serde(skip_serializing_if = "is_default")]
     pub networks: BTreeMap<NetworkName, NetworkAttachment>,
     /// `links`: (service, alias).
@@ -92,7 +92,7 @@ pub struct ContainerSpec {
     /// GPUs and other requested devices.
     #[serde(skip_serializing_if = "is_default")]
     pub device_requests: Vec<DeviceRequest>,
-    /// Upstream resolvers for this container, in place of the node's.
+    /// Upstream DNS servers for this container, instead of the node's.
     #[serde(skip_serializing_if = "is_default")]
     pub dns: Vec<String>,
     /// DNS search domains.
@@ -107,7 +107,7 @@ pub struct ContainerSpec {
     /// Additional groups.
     #[serde(skip_serializing_if = "is_default")]
     pub group_add: Vec<String>,
-    /// Whether an init runs as pid 1; `None` is the engine's default.
+    /// Whether an init process runs as PID 1; `None` uses Docker's default.
     #[serde(skip_serializing_if = "is_default")]
     pub init: Option<bool>,
     /// IPC namespace: `host`, `private`, `shareable`, `none` or `service:<name>`.
@@ -128,7 +128,7 @@ pub struct ContainerSpec {
     /// Parent cgroup.
     #[serde(skip_serializing_if = "is_default")]
     pub cgroup_parent: Option<String>,
-    /// Full privileges.
+    /// Whether the container is privileged.
     #[serde(skip_serializing_if = "is_default")]
     pub privileged: bool,
     /// Security options, `name=value`.
@@ -137,7 +137,7 @@ pub struct ContainerSpec {
     /// Read-only root file system.
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
-    /// OCI runtime by the engine's name for it.
+    /// The OCI runtime, as named in Docker.
     #[serde(skip_serializing_if = "is_default")]
     pub runtime: Option<String>,
     /// Size of `/dev/shm` in bytes.
@@ -152,13 +152,13 @@ pub struct ContainerSpec {
     /// Kernel parameters of the container's namespaces.
     #[serde(skip_serializing_if = "is_default")]
     pub sysctls: BTreeMap<String, String>,
-    /// Resource limits of processes, by name without `RLIMIT_`.
+    /// Process resource limits, by name without `RLIMIT_`.
     #[serde(skip_serializing_if = "is_default")]
     pub ulimits: BTreeMap<String, Ulimit>,
-    /// A terminal on stdout.
+    /// Whether to allocate a TTY.
     #[serde(skip_serializing_if = "is_default")]
     pub tty: bool,
-    /// Stdin stays open.
+    /// Whether stdin stays open.
     #[serde(skip_serializing_if = "is_default")]
     pub stdin_open: bool,
     /// Log driver; `None` is `json-file` with rotation.
@@ -170,25 +170,26 @@ pub struct ContainerSpec {
     /// Cgroup limits.
     #[serde(skip_serializing_if = "is_default")]
     pub resources: Resources,
-    /// The project's content for its seeded volumes. It is here so that a changed file rolls the service.
+    /// The project content for the container's seeded volumes. It is part of this struct so that a changed file
+    /// triggers a rollout.
     #[serde(skip_serializing_if = "is_default")]
     pub seeds: BTreeMap<VolumeName, BlobId>,
-    /// What an apply has chosen for these seeds. Without a choice a seed fills a new volume, and is merged only into one that had it before,
-    /// as at a rollback. Empty below feature level 7, where every seed is merged.
+    /// What an apply chose for these seeds. Without a choice, a seed populates a new volume, and is merged only into a
+    /// volume that had it before, as in a rollback. Empty below feature level 7, where every seed is merged.
     #[serde(skip_serializing_if = "is_default")]
     pub seed_choices: BTreeMap<VolumeName, SeedChoice>,
     /// Secrets and configs.
     #[serde(skip_serializing_if = "is_default")]
     pub secrets: Vec<SecretMount>,
-    /// Commands around its life.
+    /// Lifecycle hooks.
     #[serde(skip_serializing_if = "is_default")]
     pub hooks: Hooks,
-    /// The checks that its node makes.
+    /// The probes that the node runs.
     #[serde(skip_serializing_if = "is_default")]
     pub probe: Option<Box<super::Probe>>,
 }
 
-/// A health check. A field that is `None` has the value of the image, or else the engine's default.
+/// A health check. A field that is `None` falls back to the image's value, and then to Docker's default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Healthcheck {
@@ -198,16 +199,16 @@ pub struct Healthcheck {
     /// Time between two checks.
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub interval: Option<Duration>,
-    /// Time one check may take.
+    /// Timeout of one check.
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub timeout: Option<Duration>,
-    /// Time after the start in which failures do not count.
+    /// Time after startup during which failures do not count.
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub start_period: Option<Duration>,
-    /// Time between two checks within the start period; ignored by engines below API 1.44.
+    /// Time between two checks during the start period; ignored by Docker below API version 1.44.
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub start_interval: Option<Duration>,
-    /// Failures in a row that make the container unhealthy.
+    /// The number of consecutive failures that make the container unhealthy.
     #[serde(skip_serializing_if = "is_default")]
     pub retries: Option<u32>,
 }
@@ -216,29 +217,29 @@ pub struct Healthcheck {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HealthTest {
-    /// The image's own check, with the times given here.
+    /// The image's own check, with the timings given here.
     #[default]
     Image,
     /// No check, not even the image's.
     None,
-    /// A program with its arguments.
+    /// An executable with its arguments.
     Command(Vec<String>),
     /// A command line for the container's shell.
     Shell(String),
 }
 
-/// How a container is connected.
+/// A container's network mode.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkMode {
-    /// To the networks of the spec.
+    /// Joins the networks in the spec.
     #[default]
     Networks,
     /// Loopback only.
     None,
-    /// The node's own network.
+    /// The node's host network.
     Host,
-    /// The network of a replica of another service on the same node.
+    /// The network namespace of another service's replica on the same node.
     Service(ServiceName),
 }
 
@@ -249,19 +250,19 @@ pub struct NetworkAttachment {
     /// Additional names of the container in this network.
     #[serde(skip_serializing_if = "is_default")]
     pub aliases: Vec<String>,
-    /// Fixed IPv4 address.
+    /// Static IPv4 address.
     #[serde(skip_serializing_if = "is_default")]
     pub ipv4_address: Option<Ipv4Addr>,
-    /// Fixed IPv6 address.
+    /// Static IPv6 address.
     #[serde(skip_serializing_if = "is_default")]
     pub ipv6_address: Option<Ipv6Addr>,
-    /// Order of connecting, highest first.
+    /// The order in which networks are connected, highest first.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: i64,
-    /// The network with the highest number has the default route.
+    /// The network with the highest value provides the default route.
     #[serde(skip_serializing_if = "is_default")]
     pub gw_priority: i64,
-    /// A copy of [`super::NetworkSpec::external`], so that a change of it leads to a new container.
+    /// A copy of [`super::NetworkSpec::external`], so that changing it recreates the container.
     #[serde(skip_serializing_if = "is_default")]
     pub external: Option<NetworkName>,
 }
@@ -273,24 +274,24 @@ pub struct DeviceMapping {
     pub host: String,
     /// Path in the container.
     pub container: String,
-    /// Cgroup access: letters of `rwm`.
+    /// Cgroup permissions: a combination of `r`, `w` and `m`.
     pub permissions: String,
 }
 
-/// Devices asked for by capability, such as GPUs.
+/// A request for devices by capability, such as GPUs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceRequest {
     /// Device driver, such as `nvidia`.
     #[serde(skip_serializing_if = "is_default")]
     pub driver: String,
-    /// How many; -1 is all.
+    /// The number of devices; -1 means all.
     #[serde(skip_serializing_if = "is_default")]
     pub count: i64,
-    /// Devices by id, in place of a count.
+    /// Specific device IDs, instead of a count.
     #[serde(skip_serializing_if = "is_default")]
     pub device_ids: Vec<String>,
-    /// Lists of capabilities. A device fits when it has all capabilities of at least one list.
+    /// Lists of capabilities. A device matches if it has all capabilities in at least one list.
     #[serde(skip_serializing_if = "is_default")]
     pub capabilities: Vec<Vec<String>>,
     /// Driver options.
@@ -311,10 +312,10 @@ pub struct Ulimit {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Logging {
-    /// Driver; `None` with options means the engine's default driver.
+    /// The driver; `None` with options means Docker's default driver.
     #[serde(skip_serializing_if = "is_default")]
     pub driver: Option<String>,
-    /// Its options.
+    /// Driver options.
     #[serde(skip_serializing_if = "is_default")]
     pub options: BTreeMap<String, String>,
 }
@@ -347,7 +348,7 @@ pub struct Resources {
     /// Relative CPU weight.
     #[serde(skip_serializing_if = "is_default")]
     pub cpu_shares: Option<u64>,
-    /// CPUs it may run on, `0-2,4`.
+    /// The CPUs that the container may run on, such as `0-2,4`.
     #[serde(skip_serializing_if = "is_default")]
     pub cpuset: Option<String>,
     /// CFS period in microseconds.

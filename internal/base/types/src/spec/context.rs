@@ -1,22 +1,22 @@
-//! Lists the files of a build's context, so that client and node can compare them without sending them.
+//! Lists the files in a build context, so that the client and a node can compare them without transferring them.
 
 use sha2::{Digest, Sha256};
 
-/// Maximum size of a context, as [`ContextEntry::bytes`] counts it.
+/// Maximum size of a context, as counted by [`ContextEntry::bytes`].
 pub const MAX_CONTEXT_BYTES: u64 = 2 << 30;
 /// Maximum number of files, directories and links of a context.
 pub const MAX_CONTEXT_ENTRIES: usize = 200_000;
-/// The name under which a Dockerfile travels if it is no file of the context.
+/// The name under which a Dockerfile is uploaded if it is not part of the context.
 pub const ADDED_DOCKERFILE: &str = ".jaco.Dockerfile";
 
 /// A file, directory or link of a context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContextEntry {
-    /// Its path below the context, without `.` and `..`.
+    /// The path relative to the context, without `.` or `..`.
     pub path: String,
-    /// Its permission bits.
+    /// The permission bits.
     pub mode: u32,
-    /// What it is.
+    /// The entry's type and content.
     pub content: ContextContent,
 }
 
@@ -27,9 +27,9 @@ pub enum ContextContent {
     Directory,
     /// A regular file.
     File {
-        /// Its length.
+        /// The file size.
         bytes: u64,
-        /// SHA-256 of its content.
+        /// SHA-256 of the content.
         digest: [u8; 32],
     },
     /// A symbolic link, with its target.
@@ -37,7 +37,7 @@ pub enum ContextContent {
 }
 
 impl ContextEntry {
-    /// The length of a file, and otherwise 0.
+    /// Returns the file size, or 0 for other entries.
     pub fn bytes(&self) -> u64 {
         match self.content {
             ContextContent::File { bytes, .. } => bytes,
@@ -46,7 +46,7 @@ impl ContextEntry {
     }
 }
 
-/// A hash of the paths, modes and contents. Times and owners do not count, so that a fresh clone has the digest of the old one.
+/// Hashes the paths, modes and contents. Timestamps and owners are ignored, so that a fresh clone has the same digest.
 pub fn context_digest(entries: &[ContextEntry]) -> String {
     let mut hash = Sha256::new();
     for ContextEntry { path, mode, content } in entries {
@@ -63,8 +63,8 @@ pub fn context_digest(entries: &[ContextEntry]) -> String {
     hex::encode(hash.finalize())
 }
 
-/// Stands for all files of a build: the [`context_digest`] of its context, which is empty for a URL, and those of its additional
-/// directories in the order of their names.
+/// Returns a digest of all files in a build: the [`context_digest`] of its context, which is empty for a URL, followed
+/// by those of its additional directories in name order.
 pub fn files_digest<'a>(context: &'a str, additional: impl IntoIterator<Item = &'a str>) -> String {
     Vec::from_iter([context].into_iter().chain(additional)).join(" ")
 }

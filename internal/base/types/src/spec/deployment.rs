@@ -30,25 +30,27 @@ pub struct DeploymentSpec {
     /// Routes in the order written.
     #[serde(default, skip_serializing_if = "is_default")]
     pub routes: Vec<RouteSpec>,
-    /// The contact of the ACME account that orders its certificates.
+    /// The contact address for the ACME account that orders the deployment's certificates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub acme_email: Option<String>,
     /// The secrets and configs that services use, by keys such as `secrets.token` and `configs.site`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secrets: BTreeMap<String, SecretSpec>,
-    /// The directories of the node that are made if they are missing at their first use. They are not in the mounts, whose hashes must stay.
+    /// The host directories that are created on first use if they are missing. They are kept outside the mounts so that
+    /// spec hashes do not change.
     #[serde(default, skip_serializing_if = "is_default")]
     pub paths_to_make: std::collections::BTreeSet<String>,
-    /// What its previews get, if `jaco.yaml` says so. Since feature level 7.
+    /// The rules for this deployment's previews, if `jaco.yaml` sets any. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preview_rules: Option<Box<super::PreviewRules>>,
-    /// Present if it is a preview itself. Since feature level 7.
+    /// Present if this deployment is itself a preview. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preview: Option<super::PreviewMark>,
 }
 
 impl DeploymentSpec {
-    /// The networks that a service joins, first the one of its default route. A service that names none joins the default network.
+    /// Returns the networks that a service joins, starting with the one that provides its default route. A service that
+    /// lists none joins the default network.
     pub fn networks_of(&self, service: &ServiceSpec) -> Vec<JoinedNetwork> {
         if service.container.network_mode != NetworkMode::Networks {
             return Vec::new();
@@ -69,7 +71,8 @@ impl DeploymentSpec {
         joined
     }
 
-    /// The service whose networks this service uses: itself, or the one at the end of its `network_mode: service:…`.
+    /// Returns the service whose network namespace this service uses: itself, or the last one in its
+    /// `network_mode: service:…` chain.
     pub fn network_owner<'a>(&'a self, service: &'a ServiceSpec) -> &'a ServiceSpec {
         let target = |service: &&'a ServiceSpec| match &service.container.network_mode {
             NetworkMode::Service(name) => self.services.get(name),
@@ -78,48 +81,48 @@ impl DeploymentSpec {
         std::iter::successors(Some(service), target).take(self.services.len()).last().unwrap_or(service)
     }
 
-    /// Whether another service starts only after this one has ended with success, as with a migration.
+    /// Whether another service starts only after this one has completed successfully, as with a migration.
     pub fn awaits_end_of(&self, name: &ServiceName) -> bool {
         let mut dependencies = self.services.values().filter_map(|service| service.depends_on.get(name));
         dependencies.any(|dependency| dependency.required && dependency.condition == DependencyCondition::Completed)
     }
 
-    /// The fixed subnets of the networks that a service joins.
+    /// Returns the static subnets of the networks that a service joins.
     pub fn fixed_subnets_of<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = ipnet::Ipv4Net> {
         service.container.networks.keys().filter_map(|key| Some(self.networks.get(key)?.fixed?.subnet))
     }
 }
 
-/// A network as one service joins it.
+/// A service's attachment to a network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedNetwork {
-    /// Its key in the compose file.
+    /// The network's key in the compose file.
     pub key: NetworkName,
-    /// Its scope.
+    /// The network's cluster-wide identity.
     pub scope: Scope,
-    /// The service's settings in it.
+    /// The service's settings for the network.
     pub attachment: NetworkAttachment,
 }
 
 /// One service of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceSpec {
-    /// Number of replicas. With 0 the service keeps its routes and runs no container. Ignored with [`Placement::Global`].
-    /// With `autoscale` it is the maximum: see [`crate::Deployment::replicas_of`].
+    /// The replica count. With 0, the service keeps its routes but runs no container. Ignored with
+    /// [`Placement::Global`]. With `autoscale`, it is the maximum: see [`crate::Deployment::replicas_of`].
     pub replicas: u32,
-    /// Where replicas go.
+    /// The placement strategy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub placement: Placement,
     /// Whether a replica must never run twice at once.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exclusive: bool,
-    /// What happens to replicas of a dead node.
+    /// What happens to the replicas on a failed node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub reschedule: Reschedule,
-    /// Whether a container that ends is started again.
+    /// Whether a container is restarted after it exits.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart: RestartMode,
-    /// How often and when it is started again.
+    /// How often and how soon it is restarted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart_limits: RestartLimits,
     /// `deploy.placement`.
@@ -134,22 +137,22 @@ pub struct ServiceSpec {
     /// The generic resources that each replica reserves.
     #[serde(default, skip_serializing_if = "is_default")]
     pub generic_resources: crate::Amounts,
-    /// Present when the leader chooses the number of replicas.
+    /// Present if the service is autoscaled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub autoscale: Option<Autoscale>,
     /// Present for a job.
     #[serde(default, skip_serializing_if = "is_default")]
     pub job: Option<JobSpec>,
-    /// Present for a template of sandboxes. Since feature level 7.
+    /// Present for a sandbox template. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sandbox: Option<Box<SandboxTemplate>>,
-    /// Present when its settings have placeholders.
+    /// Present if the service's settings contain placeholders.
     #[serde(default, skip_serializing_if = "is_default")]
     pub templates: Option<Templates>,
-    /// `deploy.labels`: labels of the service, which its containers do not get.
+    /// `deploy.labels`: service labels, which are not set on the containers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deploy_labels: BTreeMap<String, SecretText>,
-    /// How its containers learn of a new secret.
+    /// How containers pick up a changed secret.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_secret_change: OnSecretChange,
     /// When the image is pulled.
@@ -158,7 +161,7 @@ pub struct ServiceSpec {
     /// Where the pinned image comes from. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
     pub image_source: ImageSource,
-    /// The architectures that the pinned image has; empty if they are not known.
+    /// The architectures that the pinned image supports; empty if unknown.
     #[serde(default, skip_serializing_if = "is_default")]
     pub architectures: std::collections::BTreeSet<String>,
     /// Services that must be up before a replica of this one starts.
@@ -167,25 +170,26 @@ pub struct ServiceSpec {
     /// Host ports that every node opens for the service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ports: Vec<PublishedPort>,
-    /// Whether a node with a replica passes the published ports to it in the kernel, so that it sees the addresses of its clients.
+    /// Whether a node with a local replica forwards published ports in the kernel, which preserves client addresses.
     #[serde(default, skip_serializing_if = "is_default")]
     pub keep_client_address: bool,
-    /// Names of environment variables whose values are hidden in output, as they came from an environment file.
+    /// The environment variables whose values are redacted in output, because they came from an env file.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hidden_environment: Vec<String>,
-    /// How often the service was restarted (`jaco restart`): each time makes new containers necessary.
+    /// The number of times `jaco restart` was run. Each restart requires new containers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restarts: u32,
-    /// Present while the service is stopped (`jaco stop`): what `jaco start` brings back.
+    /// Present while the service is stopped (`jaco stop`): the settings that `jaco start` restores.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stopped: Option<StoppedService>,
-    /// The hash of the container's settings while some of them are sealed; see [`crate::DeploymentRevision::sealed`].
+    /// The hash of the container's settings while some of them are encrypted; see
+    /// [`crate::DeploymentRevision::sealed`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub sealed_hash: Option<SpecHash>,
-    /// How its image is built. The apply takes this out, and leaves the image and `built_from`.
+    /// How the image is built. An apply removes this, and leaves only the image and `built_from`.
     #[serde(skip)]
     pub build: Option<Box<super::BuildSpec>>,
-    /// For an image that the cluster has built, the [fingerprint](super::BuildSpec::fingerprint) of that build.
+    /// The build [fingerprint](super::BuildSpec::fingerprint), if the cluster built the image.
     #[serde(default, skip_serializing_if = "is_default")]
     pub built_from: Option<String>,
     /// Settings of each replica's container.
@@ -193,12 +197,12 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
-    /// Whether a replica keeps data on its node: it has a writable volume, bind or anonymous volume.
+    /// Whether a replica keeps data on its node, in a writable volume, bind mount or anonymous volume.
     pub fn is_stateful(&self) -> bool {
         self.container.mounts.iter().any(super::Mount::is_writable_state)
     }
 
-    /// Whether it writes to a named volume or a bind, which another service could mount as well.
+    /// Whether the service writes to a named volume or a bind mount, which another service could also mount.
     pub fn has_named_data(&self) -> bool {
         self.container
             .mounts
@@ -206,8 +210,8 @@ impl ServiceSpec {
             .any(|mount| mount.is_writable_state() && !matches!(mount, super::Mount::Anonymous { .. }))
     }
 
-    /// The hash of everything whose change needs a new container: the container's settings and the number of restarts.
-    /// Sealing does not change it.
+    /// Returns the hash of everything that requires a new container when it changes: the container's settings and the
+    /// restart count. Encryption does not change it.
     pub fn hash(&self) -> SpecHash {
         let hash = self.container_hash().restarted(self.restarts).reserving(&self.generic_resources);
         match self.templates {
@@ -217,46 +221,48 @@ impl ServiceSpec {
         }
     }
 
-    /// Its `autoscale`, unless it is stopped.
+    /// Returns the `autoscale` settings, unless the service is stopped.
     pub fn autoscaling(&self) -> Option<Autoscale> {
         if self.stopped.is_some() { None } else { self.autoscale }
     }
 
-    /// The hash of the container's settings alone.
+    /// Returns the hash of the container's settings alone.
     pub fn container_hash(&self) -> SpecHash {
         self.sealed_hash.clone().unwrap_or_else(|| SpecHash::of(&self.container))
     }
 }
 
-/// Where the image of a service comes from.
+/// Where a service's image comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ImageSource {
-    /// From the registry that its name has.
+    /// The registry in the image name.
     #[default]
     Registry,
-    /// It exists only in the image stores of the nodes.
+    /// The image exists only in the nodes' image stores.
     Cluster,
 }
 
-/// The placeholders that a service uses. The texts themselves are sealed, so the scheduler needs this summary.
+/// The kind of placeholders that a service uses. The scheduler needs this summary, because the values themselves are
+/// encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Templates {
     /// Only values of the replica itself.
     Identity,
-    /// Also the names of its siblings, which change with the number of replicas.
+    /// Also the names of peer replicas, which change with the replica count.
     Peers,
 }
 
 impl Templates {
-    /// Maximum number of replicas of a service that lists its siblings.
+    /// Maximum replica count of a service that lists its peers.
     pub const MAX_PEERS: u32 = 100;
-    /// Maximum number of placeholders of a service, which limits the size of the filled texts.
+    /// Maximum number of placeholders in a service, which bounds the size of the expanded values.
     pub const MAX_PLACEHOLDERS: usize = 128;
 }
 
-/// Replicas and placement of a stopped service, for its next start. While it is stopped, the service itself has no replicas.
+/// The replica count and placement of a stopped service, saved for its next start. While stopped, the service itself
+/// has no replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoppedService {
     /// Number of replicas.
@@ -266,18 +272,18 @@ pub struct StoppedService {
     pub placement: Placement,
 }
 
-/// Where the replicas of a service go.
+/// The placement strategy for a service's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Placement {
-    /// Balanced over the eligible nodes.
+    /// Spread evenly across the eligible nodes.
     #[default]
     Spread,
-    /// One node is filled first.
+    /// Fill one node before using the next.
     Pack,
     /// One replica on each of these hosts, by index.
     Hosts(Vec<Hostname>),
-    /// One on each ready node.
+    /// One replica on each ready node.
     Global,
 }
 
@@ -290,7 +296,7 @@ impl Placement {
         }
     }
 
-    /// The word used in manifests and output.
+    /// Returns the name used in manifests and output.
     pub fn as_str(&self) -> &'static str {
         match self {
             Placement::Spread => "spread",
@@ -301,16 +307,16 @@ impl Placement {
     }
 }
 
-/// What happens to the replicas of a dead node.
+/// What happens to the replicas on a failed node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reschedule {
-    /// Stateless replicas move; stateful ones wait for their node.
+    /// Stateless replicas are rescheduled; stateful ones wait for their node.
     #[default]
     Auto,
-    /// All move.
+    /// All replicas are rescheduled.
     Always,
-    /// None moves.
+    /// No replica is rescheduled.
     Never,
 }
 
@@ -334,15 +340,15 @@ pub enum PullPolicy {
 pub struct Dependency {
     /// State the other service must reach.
     pub condition: DependencyCondition,
-    /// Whether replicas wait for it; with `false` they start without it.
+    /// Whether replicas wait for the dependency; if `false`, they start without it.
     pub required: bool,
-    /// Whether replicas get new containers after a change has replaced those of the other service.
+    /// Whether replicas are recreated after an update has replaced the other service's containers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart: bool,
 }
 
 impl Dependency {
-    /// A required dependency without `restart`.
+    /// Creates a required dependency without `restart`.
     pub fn on(condition: DependencyCondition) -> Self {
         Dependency { condition, required: true, restart: false }
     }
@@ -376,7 +382,7 @@ impl DependencyCondition {
         }
     }
 
-    /// The word of the compose specification.
+    /// Returns the name from the Compose specification.
     pub fn as_str(self) -> &'static str {
         match self {
             DependencyCondition::Started => "service_started",
@@ -386,7 +392,7 @@ impl DependencyCondition {
     }
 }
 
-/// A transport protocol of a published port.
+/// The transport protocol of a published port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Protocol {
@@ -406,12 +412,12 @@ impl Protocol {
     }
 }
 
-/// The TCP ports of the ingress. A service that publishes one gets the traffic that no route matches.
+/// The ingress's TCP ports. A service that publishes one receives the traffic that no route matches.
 pub const HTTP_PORT: u16 = 80;
 /// See [`HTTP_PORT`].
 pub const HTTPS_PORT: u16 = 443;
 
-/// Whether a published port is served by the listeners of the ingress, and not by one of its own.
+/// Whether a published port is served by the ingress's listeners instead of its own.
 pub fn is_ingress_port(protocol: Protocol, host_port: u16) -> bool {
     protocol == Protocol::Tcp && matches!(host_port, HTTP_PORT | HTTPS_PORT)
 }
@@ -428,22 +434,22 @@ pub struct PublishedPort {
 }
 
 impl DeploymentSpec {
-    /// Its templates of sandboxes, each with its service.
+    /// Returns the sandbox templates, each with its service.
     pub fn sandbox_templates(&self) -> impl Iterator<Item = (&ServiceName, &ServiceSpec, &SandboxTemplate)> {
         self.services.iter().filter_map(|(name, service)| Some((name, service, service.sandbox.as_deref()?)))
     }
 
-    /// Whether this service is a template of sandboxes.
+    /// Whether this service is a sandbox template.
     pub fn is_sandbox_template(&self, service: &ServiceName) -> bool {
         self.services.get(service).is_some_and(|service| service.sandbox.is_some())
     }
 
-    /// The wildcard route of its sandboxes. It names one of the templates, and serves all.
+    /// Returns the wildcard route for sandboxes. It refers to one template, but serves all of them.
     pub fn sandbox_route(&self) -> Option<&RouteSpec> {
         self.routes.iter().find(|route| self.is_sandbox_template(&route.service))
     }
 
-    /// Takes out the templates and their route, for a copy of the deployment. Returns whether it had any.
+    /// Removes the sandbox templates and their route, for a copy of the deployment. Returns whether there were any.
     pub fn remove_sandbox_templates(&mut self) -> bool {
         let templates = Vec::from_iter(self.services.extract_if(.., |_, service| service.sandbox.is_some()));
         self.routes.retain(|route| templates.iter().all(|(name, _)| *name != route.service));

@@ -1,4 +1,4 @@
-//! Defines the files that a deployment brings along: project files, the seeds of volumes, secrets and configs.
+//! Defines the files that are uploaded with a deployment: project files, volume seeds, secrets and configs.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,27 +6,27 @@ use super::serde_help::is_default;
 use crate::name::{BlobId, SecretName};
 use crate::secret::SecretText;
 
-/// The directory of a container that holds its secrets.
+/// The container directory where secrets are mounted.
 pub const SECRETS_DIRECTORY: &str = "/run/secrets";
-/// Maximum number of bytes of one cluster secret, and of all secrets and configs of a project together.
+/// Maximum size in bytes of one cluster secret, and of all secrets and configs of a project combined.
 pub const MAX_SECRET_BYTES: usize = 384 * 1024;
 
-/// A file or a read-only directory of the project, in a container.
+/// A project file or a read-only project directory that is mounted in a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProjectMount {
-    /// Path from the compose file's folder: `./nginx.conf`, `../conf`, `~/x`.
+    /// The path relative to the compose file's directory: `./nginx.conf`, `../conf`, `~/x`.
     pub source: String,
     /// Path in the container.
     pub target: String,
-    /// Otherwise each replica gets a copy of its own.
+    /// Whether the mount is read-only. If not, each replica gets its own copy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub read_only: bool,
-    /// `None` only before the client has looked at the path. A stored spec always has it.
+    /// `None` only until the client has inspected the path. Always present in a stored spec.
     #[serde(default, skip_serializing_if = "is_default")]
     pub content: Option<ProjectContent>,
 }
 
-/// The archive of a project's path.
+/// The archive of a project path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProjectContent {
@@ -37,7 +37,7 @@ pub enum ProjectContent {
 }
 
 impl ProjectContent {
-    /// The archive.
+    /// Returns the archive's blob ID.
     pub fn blob(&self) -> &BlobId {
         match self {
             ProjectContent::File(blob) | ProjectContent::Directory(blob) => blob,
@@ -45,29 +45,30 @@ impl ProjectContent {
     }
 }
 
-/// The directory of the project that a volume stands for.
+/// The project directory that a volume represents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProjectVolume {
-    /// As [`ProjectMount::source`].
+    /// Same as [`ProjectMount::source`].
     pub path: String,
-    /// Whether the directory holds live data. The project's files then never update the volume.
+    /// Whether the directory holds live data. If so, project files never update the volume.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_live_data: bool,
-    /// The archive of `--copy-data`. Later revisions keep it until a container has run on the volume.
+    /// The archive from `--copy-data`. Later revisions keep it until a container has run on the volume.
     #[serde(default, skip_serializing_if = "is_default")]
     pub copied_data: Option<BlobId>,
-    /// The project's files that an apply has chosen not to merge into it. The same files are not asked about again.
+    /// The project files that an apply chose not to merge into the volume. The user is not prompted again for the same
+    /// files.
     #[serde(default, skip_serializing_if = "is_default")]
     pub declined_seed: Option<BlobId>,
 }
 
-/// What happens when the project's files differ from those that a written volume has got.
+/// What happens when the project files differ from those that a written volume was seeded with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SeedChoice {
-    /// The files that no container has changed are updated.
+    /// Files that no container has modified are updated.
     Merge,
-    /// The volume is left alone.
+    /// The volume is left unchanged.
     Keep,
 }
 
@@ -76,10 +77,10 @@ pub enum SeedChoice {
 pub struct SecretSpec {
     /// Where the value comes from.
     pub source: SecretSource,
-    /// The value in base64; empty for an external secret, and while the revision is sealed.
+    /// The base64-encoded value; empty for an external secret, and while the revision is encrypted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub value: SecretText,
-    /// A random number that changes with the value. A digest would let a weak password be guessed.
+    /// A random number that changes with the value. A digest would allow guessing a weak password.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
 }
@@ -90,11 +91,11 @@ pub struct SecretSpec {
 pub enum SecretSource {
     /// A file on the client.
     File(String),
-    /// A variable of the project.
+    /// One of the project's environment variables.
     Environment(String),
     /// The compose file itself.
     Content,
-    /// A [`crate::Secret`] of the cluster.
+    /// A cluster [`crate::Secret`].
     External(SecretName),
 }
 
@@ -108,23 +109,23 @@ pub struct SecretMount {
     pub target: String,
     /// Owner of the file.
     pub uid: u32,
-    /// Its group.
+    /// Group of the file.
     pub gid: u32,
-    /// Its permission bits.
+    /// Permission bits of the file.
     pub mode: u32,
-    /// With [`OnSecretChange::Restart`] the version of the value, so that a new value changes the spec's hash. Otherwise 0.
+    /// With [`OnSecretChange::Restart`], the version of the value, so that a new value changes the spec hash. Otherwise 0.
     pub version: u64,
 }
 
-/// How running containers learn of a new value of a secret or config.
+/// How running containers pick up a changed secret or config.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnSecretChange {
-    /// They are replaced one after another.
+    /// The containers are replaced one after another.
     #[default]
     Restart,
-    /// The file changes in place, and they get this signal.
+    /// The file is updated in place, and the containers receive this signal.
     Signal(String),
-    /// The file changes in place.
+    /// The file is updated in place.
     None,
 }

@@ -1,36 +1,36 @@
-//! Takes image references apart, and says which processors run an image.
+//! Parses image references, and determines which CPU architectures can run an image.
 
 use std::collections::BTreeSet;
 
 use super::{ContainerSpec, ImageSource, ServiceSpec};
 
-/// The registry in the names that pinned images have on an engine. No such host exists: `.internal` is reserved.
+/// The registry part of the local Docker names of pinned images. No such host exists: `.internal` is reserved.
 pub const OWN_IMAGES: &str = "jaco.internal";
 
-/// What a registry says of a tag.
+/// What a registry reports for a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageInfo {
     /// The digest of the tag's manifest or index, with its algorithm.
     pub digest: String,
-    /// The architectures that it has for Linux, by their OCI names; empty if the registry names none.
+    /// The OCI names of the supported Linux architectures; empty if the registry lists none.
     pub architectures: BTreeSet<String>,
 }
 
-/// The parts of an image's configuration that concern the data of its containers.
+/// The parts of an image's configuration that affect its containers' data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageConfig {
-    /// Each as `NAME=value`.
+    /// Environment variables, each as `NAME=value`.
     pub environment: Vec<String>,
-    /// The paths of its `VOLUME` instructions.
+    /// The paths of the `VOLUME` instructions.
     pub volumes: BTreeSet<String>,
 }
 
-/// Splits a reference without a digest into repository and tag. The tag is `latest` if none is written.
+/// Splits a reference without a digest into repository and tag. The tag defaults to `latest`.
 pub fn repository_and_tag(image: &str) -> (&str, &str) {
     image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((image, "latest"))
 }
 
-/// The OCI name of the architecture that this program was built for.
+/// Returns the OCI name of the architecture that this binary was built for.
 pub fn own_architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -38,12 +38,12 @@ pub fn own_architecture() -> &'static str {
         "arm" => "arm",
         "riscv64" => "riscv64",
         "s390x" => "s390x",
-        // A node without an architecture is offered every image.
+        // A node with an unknown architecture is eligible for every image.
         _ => "",
     }
 }
 
-/// The older architecture that processors of this one run too, or else the same.
+/// Returns the older architecture that such CPUs can also run, or `architecture` itself if there is none.
 pub fn also_runs(architecture: &str) -> &str {
     match architecture {
         "amd64" => "386",
@@ -53,7 +53,8 @@ pub fn also_runs(architecture: &str) -> &str {
 }
 
 impl ContainerSpec {
-    /// Whether `image` is a name with or without a tag, which a registry can be asked for. The text becomes a part of a URL.
+    /// Whether `image` is a name, with or without a tag, that can be resolved at a registry. The reference becomes part
+    /// of a URL.
     pub fn names_a_tag(&self) -> bool {
         let is_plain = |part: &str| {
             part.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -62,8 +63,8 @@ impl ContainerSpec {
         self.image.split('/').all(is_plain) && !self.image.starts_with("sha256:")
     }
 
-    /// The digest that names the image on every node: that of its tag, or one that is written in `image`. An image for a `platform` has
-    /// none of the second kind, because the digest of an index does not tell its platforms apart.
+    /// Returns the digest that identifies the image on every node: the resolved tag's, or the one written in `image`.
+    /// The latter is ignored if `platform` is set, because an index digest does not distinguish between its platforms.
     pub fn pin(&self) -> Option<&str> {
         let is_sha256 = |digest: &&str| {
             digest
@@ -81,15 +82,15 @@ impl ContainerSpec {
         repository_and_tag(self.image.split_once('@').map_or(&self.image, |(name, _)| name)).0
     }
 
-    /// The reference by which the engine pulls the image from its registry.
+    /// Returns the reference that Docker pulls from the registry.
     pub fn registry_image(&self) -> String {
         self.pin().map_or_else(|| self.image.clone(), |digest| format!("{}@{digest}", self.repository()))
     }
 
-    /// The name of the image on the engine. A pinned image has a name of JACO's, whichever way it has come.
+    /// Returns the local Docker name of the image. A pinned image has a JACO-specific name, however it was obtained.
     pub fn engine_image(&self) -> String {
         let Some(digest) = self.pin() else { return self.image.clone() };
-        // The name is for people who read `docker ps`. Not every text is allowed there.
+        // Keep the name recognizable in `docker ps`, using only the characters that Docker allows.
         let last = self.repository().rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
         let words = last.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         format!("{OWN_IMAGES}/{}:{}", Vec::from_iter(words).join("-"), digest.replace(':', "-"))
@@ -97,14 +98,14 @@ impl ContainerSpec {
 }
 
 impl ServiceSpec {
-    /// Whether its image has come by `jaco push`.
+    /// Whether the image was uploaded with `jaco push`.
     pub fn has_pushed_image(&self) -> bool {
         self.image_source == ImageSource::Cluster && self.built_from.is_none()
     }
 
-    /// Whether a node of this architecture can run the image. An architecture that is not known is empty, and excludes nothing.
+    /// Whether a node with this architecture can run the image. An unknown architecture is empty, and excludes nothing.
     pub fn runs_on(&self, architecture: &str) -> bool {
-        // With `platform` the user has chosen, and may have set up an emulator.
+        // With `platform`, the user has chosen explicitly, and may have set up an emulator.
         self.container.platform.is_some()
             || architecture.is_empty()
             || self.architectures.is_empty()

@@ -1,6 +1,7 @@
-//! Defines jobs, and computes the times of their schedules.
+//! Defines jobs and computes their scheduled run times.
 //!
-//! A job is stored as a service without replicas, so that its secrets, files and rights are treated like those of any service.
+//! A job is stored as a service without replicas, so that its secrets, files and permissions are handled like those of
+//! any service.
 
 use std::time::Duration;
 
@@ -15,18 +16,18 @@ use crate::ServiceName;
 /// When a job runs, and for how long.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
-    /// The service whose settings it has copied, if it is not a compose service itself.
+    /// The service whose settings the job copied, if it is not a compose service itself.
     pub copy_of: Option<ServiceName>,
-    /// It must succeed before the rollouts of a changeover begin.
+    /// Whether the job must succeed before the rollouts of an update start.
     pub pre_deploy: bool,
-    /// The times at which it runs.
+    /// When the job runs.
     pub schedule: Option<Schedule>,
-    /// The rule for a run that is due while another is active.
+    /// What happens if a run is due while another is active.
     pub concurrency: Concurrency,
     /// A run fails this long after it was due.
     #[serde(with = "nanos")]
     pub deadline: Option<Duration>,
-    /// Ended runs that are kept with their logs.
+    /// The number of finished runs that are kept with their logs.
     pub history: u32,
 }
 
@@ -46,11 +47,11 @@ impl Default for JobSpec {
 impl JobSpec {
     /// Maximum number of active runs of a job.
     pub const MAX_ACTIVE_RUNS: usize = 10;
-    /// Maximum of `history`.
+    /// Maximum value of `history`.
     pub const MAX_HISTORY: u32 = 20;
 }
 
-/// The rule for a run that is due while another is active.
+/// What happens if a run is due while another is active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Concurrency {
@@ -62,16 +63,16 @@ pub enum Concurrency {
     Replace,
 }
 
-/// The times of a job.
+/// A cron schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// Five fields as in a crontab, or a word such as `@daily`.
+    /// Five fields as in a crontab, or a shorthand such as `@daily`.
     pub cron: String,
-    /// A name such as `Europe/Berlin`.
+    /// A time zone name such as `Europe/Berlin`.
     pub time_zone: String,
 }
 
-/// Why a schedule has no next time.
+/// Why a schedule has no next run time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum ScheduleError {
@@ -88,9 +89,10 @@ pub enum ScheduleError {
 impl Schedule {
     const MAX_BYTES: usize = 256;
 
-    /// The first time after this one. Both are milliseconds since the Unix epoch.
+    /// Returns the first scheduled time after `time_ms`. Both are milliseconds since the Unix epoch.
     pub fn next_after(&self, time_ms: u64) -> Result<u64, ScheduleError> {
-        // As in cron, lists and ranges are fixed times too: they run once, also in an hour that is skipped or repeated.
+        // As in cron, lists and ranges count as fixed times: they run exactly once, even in an hour that daylight
+        // saving time skips or repeats.
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)

@@ -1,4 +1,4 @@
-//! Defines when a container that has ended is started again, and the commands that run around its life.
+//! Defines restart policies and container lifecycle hooks.
 
 use std::time::Duration;
 
@@ -6,35 +6,35 @@ use serde::{Deserialize, Serialize};
 
 use super::serde_help::{is_default, nanos};
 
-/// Whether a container that ends is started again.
+/// Whether a container is restarted after it exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RestartMode {
-    /// Every exit is a failure and leads to a restart.
+    /// Every exit is a failure and causes a restart.
     #[default]
     Always,
-    /// Exit code 0 completes the replica; any other leads to a restart.
+    /// Exit code 0 completes the replica; any other causes a restart.
     OnFailure,
-    /// Exit code 0 completes the replica; any other fails it for good.
+    /// Exit code 0 completes the replica; any other fails it permanently.
     No,
 }
 
-/// The numbers of `deploy.restart_policy`.
+/// The limits from `deploy.restart_policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestartLimits {
-    /// Restarts in a row after which the replica has failed for good.
+    /// The number of consecutive restarts after which the replica fails permanently.
     #[serde(skip_serializing_if = "is_default")]
     pub max_attempts: Option<u32>,
-    /// Pause before each restart, in place of the growing one.
+    /// A fixed delay before each restart, instead of exponential backoff.
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub delay: Option<Duration>,
-    /// A run of this length ends a row of failures.
+    /// Running this long resets the count of consecutive failures.
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub window: Option<Duration>,
 }
 
-/// Commands that run in a container at certain moments.
+/// Commands that run in a container at certain points in its lifecycle.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hooks {
@@ -44,7 +44,7 @@ pub struct Hooks {
     /// Before the stop signal.
     #[serde(skip_serializing_if = "is_default")]
     pub pre_stop: Vec<Hook>,
-    /// Before a backup of one of its volumes, in place of a stop.
+    /// Before a backup of one of the container's volumes, instead of stopping the container.
     #[serde(skip_serializing_if = "is_default")]
     pub pre_backup: Vec<Hook>,
 }
@@ -53,12 +53,12 @@ pub struct Hooks {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Hook {
-    /// The program and its arguments.
+    /// The executable and its arguments.
     pub command: Vec<String>,
     /// Empty: the container's user.
     pub user: String,
     /// Empty: the container's working directory.
     pub working_dir: String,
-    /// Further variables, as `NAME=value`.
+    /// Additional environment variables, as `NAME=value`.
     pub environment: Vec<String>,
 }

@@ -26,7 +26,7 @@ pub enum Mount {
         #[serde(default, skip_serializing_if = "is_default")]
         subpath: Option<String>,
     },
-    /// A path of the node.
+    /// A bind mount of a host path.
     Bind {
         /// Absolute path on the node.
         source: String,
@@ -42,7 +42,7 @@ pub enum Mount {
         #[serde(default, skip_serializing_if = "is_default")]
         propagation: Option<String>,
     },
-    /// A volume without a name. The next container of the replica takes it over.
+    /// An anonymous volume. The replica's next container inherits it.
     Anonymous {
         /// Path in the container.
         target: String,
@@ -50,14 +50,14 @@ pub enum Mount {
         #[serde(default, skip_serializing_if = "is_default")]
         read_only: bool,
     },
-    /// A file system in memory.
+    /// A tmpfs mount.
     Tmpfs(TmpfsMount),
-    /// A path of the project. A directory that is written to becomes a [`Mount::Volume`] at the apply.
+    /// A project path. An apply converts a writable directory to a [`Mount::Volume`].
     Project(ProjectMount),
 }
 
 impl Mount {
-    /// Path in the container.
+    /// Returns the path in the container.
     pub fn target(&self) -> &str {
         match self {
             Mount::Volume { target, .. } | Mount::Bind { target, .. } | Mount::Anonymous { target, .. } => target,
@@ -72,13 +72,13 @@ impl Mount {
             Mount::Volume { read_only, .. } | Mount::Bind { read_only, .. } | Mount::Anonymous { read_only, .. } => {
                 !read_only
             }
-            // The copy of a project file counts as data only once its node reports a change.
+            // A copy of a project file counts as data only after its node reports a modification.
             Mount::Tmpfs(_) | Mount::Project(_) => false,
         }
     }
 }
 
-/// A file system in memory, in the long form of the `volumes` key.
+/// A tmpfs mount in the long syntax of the `volumes` key.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TmpfsMount {

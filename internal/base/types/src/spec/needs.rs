@@ -1,4 +1,4 @@
-//! Lists what a deployment needs from the cluster: blobs, secrets, volumes, paths on nodes, and feature levels.
+//! Lists what a deployment needs from the cluster: blobs, secrets, volumes, host paths, and feature levels.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,12 @@ use super::{ContainerSpec, DeploymentSpec, Mount, ProjectMount, RestartMode, Sec
 use crate::name::{BlobId, SecretName};
 
 impl ContainerSpec {
-    /// Its mounts of project files.
+    /// Returns the project file mounts.
     pub fn project_mounts(&self) -> impl Iterator<Item = &ProjectMount> {
         self.mounts.iter().filter_map(|mount| if let Mount::Project(mount) = mount { Some(mount) } else { None })
     }
 
-    /// The keys of the named volumes that it mounts.
+    /// Returns the keys of the mounted named volumes.
     pub fn volumes(&self) -> impl Iterator<Item = &crate::VolumeName> {
         self.mounts
             .iter()
@@ -21,7 +21,7 @@ impl ContainerSpec {
 }
 
 impl DeploymentSpec {
-    /// The blobs that its containers need.
+    /// Returns the blobs that the deployment's containers need.
     pub fn blobs(&self) -> BTreeSet<&BlobId> {
         let containers = || self.services.values().map(|service| &service.container);
         let mounted = containers()
@@ -31,24 +31,24 @@ impl DeploymentSpec {
         mounted.chain(containers().flat_map(|container| container.seeds.values())).chain(copied).collect()
     }
 
-    /// The secrets of the cluster that it uses.
+    /// Returns the cluster secrets that the deployment uses.
     pub fn external_secrets(&self) -> impl Iterator<Item = &SecretName> {
         self.secrets
             .values()
             .filter_map(|secret| if let SecretSource::External(name) = &secret.source { Some(name) } else { None })
     }
 
-    /// The engine's name of one of its volumes.
+    /// Returns the Docker name of one of the deployment's volumes.
     pub fn engine_volume(&self, key: &crate::VolumeName) -> String {
         crate::volume_name(&self.name, key, self.volumes.get(key).unwrap_or(&super::VolumeSpec::default()))
     }
 
-    /// Whether a service mounts the volume with this name in the engine.
+    /// Whether a service mounts the volume with this Docker name.
     pub fn mounts_volume(&self, service: &ServiceSpec, volume: &str) -> bool {
         service.container.volumes().any(|key| self.is_volume_of(key, volume))
     }
 
-    /// The paths that must exist on the node of a service.
+    /// Returns the host paths that must exist on a service's node.
     pub fn host_paths<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = &'a String> {
         service.container.mounts.iter().filter_map(|mount| match mount {
             Mount::Bind { source, create_host_path, .. } => {
@@ -59,7 +59,7 @@ impl DeploymentSpec {
         })
     }
 
-    /// Whether it uses anything that came with [`crate::ClusterMeta::PROJECTS_LEVEL`].
+    /// Whether the deployment uses a feature that requires [`crate::ClusterMeta::PROJECTS_LEVEL`].
     pub fn needs_projects_level(&self) -> bool {
         let is_new = |service: &ServiceSpec| {
             service.restart != RestartMode::Always
@@ -74,17 +74,17 @@ impl DeploymentSpec {
             || self.volumes.values().any(|volume| volume.project.is_some() || !volume.driver_opts.is_empty())
     }
 
-    /// Whether it uses anything that came with [`crate::ClusterMeta::PROBES_LEVEL`].
+    /// Whether the deployment uses a feature that requires [`crate::ClusterMeta::PROBES_LEVEL`].
     pub fn needs_probes_level(&self) -> bool {
         self.services.values().any(|service| service.container.probe.is_some()) || self.limits_errors()
     }
 
-    /// Whether one of its routes has `max_5xx`.
+    /// Whether any route sets `max_5xx`.
     pub fn limits_errors(&self) -> bool {
         self.routes.iter().any(|route| route.options.max_5xx_permille.is_some())
     }
 
-    /// Whether it uses anything that came with [`crate::ClusterMeta::ROLLOUTS_LEVEL`].
+    /// Whether the deployment uses a feature that requires [`crate::ClusterMeta::ROLLOUTS_LEVEL`].
     pub fn needs_rollouts_level(&self) -> bool {
         self.services.values().any(|service| {
             !is_default(&(service.update_config, service.rollback_config, service.autoscale, service.templates))

@@ -13,13 +13,13 @@ use crate::name::NetworkName;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkSpec {
-    /// Whether the network is cut off from everything outside.
+    /// Whether the network is isolated from everything outside it.
     #[serde(skip_serializing_if = "is_default")]
     pub internal: bool,
-    /// The name of the external network that this key stands for.
+    /// The name of the external network that this key refers to.
     #[serde(skip_serializing_if = "is_default")]
     pub external: Option<NetworkName>,
-    /// The subnet that `ipam` gives. Such a network exists on one node.
+    /// The static subnet from `ipam`. Such a network exists on only one node.
     #[serde(skip_serializing_if = "is_default")]
     pub fixed: Option<FixedSubnet>,
     /// The user's labels.
@@ -27,14 +27,14 @@ pub struct NetworkSpec {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The addresses of a network as its compose file fixes them.
+/// A network's static addresses from the compose file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FixedSubnet {
     /// Range.
     pub subnet: Ipv4Net,
     /// The bridge's address.
     pub gateway: Ipv4Addr,
-    /// The part of the range for containers without a fixed address.
+    /// The part of the range for containers without a static address.
     pub ip_range: Ipv4Net,
 }
 
@@ -42,20 +42,20 @@ pub struct FixedSubnet {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeSpec {
-    /// The volume's name in the engine, if the manifest gives one (`name:`) or the volume is external. `None`: the name
-    /// is derived from the deployment.
+    /// The Docker volume name, if the manifest sets `name:` or the volume is external. If `None`, the name is derived
+    /// from the deployment.
     #[serde(skip_serializing_if = "is_default")]
     pub literal_name: Option<String>,
     /// Whether the volume must exist already; it is then never created.
     #[serde(skip_serializing_if = "is_default")]
     pub external: bool,
-    /// Options of the `local` driver. They may hold a password.
+    /// Options for the `local` driver. They may contain a password.
     #[serde(skip_serializing_if = "is_default")]
     pub driver_opts: BTreeMap<String, crate::secret::SecretText>,
-    /// The path of the node that these options bind.
+    /// The host path that these options bind-mount.
     #[serde(skip_serializing_if = "is_default")]
     pub bound_path: Option<String>,
-    /// The directory of the project that it stands for.
+    /// The project directory that the volume represents.
     #[serde(skip_serializing_if = "is_default")]
     pub project: Option<super::ProjectVolume>,
     /// The user's labels.

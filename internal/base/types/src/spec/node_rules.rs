@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use super::serde_help::is_default;
 use crate::Node;
 
-/// The rules for the nodes of a service.
+/// A service's placement constraints and preferences.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeRules {
-    /// A node must meet all of them.
+    /// The constraints, all of which a node must satisfy.
     #[serde(skip_serializing_if = "is_default")]
     pub constraints: Vec<Constraint>,
-    /// Labels over whose values the replicas are spread evenly, the most important first.
+    /// The labels across whose values the replicas are spread evenly, most important first.
     #[serde(skip_serializing_if = "is_default")]
     pub spread_over: Vec<String>,
     /// Maximum number of replicas on one node.
@@ -25,16 +25,16 @@ pub struct NodeRules {
 /// A comparison such as `node.labels.disk == ssd`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Constraint {
-    /// The label that is compared; `None` for the host name.
+    /// The label to compare; `None` for the hostname.
     pub label: Option<String>,
-    /// `==` or `!=`.
+    /// `true` for `==`, `false` for `!=`.
     pub equals: bool,
-    /// Letter case does not count, as in Swarm.
+    /// Compared case-insensitively, as in Swarm.
     pub value: String,
 }
 
 impl NodeRules {
-    /// The first constraint that the node does not meet.
+    /// Returns the first constraint that the node does not satisfy.
     pub fn unmet_by(&self, node: &Node) -> Option<&Constraint> {
         self.constraints.iter().find(|constraint| {
             let actual = match &constraint.label {

@@ -1,7 +1,7 @@
-//! Defines previews: short-lived copies of a deployment, such as one for each pull request.
+//! Defines previews: temporary copies of a deployment, such as one per pull request.
 //!
-//! A preview is a deployment of its own, called `<original>--<label>`. Its files may come from a stranger, so all that it shares with
-//! others is decided by the [`PreviewRules`] of its original.
+//! A preview is a separate deployment named `<original>--<label>`. Its files may be untrusted, so the original's
+//! [`PreviewRules`] decide everything that it shares with other deployments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,41 +10,41 @@ use serde::{Deserialize, Serialize};
 use super::serde_help::is_default;
 use crate::{DeploymentName, Domain, ErrorCode, NetworkName, SecretName, UserError};
 
-/// Stands between the name of the original and the label.
+/// Separates the original's name from the label.
 pub(crate) const BEFORE_LABEL: &str = "--";
 const MAX_LABEL_CHARACTERS: usize = 30;
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// `previews` of `jaco.yaml`: what the previews of this deployment get.
+/// The `previews` section of `jaco.yaml`: the rules for this deployment's previews.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PreviewRules {
-    /// Their domains are below this one. Without it they are below those of the original.
+    /// The parent domain of the previews. By default, they use subdomains of the original's domains.
     pub domain: Option<Domain>,
-    /// How many there may be at once.
+    /// The maximum number of concurrent previews.
     pub max: u32,
-    /// The longest life that an apply may ask for.
+    /// The maximum TTL that an apply may request.
     pub max_ttl_ms: u64,
-    /// They sleep after this time without a request.
+    /// Previews scale to zero after this long without a request.
     pub sleep_after_ms: u64,
-    /// For each secret of the cluster that their files may name, the one that they get.
+    /// Maps each cluster secret that a preview may reference to the secret that it actually receives.
     pub secrets: BTreeMap<SecretName, SecretName>,
-    /// The paths of nodes that they may read.
+    /// The host paths that previews may read.
     pub paths: BTreeSet<String>,
-    /// The external volumes that they may read, by their names in the engine.
+    /// The external volumes that previews may read, by Docker name.
     #[serde(skip_serializing_if = "is_default")]
     pub volumes: BTreeSet<String>,
-    /// For each external network that their files may name, the one that they join.
+    /// Maps each external network that a preview may reference to the network that it actually joins.
     #[serde(skip_serializing_if = "is_default")]
     pub networks: BTreeMap<NetworkName, NetworkName>,
-    /// Whether their jobs keep their schedules.
+    /// Whether scheduled jobs run in previews.
     pub schedules: bool,
 }
 
 impl PreviewRules {
-    /// Maximum of `max`.
+    /// Maximum value of `max`.
     pub const MOST: u32 = 50;
-    /// The life of a preview whose apply names none, unless `max_ttl` is shorter.
+    /// The TTL of a preview whose apply sets none, unless `max_ttl` is shorter.
     pub const USUAL_TTL_MS: u64 = 3 * DAY_MS;
 }
 
@@ -64,22 +64,22 @@ impl Default for PreviewRules {
     }
 }
 
-/// Marks the spec of a preview.
+/// Marks a spec as a preview.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviewMark {
-    /// The deployment of which it is a copy.
+    /// The deployment that the preview is a copy of.
     pub original: DeploymentName,
-    /// It expires this long after its last apply.
+    /// The preview expires this long after its last apply.
     pub ttl_ms: u64,
 }
 
-/// A label is part of a domain. As it has no two hyphens in a row, a preview's name splits in only one way.
+/// A label becomes part of a domain. It cannot contain consecutive hyphens, so a preview name splits unambiguously.
 fn is_label(text: &str) -> bool {
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9'));
     text.len() <= MAX_LABEL_CHARACTERS && text.split('-').all(is_word)
 }
 
-/// The name of a preview.
+/// Returns the deployment name of a preview.
 ///
 /// Errors: `validation_failed`.
 pub fn preview_name(original: &str, label: &str) -> Result<DeploymentName, UserError> {
@@ -93,7 +93,8 @@ pub fn preview_name(original: &str, label: &str) -> Result<DeploymentName, UserE
     Ok(DeploymentName::new(format!("{original}{BEFORE_LABEL}{label}"))?)
 }
 
-/// The original and the label, if a preview could have this name. Only its record says whether a deployment is one.
+/// Splits a name into the original and the label, if it is a valid preview name. Only the preview record determines
+/// whether a deployment really is a preview.
 pub fn split_preview_name(name: &str) -> Option<(&str, &str)> {
     name.rsplit_once(BEFORE_LABEL).filter(|(original, label)| !original.is_empty() && is_label(label))
 }

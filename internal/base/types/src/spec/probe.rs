@@ -1,4 +1,4 @@
-//! Defines how a node finds out by itself whether a container is ready and alive.
+//! Defines the readiness and liveness probes that a node runs against a container.
 
 use std::time::Duration;
 
@@ -9,37 +9,38 @@ use super::serde_help::is_default;
 /// The `probe` of a service in `jaco.yaml`. Since feature level 7.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// The container gets traffic only while this passes.
+    /// The readiness probe. The container receives traffic only while it passes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ready: Option<Check>,
-    /// The container is restarted when this fails.
+    /// The liveness probe. The container is restarted if it fails.
     #[serde(default, skip_serializing_if = "is_default")]
     pub alive: Option<Check>,
-    /// Time for the start. Within it `alive` counts only once it has passed, and a trial waits for `ready`.
+    /// The start period. During it, `alive` counts only after it has passed once, and health verification waits for
+    /// `ready`.
     pub start_period_ms: u64,
 }
 
-/// One thing that a node tries again and again.
+/// A periodic TCP or HTTP check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// The container's port.
     pub port: u16,
-    /// The path of a GET that must have a status from 200 to 399; `None` when a connection is enough.
+    /// The path for a GET request, which must return a status from 200 to 399; `None` for a TCP connection check.
     #[serde(default, skip_serializing_if = "is_default")]
     pub path: Option<String>,
-    /// The `Host` of that request; `None` for `localhost` with the port.
+    /// The request's `Host` header; `None` for `localhost` with the port.
     #[serde(default, skip_serializing_if = "is_default")]
     pub host: Option<String>,
-    /// Pause between two tries.
+    /// The delay between two attempts.
     pub interval_ms: u64,
-    /// Time limit of one.
+    /// The timeout of one attempt.
     pub timeout_ms: u64,
-    /// Failures in a row from which on the check fails.
+    /// The number of consecutive failures after which the check fails.
     pub retries: u32,
 }
 
 impl Probe {
-    /// Time for the start.
+    /// Returns the start period.
     pub fn start_period(&self) -> Duration {
         Duration::from_millis(self.start_period_ms)
     }

@@ -1,10 +1,10 @@
-//! Decides whether the new container of a replica may start before the old one stops.
+//! Decides whether a replica's new container may start before the old one stops.
 
 use super::{NetworkMode, RestartMode, ServiceSpec};
 use crate::ReplaceOrder;
 
 impl ServiceSpec {
-    /// Why two containers of one replica can never run side by side.
+    /// Returns why two containers of one replica can never run side by side, if anything prevents it.
     pub fn overlap_obstacle(&self) -> Option<&'static str> {
         let container = &self.container;
         let has_fixed_address =
@@ -24,7 +24,8 @@ impl ServiceSpec {
         .find_map(|(applies, reason)| applies.then_some(reason))
     }
 
-    /// The order in which a container is replaced on its node. Two containers share data only if the manifest asks for that.
+    /// Returns the order in which a container is replaced on its node. Two containers share data only if the manifest
+    /// requests it.
     pub fn replace_order(&self, requested: Option<ReplaceOrder>) -> ReplaceOrder {
         let has_data = self.is_stateful() || self.container.volumes_from.iter().any(|volumes| !volumes.read_only);
         match requested {
@@ -35,7 +36,8 @@ impl ServiceSpec {
         }
     }
 
-    /// The order in which a replica moves to another node. Data does not move along, so `order: start-first` has no say here.
+    /// Returns the order in which a replica is rescheduled to another node. Data does not move with it, so
+    /// `order: start-first` is ignored.
     pub fn move_order(&self) -> ReplaceOrder {
         self.replace_order(self.update_config.order.filter(|order| *order == ReplaceOrder::StopFirst))
     }

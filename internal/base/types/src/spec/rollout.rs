@@ -11,16 +11,16 @@ use crate::ReplaceOrder;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RolloutPolicy {
-    /// Replicas that are replaced together; 0 means all. The default is 1.
+    /// The number of replicas that are replaced at once; 0 means all. The default is 1.
     #[serde(skip_serializing_if = "is_default")]
     pub parallelism: Option<u32>,
-    /// Pause between two batches.
+    /// The delay between two batches.
     #[serde(skip_serializing_if = "is_default", with = "nanos")]
     pub delay: Option<Duration>,
-    /// The default is start-first for a service without data.
+    /// The default is start-first for a stateless service.
     #[serde(skip_serializing_if = "is_default")]
     pub order: Option<ReplaceOrder>,
-    /// The consequence of too many failed replicas.
+    /// What to do if too many replicas fail.
     #[serde(skip_serializing_if = "is_default")]
     pub failure_action: FailureAction,
     /// See [`crate::Trial::monitor`].
@@ -31,15 +31,15 @@ pub struct RolloutPolicy {
     pub max_failure_permille: u32,
 }
 
-/// The consequence of a failed step.
+/// What to do if a rollout step fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailureAction {
-    /// The deployment returns to its baseline.
+    /// The deployment rolls back to its last stable revision.
     #[default]
     Rollback,
     /// The rollout waits for an operator.
     Pause,
-    /// The next replicas are replaced all the same.
+    /// The remaining replicas are replaced anyway.
     Continue,
 }

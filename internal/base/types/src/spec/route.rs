@@ -1,4 +1,4 @@
-//! Defines a route of the ingress, and what the ingress does with its requests.
+//! Defines ingress routes and their request handling options.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use super::serde_help::is_default;
 use crate::name::{Domain, ServiceName};
 use crate::secret::SecretText;
 
-/// How a domain is served.
+/// The TLS mode of a domain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RouteTls {
-    /// By HTTPS with a certificate from the ACME CA; plain HTTP until there is one.
+    /// HTTPS with a certificate from the ACME CA; plain HTTP until one is issued.
     #[default]
     Auto,
     /// Plain HTTP only.
     Off,
-    /// By HTTPS with a certificate from the internal authority.
+    /// HTTPS with a certificate from the internal CA.
     Internal,
-    /// The service ends TLS itself.
+    /// The service terminates TLS itself.
     Passthrough,
 }
 
@@ -28,7 +28,7 @@ impl RouteTls {
     /// Every mode.
     pub const ALL: [RouteTls; 4] = [RouteTls::Auto, RouteTls::Off, RouteTls::Internal, RouteTls::Passthrough];
 
-    /// The word used in manifests and output.
+    /// Returns the name used in manifests and output.
     pub fn as_str(self) -> &'static str {
         match self {
             RouteTls::Auto => "auto",
@@ -38,28 +38,28 @@ impl RouteTls {
         }
     }
 
-    /// Of the route's URLs.
+    /// Returns the URL scheme of the route.
     pub fn scheme(self) -> &'static str {
         if self == RouteTls::Off { "http" } else { "https" }
     }
 
-    /// Whether the ingress ends TLS.
+    /// Whether the ingress terminates TLS.
     pub fn needs_certificate(self) -> bool {
         matches!(self, RouteTls::Auto | RouteTls::Internal)
     }
 }
 
-/// One route of the ingress.
+/// An ingress route.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteSpec {
     /// Domain, lower case.
     pub domain: Domain,
-    /// Normalised prefix: empty for the catch-all, else `/a/b` without a trailing slash.
+    /// The normalized path prefix: empty for the catch-all route, otherwise `/a/b` without a trailing slash.
     #[serde(default, skip_serializing_if = "is_default")]
     pub path: String,
-    /// Service that answers.
+    /// The backend service.
     pub service: ServiceName,
-    /// Its container port.
+    /// The service's container port.
     pub port: u16,
     /// TLS mode.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -67,60 +67,60 @@ pub struct RouteSpec {
     /// Whether the prefix is removed before proxying.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strip_path: bool,
-    /// Its further keys.
+    /// The remaining route options.
     #[serde(flatten)]
     pub options: RouteOptions,
 }
 
-/// The keys of a route that are off by default. Since feature level 4.
+/// The route options that are off by default. Since feature level 4.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouteOptions {
-    /// The clients that are served; empty for all.
+    /// The allowed client ranges; empty allows all.
     #[serde(skip_serializing_if = "is_default")]
     pub allow: Vec<IpNet>,
-    /// The limit of each client on each node.
+    /// The rate limit, per client and node.
     #[serde(skip_serializing_if = "is_default")]
     pub rate_limit: Option<RateLimit>,
     /// The bcrypt hash of each user's password.
     #[serde(skip_serializing_if = "is_default")]
     pub basic_auth: BTreeMap<String, SecretText>,
-    /// The service that is asked before each request.
+    /// The service that authorizes each request.
     #[serde(skip_serializing_if = "is_default")]
     pub forward_auth: Option<ForwardAuth>,
-    /// The answer that is given in place of the service's.
+    /// A redirect to return instead of proxying the request.
     #[serde(skip_serializing_if = "is_default")]
     pub redirect: Option<Redirect>,
-    /// Changes to the header fields of requests. Their values may be keys of an API.
+    /// Changes to request headers. The values may be API keys.
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: HeaderChanges<SecretText>,
-    /// Changes to the header fields of answers.
+    /// Changes to response headers.
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: HeaderChanges<String>,
-    /// Maximum number of bytes of a request's body.
+    /// Maximum request body size in bytes.
     #[serde(skip_serializing_if = "is_default")]
     pub max_body: Option<u64>,
-    /// Longest time until the answer begins.
+    /// The timeout for the start of the response.
     #[serde(skip_serializing_if = "is_default")]
     pub timeout_ms: Option<u64>,
-    /// Whether a cookie keeps each client with its replica.
+    /// Whether a cookie pins each client to one replica.
     #[serde(skip_serializing_if = "is_default")]
     pub sticky: bool,
-    /// The encodings with which answers are compressed, the preferred one first.
+    /// The encodings for compressing responses, in order of preference.
     #[serde(skip_serializing_if = "is_default")]
     pub compress: Vec<Encoding>,
-    /// A rollout fails when it raises the share of 5xx answers above this, in thousandths. Since feature level 7.
+    /// A rollout fails if it raises the 5xx error rate above this value, in thousandths. Since feature level 7.
     #[serde(skip_serializing_if = "is_default")]
     pub max_5xx_permille: Option<u32>,
 }
 
 impl RouteOptions {
-    /// Whether it has values that are stored sealed only.
+    /// Whether any option must be stored encrypted.
     pub fn has_secrets(&self) -> bool {
         !self.basic_auth.is_empty() || !self.request_headers.set.is_empty()
     }
 
-    /// A copy in which the secrets are empty. The names of users and header fields stay.
+    /// Returns a copy with the secrets cleared. Usernames and header names are kept.
     #[must_use]
     pub fn without_secrets(&self) -> Self {
         let mut copy = self.clone();
@@ -128,31 +128,32 @@ impl RouteOptions {
         copy
     }
 
-    /// The secrets, always in the same order.
+    /// Returns the secrets, always in the same order.
     pub(crate) fn secrets_mut(&mut self) -> impl Iterator<Item = &mut SecretText> {
         self.basic_auth.values_mut().chain(self.request_headers.set.values_mut())
     }
 }
 
-/// How often one client may do something.
+/// A per-client rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimit {
-    /// The lasting rate.
+    /// The sustained rate.
     pub per_second: u32,
-    /// How often at once, after a pause.
+    /// The maximum burst after an idle period.
     pub burst: u32,
 }
 
-/// A service of the same deployment that allows a request by a 2xx answer. Any other answer goes to the client.
+/// A service in the same deployment that authorizes a request with a 2xx response. Any other response is returned to
+/// the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardAuth {
     /// The service.
     pub service: ServiceName,
     /// Its container port.
     pub port: u16,
-    /// The path that is asked.
+    /// The path of the authorization request.
     pub path: String,
-    /// Fields of its answer that are added to the request, lower case.
+    /// The lower-case names of the response headers that are copied to the request.
     #[serde(default, skip_serializing_if = "is_default")]
     pub copy_headers: Vec<String>,
 }
@@ -162,25 +163,25 @@ pub struct ForwardAuth {
 pub struct Redirect {
     /// An absolute URL.
     pub to: String,
-    /// The status of the answer.
+    /// The response status code.
     pub status: u16,
     /// Whether the request's path and query are appended.
     pub keep_path: bool,
 }
 
-/// Header fields to set and to remove, by their names in lower case.
+/// Headers to set and to remove, by lower-case name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeaderChanges<V: Default> {
-    /// Fields that replace all of their name.
+    /// Headers that replace all existing ones with the same name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub set: BTreeMap<String, V>,
-    /// Fields that are removed.
+    /// Headers to remove.
     #[serde(skip_serializing_if = "is_default")]
     pub remove: Vec<String>,
 }
 
-/// A content encoding of HTTP.
+/// An HTTP content encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Encoding {
@@ -194,7 +195,7 @@ impl Encoding {
     /// Every encoding, the best first.
     pub const ALL: [Encoding; 2] = [Encoding::Zstd, Encoding::Gzip];
 
-    /// Its name in HTTP.
+    /// Returns the name used in HTTP.
     pub fn as_str(self) -> &'static str {
         match self {
             Encoding::Zstd => "zstd",

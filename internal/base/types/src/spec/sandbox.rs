@@ -1,43 +1,45 @@
-//! Defines the template of sandboxes.
+//! Defines sandbox templates.
 //!
-//! A template is a service without replicas. So its image is built, pinned, copied and kept like that of any service.
+//! A template is a service without replicas, so its image is built, pinned, replicated and retained like that of any
+//! service.
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-/// What the sandboxes of a template get, beside the image, the command and the variables of its service.
+/// The settings for a template's sandboxes, in addition to the service's image, command and environment variables.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxTemplate {
-    /// Billionths of a processor.
+    /// The CPU limit, in billionths of a core.
     pub nano_cpus: u64,
-    /// The files of the home and of `/tmp` count too.
+    /// The memory limit. Files in the home directory and `/tmp` count toward it.
     pub memory_bytes: u64,
-    /// Processes and threads.
+    /// The limit for processes and threads.
     pub processes: u32,
     /// The size of `/home/user`.
     pub home_bytes: u64,
     /// The size of `/tmp`.
     pub tmp_bytes: u64,
-    /// What it may connect to.
+    /// The destinations that a sandbox may connect to.
     pub egress: Egress,
-    /// The engine's name of the runtime; `None` for the engine's default.
+    /// The OCI runtime, as named in Docker; `None` for Docker's default.
     pub runtime: Option<String>,
-    /// Started containers that each node keeps ready.
+    /// The number of prestarted containers that each node keeps ready.
     pub pool: u32,
-    /// Running sandboxes of one owner.
+    /// The maximum number of running sandboxes per owner.
     pub max_per_owner: u32,
-    /// The life of a sandbox that asks for none.
+    /// The TTL of a sandbox that does not request one.
     pub ttl_ms: u64,
-    /// The longest life, from its creation on.
+    /// The maximum lifetime, counted from creation.
     pub max_ttl_ms: u64,
 }
 
 impl SandboxTemplate {
-    /// Maximum number of templates of a deployment.
+    /// Maximum number of templates in a deployment.
     pub const MOST: usize = 16;
 
-    /// The defaults with this memory. Full file systems leave a third of it to the processes.
+    /// Returns the defaults for this memory limit. Even with full file systems, a third of the memory remains for
+    /// processes.
     pub fn with_memory(memory_bytes: u64) -> SandboxTemplate {
         SandboxTemplate {
             nano_cpus: 500_000_000,
@@ -61,12 +63,12 @@ impl Default for SandboxTemplate {
     }
 }
 
-/// What a sandbox may connect to. The default is nothing.
+/// The destinations that a sandbox may connect to. By default, there are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Egress {
-    /// Every public address, and the resolver.
+    /// Whether all public addresses and the DNS resolver are allowed.
     pub internet: bool,
-    /// In order. A range opens private addresses only if it has no others.
+    /// The allowed ranges, sorted. A range allows private addresses only if it contains no public ones.
     pub ranges: Vec<Ipv4Net>,
 }
 
@@ -74,7 +76,7 @@ impl Egress {
     /// Maximum number of ranges.
     pub const MOST_RANGES: usize = 32;
 
-    /// A short key that names the bridge of the sandboxes with this egress.
+    /// Returns a short key that names the bridge for sandboxes with this egress policy.
     pub fn key(&self) -> [u8; 4] {
         Sha256::digest(self.to_string()).first_chunk().copied().unwrap_or_default()
     }

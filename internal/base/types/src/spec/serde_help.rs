@@ -1,11 +1,11 @@
-//! Helps serde to store the spec types.
+//! Provides serde helpers for the spec types.
 
 /// Whether a field has its default; for `skip_serializing_if`.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// A duration as whole nanoseconds, the engine's own unit; longer than 584 years saturates.
+/// Serializes a duration as whole nanoseconds, the unit that Docker uses. Saturates at 584 years.
 pub(crate) mod nanos {
     use std::time::Duration;
 

@@ -1,27 +1,29 @@
-//! Fills placeholders such as `{{ .Replica.Index }}` with the values of one replica. Any other text in braces stays as written.
+//! Expands placeholders such as `{{ .Replica.Index }}` with the values of one replica. Any other text in braces is left
+//! unchanged.
 
 use std::ops::Range;
 
 use super::{ContainerSpec, DeploymentSpec, Mount, Templates};
 use crate::{DeploymentName, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName};
 
-/// A value that a text can refer to.
+/// A value that a template can refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Placeholder {
     Index,
-    /// Swarm's number of a replica, which begins at 1.
+    /// Swarm's task slot, which starts at 1.
     Slot,
     Id,
     Node,
     Service,
     Deployment,
-    /// The names of the other replicas, with commas between them.
+    /// The comma-separated names of the other replicas.
     Peers,
 }
 
 impl Placeholder {
-    /// The short forms `.ID` and `.Node` are left out on purpose: commands such as `docker ps --format` use them.
+    /// The short forms `.ID` and `.Node` are deliberately omitted, because commands such as `docker ps --format` use
+    /// them.
     const NAMES: [(&str, Placeholder); 9] = [
         (".Replica.Index", Placeholder::Index),
         (".Replica.ID", Placeholder::Id),
@@ -34,7 +36,7 @@ impl Placeholder {
         (".Service.Name", Placeholder::Service),
     ];
 
-    /// The placeholders of a text, with their positions.
+    /// Returns the placeholders in `text`, with their byte ranges.
     pub fn find(text: &str) -> impl Iterator<Item = (Range<usize>, Placeholder)> {
         text.match_indices('{').filter_map(|(start, _)| {
             let inner = text[start..].strip_prefix("{{")?.trim_start();
@@ -45,12 +47,12 @@ impl Placeholder {
         })
     }
 
-    /// Whether a text has any.
+    /// Whether `text` contains a placeholder.
     pub fn is_in(text: &str) -> bool {
         Self::find(text).next().is_some()
     }
 
-    /// The text with a value in the place of each placeholder.
+    /// Returns `text` with each placeholder replaced by its value.
     pub fn fill(text: &str, value: impl Fn(Placeholder) -> String) -> String {
         let mut filled = String::new();
         let mut done = 0;
@@ -62,16 +64,16 @@ impl Placeholder {
         filled + &text[done..]
     }
 
-    /// The first of its names.
+    /// Returns the placeholder's canonical name.
     fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(_, known)| *known == self).map_or("", |(name, _)| name)
     }
 
-    /// The value for a replica of a service with this many replicas.
+    /// Returns the value for a replica of a service with this replica count.
     pub fn value(self, replica: &ReplicaDesired, replicas: u32) -> String {
         let ReplicaDesired { deployment, service, index, hostname, .. } = replica;
         match self {
-            // That of a spare has an ending.
+            // A standby replica's ID has a suffix.
             Placeholder::Id => replica.id.to_string(),
             Placeholder::Peers => {
                 let others = (0..replicas).filter(|other| ReplicaIndex::Index(*other) != *index);
@@ -85,7 +87,8 @@ impl Placeholder {
         }
     }
 
-    /// The value in a path or the name of a volume, also for a replica that does not exist now. The siblings cannot be in those.
+    /// Returns the value for use in a path or volume name, even for a replica that does not currently exist. Peers are
+    /// not allowed there.
     pub fn value_in_name(
         self,
         deployment: &DeploymentName,
@@ -104,7 +107,8 @@ impl Placeholder {
         }
     }
 
-    /// Whether a name has what a text has before its first placeholder and after its last.
+    /// Whether `name` could be an expansion of `text`, judging by the parts before the first placeholder and after the
+    /// last.
     pub fn may_become(text: &str, name: &str) -> bool {
         match Self::find(text).map(|(range, _)| range).reduce(|first, last| first.start..last.end) {
             Some(range) => {
@@ -114,14 +118,14 @@ impl Placeholder {
         }
     }
 
-    /// Whether a text differs between the replicas of a service that are on one node.
+    /// Whether `text` expands differently for replicas of one service on the same node.
     pub fn is_numbered(text: &str) -> bool {
         Self::find(text).any(|(_, found)| matches!(found, Placeholder::Index | Placeholder::Slot | Placeholder::Id))
     }
 }
 
 impl ContainerSpec {
-    /// The texts that may have placeholders.
+    /// Returns the values that may contain placeholders.
     pub fn template_texts(&mut self) -> impl Iterator<Item = &mut String> {
         let paths = self.mounts.iter_mut().flat_map(|mount| match mount {
             Mount::Bind { source, target, .. } => [Some(source), Some(target)],
@@ -138,7 +142,8 @@ impl ContainerSpec {
 }
 
 impl DeploymentSpec {
-    /// The replica whose values a job or a one-off container gets: the first of its service, whose data it works on.
+    /// Returns the replica whose values a job or one-off container uses: the service's first replica, whose data it
+    /// works on.
     pub fn first_replica(&self, run: &ReplicaDesired) -> ReplicaDesired {
         let service = self
             .services
@@ -152,7 +157,7 @@ impl DeploymentSpec {
         ReplicaDesired { id, service, index, ..run.clone() }
     }
 
-    /// Fills the placeholders of a service, and those in the names of volumes, with the values of a replica.
+    /// Expands the placeholders in a service and in volume names with the values of a replica.
     pub fn fill_templates(&mut self, service: &ServiceName, replica: &ReplicaDesired) {
         let replicas =
             self.services.get(&replica.service).map_or(0, |service| service.replicas.min(Templates::MAX_PEERS));
@@ -162,7 +167,8 @@ impl DeploymentSpec {
         }
     }
 
-    /// The engine's name of a volume, filled in as far as the deployment alone decides it. So other deployments may use the same text.
+    /// Returns a volume's Docker name, expanded as far as the deployment alone determines it. Other deployments can
+    /// therefore use the same template.
     pub fn volume_pattern(&self, key: &VolumeName) -> String {
         Placeholder::fill(&self.engine_volume(key), |placeholder| match placeholder {
             Placeholder::Deployment => self.name.to_string(),
@@ -171,12 +177,12 @@ impl DeploymentSpec {
         })
     }
 
-    /// Whether the engine's volume with this name belongs to the key. With placeholders, one key stands for many volumes.
+    /// Whether the Docker volume with this name belongs to the key. With placeholders, one key can match many volumes.
     pub fn is_volume_of(&self, key: &VolumeName, volume: &str) -> bool {
         Placeholder::may_become(&self.volume_pattern(key), volume)
     }
 
-    /// A path or the name of a volume, as a replica's container has it.
+    /// Returns a path or volume name, expanded as for the replica's container.
     pub fn filled_for(&self, replica: &ReplicaDesired, text: &str) -> String {
         let first = replica.is_run().then(|| self.first_replica(replica));
         Placeholder::fill(text, |placeholder| placeholder.value(first.as_ref().unwrap_or(replica), 0))

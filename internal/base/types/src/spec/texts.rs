@@ -1,4 +1,4 @@
-//! Separates the settings in which users write secrets, so that a stored revision can keep them sealed.
+//! Extracts the settings that may contain secrets, so that a stored revision can encrypt them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::serde_help::is_default;
 use super::{ContainerSpec, HealthTest, Hooks};
 
-/// Labels with this prefix stay readable in the spec: JACO reads them itself, and they hold no secret.
+/// Labels with this prefix stay in plaintext: JACO reads them itself, and they contain no secrets.
 const OWN_LABELS: &str = "jaco.";
 
-/// The settings that [`ContainerSpec::take_texts`] takes out. `Debug` shows none of them.
+/// The settings that [`ContainerSpec::take_texts`] removes. `Debug` redacts them.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerTexts {
@@ -38,16 +38,17 @@ impl fmt::Debug for ContainerTexts {
 }
 
 impl ContainerSpec {
-    /// Takes out command, entrypoint, environment, the health check's command, hooks, labels, and the values of log options.
+    /// Removes and returns the command, entrypoint, environment, health check command, hooks, labels, and log option
+    /// values.
     ///
-    /// Invariant: every setting stays that decides on which node a container may run and how it reaches its host. So the
-    /// scheduler and the check of privileges come to the same result with and without the texts.
+    /// Invariant: every setting that affects placement or host access remains. The scheduler and the host access check
+    /// therefore reach the same result with or without these values.
     pub fn take_texts(&mut self) -> ContainerTexts {
         let (own, labels) =
             std::mem::take(&mut self.labels).into_iter().partition(|(name, _)| name.starts_with(OWN_LABELS));
         self.labels = own;
         let health_test = self.healthcheck.as_mut().and_then(|check| match &check.test {
-            // The kind of check stays, without its command: a spec must still show that there is a check.
+            // Keep the kind of check without its command, so that the spec still shows that there is a check.
             HealthTest::Command(_) => Some(std::mem::replace(&mut check.test, HealthTest::Command(Vec::new()))),
             HealthTest::Shell(_) => Some(std::mem::replace(&mut check.test, HealthTest::Shell(String::new()))),
             HealthTest::Image | HealthTest::None => None,
@@ -65,7 +66,7 @@ impl ContainerSpec {
         }
     }
 
-    /// Whether a command, a variable, a label or a log option contains this text.
+    /// Whether a command, environment variable, label or log option contains `text`.
     pub fn has_text(&self, text: &str) -> bool {
         let arguments = self.command.iter().chain(&self.entrypoint).flatten();
         let checked: &[String] = match self.healthcheck.as_ref().map(|check| &check.test) {
@@ -79,9 +80,10 @@ impl ContainerSpec {
         texts.any(|value| value.contains(text))
     }
 
-    /// Puts back the texts that [`ContainerSpec::take_texts`] took out, so that the settings are as before.
+    /// Restores the values that [`ContainerSpec::take_texts`] removed.
     ///
-    /// Ignored are labels with JACO's prefix and log options that the spec does not name: the check of privileges has not seen them.
+    /// Labels with JACO's prefix, and log options that the spec does not list, are ignored, because the host access
+    /// check has not seen them.
     pub fn put_texts(&mut self, texts: ContainerTexts) {
         let ContainerTexts { command, entrypoint, environment, health_test, labels, mut log_options, hooks } = texts;
         self.hooks = hooks;
