@@ -1,9 +1,9 @@
-//! Measures the commits of a store, and compares them with the best that the same disk can do.
+//! Benchmarks the store's commits against the best that the same disk can do.
 //!
-//! `commit_bench [directory] [seconds per run] [writers,...]` prints one JSON object: the floor (one thread that writes the bytes of
-//! a commit and syncs, once into a growing file and once into a preallocated one) and, for each number of writers (1, 16 and 64),
-//! transactions per second, latencies in microseconds and processor time of the whole process per transaction, with the ratio to the
-//! faster of the two floors.
+//! `commit_bench [directory] [seconds per run] [writers,...]` prints one JSON object. It contains the baseline, called
+//! `floor` (one thread that writes and syncs the bytes of a commit, once into a growing file and once into a
+//! preallocated one). For each number of writers (1, 16 and 64), it also contains transactions per second, latencies in
+//! microseconds, the whole process's CPU time per transaction, and the ratio to the faster of the two baselines.
 #![allow(clippy::print_stdout, clippy::unwrap_used, clippy::expect_used)]
 
 use std::fs::File;
@@ -18,7 +18,7 @@ use jaco_types::{Claim, ClaimKind, ClusterMeta, DeploymentName, NodeId};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-/// Bytes in the body of a record. In the log, its transaction takes about 150 bytes more.
+/// The size of a record body in bytes. In the log, its transaction takes about 150 bytes more.
 const BODY: usize = 256;
 
 fn main() {
@@ -123,7 +123,7 @@ async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
     result
 }
 
-/// Processor time of this process, user and system.
+/// Returns this process's CPU time, user plus system.
 fn processor_time() -> Duration {
     let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     Duration::new(spent.tv_sec as u64, spent.tv_nsec as u32)

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use jaco_fs::{AtomicFile, Durability, Owner, create_directory};
 use rustix::fs::FlockOperation;
 
-/// A child has the descriptors of its parent, and so the lock, until it has started its program. That takes milliseconds, also when the
-/// parent is killed meanwhile. The lock of a process that has ended is waited for this long.
+/// How long to wait for the lock of a process that has exited. A forked child holds its parent's descriptors, and
+/// therefore the lock, until it calls `exec`. That takes milliseconds, even if the parent is killed in the meantime.
 const CHILD_STARTS_WITHIN: Duration = Duration::from_secs(3);
 
-/// The lock on a data directory: only the process that holds it uses the directory. It ends with the process, even after a crash.
+/// An exclusive lock on a data directory. It is released when the process exits, even after a crash.
 #[derive(Debug)]
 pub struct DataDirLock {
     path: PathBuf,
@@ -28,7 +28,7 @@ pub enum LockError {
     InUse {
         /// The directory.
         path: PathBuf,
-        /// ` (pid N)` when the lock file names the process, else empty.
+        /// ` (pid N)` if the lock file identifies the process, otherwise empty.
         holder: String,
     },
     /// The directory or the lock file could not be created.
@@ -36,14 +36,14 @@ pub enum LockError {
     Io {
         /// The lock file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
 impl DataDirLock {
-    /// Creates the directory (mode 0750) when it is missing, and locks it by `flock` on the file `lock` in it. Never waits for
-    /// a process that runs.
+    /// Creates the directory (mode 0750) if it is missing, and locks it with `flock` on its `lock` file. Never waits
+    /// for a running process.
     pub fn acquire(data_dir: &Path) -> Result<DataDirLock, LockError> {
         let path = data_dir.join("lock");
         let failed = |source: io::Error| LockError::Io { path: path.clone(), source };
@@ -56,7 +56,8 @@ impl DataDirLock {
             .mode(0o600)
             .open(&path)
             .map_err(failed)?;
-        // Otherwise a command run by root could leave a lock file that the daemon cannot open, even when it did not get the lock.
+        // Otherwise a command run as root could leave a lock file that the daemon cannot open, even if the command
+        // failed to take the lock.
         Owner::of(data_dir).and_then(|owner| owner.apply_to_path(&path)).map_err(failed)?;
         let begin = Instant::now();
         while let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -74,18 +75,18 @@ impl DataDirLock {
             )]
             std::thread::sleep(Duration::from_millis(5));
         }
-        // Only for the next process: a disk without room for a few digits must not keep the daemon from starting.
+        // The PID only informs the next process, so a full disk must not prevent the daemon from starting.
         let _ = file.set_len(0).and_then(|()| file.write_all(std::process::id().to_string().as_bytes()));
         Ok(DataDirLock { path: data_dir.to_owned(), file })
     }
 
-    /// The locked directory.
+    /// Returns the locked directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// Whether a process is gone, or is a zombie.
+/// Returns whether a process has exited or is a zombie.
 fn has_ended(pid: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_none_or(|(_, fields)| fields.starts_with(['Z', 'X']))
@@ -97,7 +98,7 @@ impl Drop for DataDirLock {
     }
 }
 
-/// Removes incomplete files that a crash has left: a file is called `*.tmp` until it is complete.
+/// Removes incomplete files left by a crash. A file is named `*.tmp` until it is complete.
 pub(crate) fn remove_temporary_files(directory: &Path) -> io::Result<()> {
     for file in fs::read_dir(directory)? {
         let path = file?.path();
@@ -108,24 +109,25 @@ pub(crate) fn remove_temporary_files(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces a file as a whole: temporary file, sync, rename, sync of the directory. `write` fills the file.
+/// Replaces a file atomically: writes a temporary file, syncs it, renames it, and syncs the directory. `write` fills
+/// the file.
 pub(crate) fn replace_file(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
     let temporary = AtomicFile::create(&path.with_extension("tmp"), 0o600)?;
     write(temporary.as_file())?;
     temporary.commit(path, Durability::Full)
 }
 
-/// Advice for the user about a file whose format this version does not read.
+/// Returns the advice for a file whose format this version cannot read.
 pub(crate) fn format_advice(found: u32, read: u32) -> &'static str {
     if found > read {
         return "start the version of jacod that wrote it, or a newer one";
     }
-    // Nothing has been released yet, so nothing is converted.
+    // No released version wrote an older format, so there is no migration.
     "it was written by a jacod from before the first release, whose files are not read any more: make a backup with that jacod, and restore \
      it with this one in an empty data directory"
 }
 
-/// Whether an error means that the disk or a quota is full.
+/// Returns whether an error means that the disk is full or a disk quota is exceeded.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

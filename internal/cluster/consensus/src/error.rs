@@ -1,4 +1,4 @@
-//! Defines the errors of opening, initialising and running the store.
+//! Defines the errors from opening, initializing and running the store.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use crate::log::LogOpenError;
 use crate::owner::OwnerError;
 use crate::snapshot::SnapshotOpenError;
 
-/// Why the store of a data directory could not be opened. Nothing on disk was changed.
+/// Why the store in a data directory could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory could not be created or read.
@@ -18,18 +18,18 @@ pub enum OpenError {
     Directory {
         /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
     /// The directory belongs to another node or incarnation, or its identity file cannot be read.
     #[error(transparent)]
     Owner(#[from] OwnerError),
-    /// The mark of the disk could not be read.
+    /// The sequence number file could not be read.
     #[error("cannot read {}", path.display())]
     Mark {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
     /// The log could not be opened.
@@ -38,20 +38,20 @@ pub enum OpenError {
     /// The snapshots could not be read.
     #[error(transparent)]
     Snapshot(#[from] SnapshotOpenError),
-    /// The log begins after the newest snapshot ends.
+    /// There is a gap between the newest snapshot and the start of the log.
     #[error(
         "the newest snapshot in {} ends at index {snapshot}, but the log was dropped up to {purged}: a snapshot file is missing. \
          Nothing was changed: put the file back, or restore this node from a backup", path.display()
     )]
     SnapshotMissing {
-        /// Directory of the snapshots.
+        /// The snapshot directory.
         path: PathBuf,
-        /// Where the newest snapshot ends.
+        /// The index at which the newest snapshot ends.
         snapshot: u64,
-        /// Index up to which the log was dropped.
+        /// The index up to which the log was purged.
         purged: u64,
     },
-    /// The directory holds a cluster of another incarnation than the one that this node belongs to.
+    /// The directory holds a different cluster incarnation than the one that this node belongs to.
     #[error(
         "{} and this node's certificate are from before and after a restore or recovery of the cluster: move the data directory away and join anew",
         path.display()
@@ -77,14 +77,14 @@ pub enum OpenError {
     "the cluster is at feature level {cluster}, and this jacod reaches {own}: install a newer jacod on this node; nothing was changed"
 )]
 pub struct TooOld {
-    /// Level of the cluster.
+    /// The cluster's feature level.
     pub cluster: u32,
-    /// Newest level of this node.
+    /// The highest feature level that this node supports.
     pub own: u32,
 }
 
 impl TooOld {
-    /// Compares the feature level of the cluster in a view with that of this node.
+    /// Checks that this node supports the cluster's feature level in `view`.
     pub(crate) fn check(view: &View, own: u32) -> Result<(), TooOld> {
         match view.cluster() {
             Some(cluster) if cluster.feature_level > own => Err(TooOld { cluster: cluster.feature_level, own }),
@@ -93,25 +93,25 @@ impl TooOld {
     }
 }
 
-/// Why a cluster could not be initialised.
+/// Why a cluster could not be initialized.
 #[derive(Debug, thiserror::Error)]
 pub enum InitialiseError {
-    /// A `ClusterMeta` is committed already.
+    /// A `ClusterMeta` is already committed.
     #[error("this node already belongs to a cluster")]
     AlreadyInitialised,
-    /// Raft refused to begin.
+    /// Raft rejected the initialization.
     #[error("raft cannot begin: {reason}")]
     Raft {
         /// Raft's error.
         reason: String,
     },
-    /// The first transaction did not commit. Initialising may be tried again.
+    /// The first transaction did not commit. Initialization can be retried.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
 
 impl InitialiseError {
-    /// The error as the user sees it.
+    /// Returns the user-facing error.
     pub fn user_error(&self) -> UserError {
         match self {
             InitialiseError::AlreadyInitialised => UserError::new(
@@ -124,7 +124,7 @@ impl InitialiseError {
     }
 }
 
-/// Why the store has failed. The process should end then.
+/// Why the store has failed. The process should then exit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the store of this node has failed: {reason}")]
 pub struct Fatal {

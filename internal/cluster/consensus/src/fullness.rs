@@ -1,15 +1,15 @@
-//! Warns when the store is nearly full, and reports when it has room again.
+//! Logs a warning when the cluster state is close to its size quota, and logs when usage has dropped again.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use jaco_state::View;
 use jaco_types::StoreUsage;
 
-/// The warning ends below this share of the quota, percent. It begins at a higher one, so that a store near the limit does not warn with
-/// every change.
+/// The usage, in percent of the quota, below which the warning clears. It is raised at a higher usage, so that a store
+/// near the threshold does not warn on every change.
 const WARNING_ENDS_BELOW: u64 = 75;
 
-/// The quota of the store, and whether its warning is active.
+/// The store's size quota, and whether its warning is active.
 #[derive(Debug)]
 pub(crate) struct Fullness {
     quota: u64,
@@ -17,17 +17,17 @@ pub(crate) struct Fullness {
 }
 
 impl Fullness {
-    /// For a store with this quota, bytes.
+    /// Creates a monitor for a quota in bytes.
     pub(crate) fn new(quota: u64) -> Self {
         Fullness { quota, warned: AtomicBool::new(false) }
     }
 
-    /// The size of the store in this view, and its quota.
+    /// Returns the size of the store in this view, and its quota.
     pub(crate) fn usage(&self, view: &View) -> StoreUsage {
         StoreUsage { bytes: view.record_bytes(), quota: self.quota }
     }
 
-    /// Checks a new view. Must be cheap: it is called for every published one.
+    /// Checks a new view. Must be cheap, because it is called for every published view.
     pub(crate) fn check(&self, view: &View) {
         let usage = self.usage(view);
         let warned = self.warned.load(Ordering::Relaxed);

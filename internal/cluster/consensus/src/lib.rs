@@ -1,18 +1,22 @@
-//! Replicates the records of a cluster to all nodes through raft, with log and snapshots on disk.
+//! Replicates the cluster state to all nodes through Raft, with the log and snapshots on disk.
 //!
 //! [`ReplicatedStore`] is the store that all other crates use (it implements [`jaco_state::Store`]). Its parts:
-//! - [`FileLog`] keeps entries, vote and committed index in segment files. Writes that it reports as done are on disk.
-//! - Snapshots are files. They are written from an immutable view while the store goes on serving.
-//! - The state machine is in memory. A start rebuilds it from the newest snapshot and the log entries after it.
+//! - [`FileLog`] stores the entries, the vote and the committed index in segment files. Writes that it reports as
+//!   complete are on disk.
+//! - Snapshots are files. They are written from an immutable view while the store keeps serving requests.
+//! - The state machine is in memory. At startup, it is rebuilt from the newest snapshot and the log entries after it.
 //!
-//! The bound of [`Runtime`] is the only part of openraft in this crate's public interface. Files and messages have types of our own, so
-//! that a new openraft cannot change a format. A [`Transport`] sends requests to other nodes; [`PeerService`] answers theirs.
+//! The trait bound on [`Runtime`] is the only part of openraft in this crate's public interface. Files and messages use
+//! our own types, so that an openraft upgrade cannot change a format. A [`Transport`] sends requests to other nodes,
+//! and [`PeerService`] handles their requests.
 //!
 //! Invariants:
-//! - An acknowledged transaction is on disk on a majority.
-//! - A node that is known to have lost votes or entries, or to be a copy, counts for no majority in their place ([`SelfCheck`]).
-//! - Raft never meets a full disk: log space is prepared ahead, and without it proposals are refused before raft gets them.
-//! - Any other I/O error ends the store: raft stops, and [`ReplicatedStore::fatal`] returns the reason.
+//! - An acknowledged transaction is on disk on a quorum.
+//! - A node that is known to have lost votes or entries, or to be a clone, does not count toward a quorum in their
+//!   place ([`SelfCheck`]).
+//! - Raft never encounters a full disk. Log space is preallocated, and without it proposals are rejected before they
+//!   reach Raft.
+//! - Any other I/O error is fatal: Raft stops, and [`ReplicatedStore::fatal`] returns the reason.
 
 pub mod data_dir;
 mod error;

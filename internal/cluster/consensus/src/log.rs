@@ -1,12 +1,14 @@
-//! Stores raft's entries, vote and committed index, on disk or, for simulations, in memory.
+//! Stores the Raft entries, vote and committed index, on disk or, for simulations, in memory.
 //!
-//! No type here is openraft's: stored data must keep its meaning when that library changes
+//! No type here comes from openraft, because stored data must keep its meaning when that library changes
 //! (`docs/adr/0002-openraft-prerelease.md`).
 //!
 //! Invariants of every [`LogStorage`]:
-//! - A write is readable as soon as [`LogStorage::submit`] has returned, and durable when its completion reports success.
-//! - Writes become durable in the order of their submission; a completion never overtakes an earlier one.
-//! - After the first failed write every later one fails as well: a log that has lost a write must not continue.
+//! - A write is readable as soon as [`LogStorage::submit`] has returned, and durable when its completion reports
+//!   success.
+//! - Writes become durable, and their completions are called, in submission order.
+//! - After the first failed write, every later one fails as well, because a log that has lost a write must not
+//!   continue.
 
 mod file_log;
 mod frame;
@@ -42,78 +44,79 @@ pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;
 pub struct LogState {
     /// The last vote cast.
     pub vote: Option<Vote>,
-    /// An entry that is known to be committed. Later ones may be committed, too.
+    /// An entry that is known to be committed. Later entries may be committed too.
     pub committed: Option<LogId>,
-    /// Entries up to and including this one were dropped, because a snapshot holds them.
+    /// The entries up to and including this one were purged, because a snapshot contains them.
     pub purged: Option<LogId>,
-    /// The newest entry, or `purged` when there is none.
+    /// The newest entry, or `purged` if the log is empty.
     pub last: Option<LogId>,
 }
 
-/// One change of the log.
+/// One change to the log.
 #[derive(Debug, Clone)]
 pub enum LogWrite {
-    /// Remember a vote.
+    /// Stores a vote.
     Vote(Vote),
-    /// Add entries whose indexes follow the last one.
+    /// Appends entries whose indexes follow the last one.
     Append(Vec<LogEntry>),
-    /// Drop every entry after this one (`None`: all of them).
+    /// Removes every entry after this one, or all entries for `None`.
     Truncate(Option<LogId>),
-    /// Drop every entry up to and including this one.
+    /// Removes every entry up to and including this one.
     Purge(LogId),
-    /// Remember that this entry is committed. Completes at once, and reaches the disk without a sync of its own.
+    /// Records that this entry is committed. Completes immediately, and reaches the disk without its own sync.
     Committed(Option<LogId>),
 }
 
-/// The kind of transaction that needs room in the log.
+/// The kind of transaction that needs log space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Demand {
     /// An ordinary transaction.
     Ordinary,
-    /// A transaction of deletes only: it may use part of the reserve, so that a full disk can be cleared.
+    /// A transaction with only deletes. It may use part of the reserve, so that a full disk can be cleaned up.
     DeletesOnly,
 }
 
-/// The answer to a request for room in the log.
+/// The result of a request to reserve log space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Room {
-    /// There is room.
+    /// The space is reserved.
     Granted,
-    /// Space is being prepared, or is reserved: ask again after [`LogStorage::space_changed`] or a short pause.
+    /// Space is still being preallocated, or is reserved by other writes. Retry after [`LogStorage::space_changed`] or
+    /// a short delay.
     Wait,
     /// The disk is full.
     Full,
 }
 
-/// Numbers for metrics.
+/// Log statistics, for metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogUsage {
-    /// Size of the log's files, bytes, spare space included.
+    /// The size of the log files in bytes, including preallocated space.
     pub file_bytes: u64,
     /// Bytes appended since the log was opened.
     pub appended_bytes: u64,
-    /// Entries held.
+    /// The number of entries in the log.
     pub entries: u64,
     /// How long the last sync took.
     pub last_sync: Duration,
-    /// How long the write or sync that is under way has taken so far.
+    /// How long the write or sync in progress has taken so far.
     pub pending_io: Duration,
     /// Syncs since the log was opened.
     pub syncs: u64,
-    /// The disk has no room for more.
+    /// Whether the disk is full.
     pub disk_full: bool,
 }
 
-/// Durable storage of entries, vote and committed index.
+/// Durable storage for the entries, the vote and the committed index.
 pub trait LogStorage: Send + Sync + 'static {
-    /// Vote and positions of the log, pending writes included.
+    /// Returns the log's vote and positions, including pending writes.
     fn state(&self) -> LogState;
 
-    /// The existing entries of a range of indexes, in order: as many as fit into about `max_bytes`, but at least one.
-    /// An entry that cannot be read must be an error: the caller takes an empty answer for the end of the log.
+    /// Returns the existing entries in an index range, in order: as many as fit into about `max_bytes`, but at least
+    /// one. An unreadable entry must be an error, because the caller treats an empty result as the end of the log.
     fn read(&self, range: Range<u64>, max_bytes: u64) -> io::Result<Vec<LogEntry>>;
 
-    /// Like [`LogStorage::read`], but never blocks: `None` when an entry would have to be read from disk.
+    /// Like [`LogStorage::read`], but never blocks. Returns `None` if an entry would have to be read from disk.
     fn read_from_memory(&self, _range: Range<u64>, _max_bytes: u64) -> Option<Vec<LogEntry>> {
         None
     }
@@ -121,25 +124,26 @@ pub trait LogStorage: Send + Sync + 'static {
     /// Queues a write. `done` is called when it is durable or has failed.
     fn submit(&self, write: LogWrite, done: Completion);
 
-    /// Reserves room for a record of `bytes`. Granted room counts as used until [`LogStorage::give_back`].
+    /// Reserves space for a record of `bytes`. Granted space counts as used until [`LogStorage::give_back`].
     fn reserve(&self, bytes: u64, demand: Demand) -> Room;
 
-    /// Gives back room from [`LogStorage::reserve`], once the record was written or given up.
+    /// Releases space from [`LogStorage::reserve`], after the record was written or abandoned.
     fn give_back(&self, bytes: u64);
 
-    /// Why the log accepts no more writes; `None` while it does.
+    /// Returns why the log no longer accepts writes, or `None` while it does.
     fn failure(&self) -> Option<String>;
 
-    /// Wakes when space was prepared, when the disk has become full or has room again, and when the log has failed.
+    /// Returns a notifier that fires when space was preallocated, when the disk fills up or has free space again, and
+    /// when the log fails.
     fn space_changed(&self) -> Arc<tokio::sync::Notify>;
 
-    /// Numbers for metrics.
+    /// Returns statistics for metrics.
     fn usage(&self) -> LogUsage;
 
     /// Writes all queued records and closes the log. Later writes fail. Blocks for one sync.
     fn close(&self);
 
-    /// Whether opening, reading and closing block, and so must not run on the runtime's threads.
+    /// Returns whether opening, reading and closing block, and therefore must not run on the async runtime's threads.
     fn blocks(&self) -> bool {
         true
     }

@@ -1,14 +1,16 @@
-//! Keeps a node out of raft while its disk may be an earlier state, or a copy, of the disk that the cluster knows.
+//! Keeps a node out of Raft while it may be a clone, or may have been restored from a disk snapshot.
 //!
-//! Raft trusts a node to remember its votes and entries, and to run on one machine. A server that is made from a snapshot breaks either
-//! promise. [`rules`] has the decisions, [`Gate`] applies them to every request, and [`MarkFile`] keeps the outcome over restarts.
-//! `docs/adr/0024-marks.md` has the reasons.
+//! Raft assumes that a node remembers its votes and entries, and that it runs on only one machine. A server that is
+//! started from a snapshot violates one of these assumptions. To detect that, a node writes a sequence number to its
+//! disk and then to the cluster state. [`rules`] contains the decisions, [`Gate`] applies them to every request, and
+//! [`MarkFile`] persists the result across restarts. See `docs/adr/0024-marks.md` for the rationale.
 //!
 //! Invariants:
-//! - Only evidence from a node of the cluster makes a node count as put back, and only an answer of another machine makes it a copy.
-//!   Silence never does.
-//! - A mark is on disk, and in the gate, before it is proposed.
-//! - A node that was put back takes part in raft only above its [`Floor`], and only after its disk says that it was put back.
+//! - A node counts as restored only on evidence from a cluster node, and as a clone only if another machine responds
+//!   with its identity. A missing response never proves either.
+//! - A sequence number is on disk, and in the gate, before it is proposed.
+//! - A restored node takes part in Raft only above its [`Floor`], and only after it has recorded on disk that it was
+//!   restored.
 
 mod file;
 mod gate;
@@ -19,28 +21,30 @@ pub(crate) use file::{MarkFile, StoredMark};
 pub(crate) use gate::Gate;
 pub(crate) use rules::Floor;
 
-/// What a node has found out about its own disk.
+/// The result of a node's check of whether it is a clone or was restored from a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SelfCheck {
-    /// It is asking the other nodes. It must start nothing yet.
+    /// The node is querying the other nodes. It must not start anything yet.
     Pending,
-    /// No node that has answered knows more of it than it does.
+    /// No node that responded knows a newer state of this node than its disk has.
     Passed,
-    /// It has a new address, and no other node has answered for a long time. It may be a copy, so it starts nothing until one does.
+    /// The node has a new address, and no other node has responded for a long time. It may be a clone, so it starts
+    /// nothing until one responds.
     Unanswered,
-    /// It knows less than it once acknowledged, and is catching up. It must start nothing yet.
+    /// The node was restored from a snapshot: it has lost state that it once acknowledged, and is catching up. It must
+    /// not start anything yet.
     PutBack,
-    /// It was put back, and has caught up since this store was opened.
+    /// The node was restored from a snapshot, and has caught up since this store was opened.
     CaughtUp,
-    /// Another machine runs as this node. This one must start nothing, for good.
+    /// This machine is a clone: another machine is running as this node. It must never start anything.
     Copy {
-        /// Where that machine has answered, `host:port`.
+        /// The `host:port` address at which the original responded.
         original: String,
     },
 }
 
 impl SelfCheck {
-    /// Whether the node may open a session. The leader takes the address in it for that of the node.
+    /// Returns whether the node may open a session. The leader treats the session's address as the node's address.
     pub fn may_announce(&self) -> bool {
         match self {
             SelfCheck::Passed | SelfCheck::PutBack | SelfCheck::CaughtUp => true,
@@ -48,7 +52,7 @@ impl SelfCheck {
         }
     }
 
-    /// Whether the node may run containers and the mesh.
+    /// Returns whether the node may run containers and the mesh.
     pub fn may_work(&self) -> bool {
         match self {
             SelfCheck::Passed | SelfCheck::CaughtUp => true,
@@ -56,25 +60,25 @@ impl SelfCheck {
         }
     }
 
-    /// What a machine must do before it begins its work. `None` until the check has ended.
+    /// Returns what the machine must do before it starts its workloads, or `None` until the check has finished.
     pub fn clearance(&self) -> Option<Clearance> {
         match self {
             SelfCheck::Pending | SelfCheck::Unanswered => None,
             SelfCheck::Passed => Some(Clearance::Work),
-            // The containers are from the earlier state, also if the store has caught up before the caller looks.
+            // The containers date from the snapshot, even if the store caught up before this call.
             SelfCheck::PutBack | SelfCheck::CaughtUp => Some(Clearance::StopUntilCaughtUp),
             SelfCheck::Copy { original } => Some(Clearance::StopForGood { original: original.clone() }),
         }
     }
 
-    /// Whether a node that began its work with the outcome `first` must give it up at this one.
+    /// Returns whether a node that started its workloads with the result `first` must stop them with this result.
     pub fn must_give_up(&self, first: &SelfCheck) -> bool {
-        // A node that was put back may have caught up before the caller looks.
+        // A restored node may have caught up before the caller sees the result.
         let was_put_back_since = *self == SelfCheck::CaughtUp && self != first;
         !self.may_work() || was_put_back_since
     }
 
-    /// What the node reports of itself with this outcome.
+    /// Returns what the node reports about itself with this result.
     pub fn sighting(&self) -> Option<Sighting> {
         match self {
             SelfCheck::PutBack => Some(Sighting::PutBack),
@@ -84,28 +88,28 @@ impl SelfCheck {
     }
 }
 
-/// What a machine must do once the check of its disk has ended. The engine may have started containers before that.
+/// What a machine must do after its self-check has finished. Docker may already have started containers by then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Clearance {
-    /// It keeps its containers, and begins its work.
+    /// Keep the containers and start the workloads.
     Work,
-    /// It stops its containers, and begins its work when it has caught up.
+    /// Stop the containers, and start the workloads after catching up.
     StopUntilCaughtUp,
-    /// It is a copy. It stops its containers, and leaves the mesh.
+    /// Stop the containers and leave the mesh, because the machine is a clone.
     StopForGood {
-        /// Where the node itself has answered, `host:port`.
+        /// The `host:port` address at which the original responded.
         original: String,
     },
 }
 
-/// What another machine has lately told this node about itself.
+/// A self-check finding that another machine recently reported about itself.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sighting {
-    /// The node was put back, and has not caught up yet.
+    /// The node was restored from a snapshot, and has not caught up yet.
     PutBack,
-    /// A copy of the node runs at this address, `host:port`.
+    /// A clone of the node is running at this `host:port` address.
     Copy(String),
-    /// The machine has a new address, which no other node has confirmed. Only the machine itself can know that.
+    /// The machine has a new address that no other node has confirmed. Only the machine itself can know that.
     Unconfirmed,
 }
 

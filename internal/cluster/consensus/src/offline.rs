@@ -1,4 +1,4 @@
-//! Reads the state from the data directory of a stopped daemon, and creates a data directory from a state.
+//! Reads the cluster state from a stopped daemon's data directory, and creates a data directory from a state.
 //!
 //! All functions block.
 
@@ -18,22 +18,23 @@ use crate::marks::{MarkFile, rules};
 use crate::owner::{Incarnation, OwnerError, open_owner};
 use crate::snapshot::{SnapshotMeta, SnapshotOpenError, SnapshotStore};
 
-/// Entries are read from the log in pieces of about this size, bytes.
+/// The approximate number of bytes read from the log at a time.
 const PIECE: u64 = 4 << 20;
 
 /// The state in a data directory.
 #[derive(Debug)]
 pub struct OfflineState {
-    /// The newest snapshot with all later entries of the log applied, even those that are not known to be committed.
+    /// The newest snapshot with all later log entries applied, even those that are not known to be committed.
     pub machine: StateMachine,
-    /// The incarnation of the data directory.
+    /// The data directory's incarnation ID.
     pub incarnation: u64,
 }
 
-/// Reads the state of a node, up to the last entry in its log. `None` when the directory has no state.
+/// Reads a node's state, up to the last entry in its log. Returns `None` if the directory has no state.
 ///
-/// Entries at the end of the log that are not known to be committed count too: they may have been acknowledged, and acknowledged changes
-/// must not be lost. On disk, only the remains of a crash are removed, as at every start.
+/// Entries at the end of the log that are not known to be committed are included, because they may have been
+/// acknowledged, and acknowledged changes must not be lost. The only change on disk is the cleanup after a crash, as at
+/// every startup.
 ///
 /// # Errors
 /// The same as for opening the store.
@@ -53,10 +54,11 @@ pub fn read_state(data_dir: &Path, node: NodeId) -> Result<Option<OfflineState>,
     replayed.map(|()| Some(OfflineState { machine, incarnation }))
 }
 
-/// Whether a node with this state has data that has gone back with its disk, and has not recorded that yet.
+/// Returns whether a node with this state has container data that was reverted by a disk snapshot, and has not recorded
+/// that yet.
 ///
 /// # Errors
-/// The mark of the disk cannot be read.
+/// The sequence number file cannot be read.
 pub fn has_data_gone_back(data_dir: &Path, node: NodeId, view: &View) -> Result<bool, OpenError> {
     let path = MarkFile::path_in(data_dir);
     let stored = MarkFile::Disk(path.clone()).read().map_err(|source| OpenError::Mark { path, source })?;
@@ -71,7 +73,7 @@ fn replay(machine: &mut StateMachine, log: &FileLog, directory: &Path) -> Result
         let path = directory.join("snapshots");
         return Err(OpenError::SnapshotMissing { path, snapshot: held, purged: purged.index });
     }
-    // Without a snapshot the log begins with entry 0. `held` is 0 then, as it is after entry 0.
+    // Without a snapshot, the log starts at entry 0. `held` is 0 in that case, just as it is after entry 0.
     let mut next = if machine.view().term() == 0 && held == 0 { 0 } else { held + 1 };
     let end = state.last.map_or(0, |last| last.index + 1);
     while next < end {
@@ -92,7 +94,7 @@ fn apply(machine: &mut StateMachine, entry: LogEntry) -> io::Result<()> {
         Some(Payload::Command(bytes)) => {
             let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, format!("log index {index}: {error}"));
             let entry = Entry::decode(bytes).map_err(invalid)?;
-            // Only the proposer needs the outcome, and it was answered before the daemon stopped, if at all.
+            // Only the proposer needs the outcome, and any response was sent before the daemon stopped.
             let _ = machine.apply(EntryMeta { index, term, time_ms: entry.stamp.time_ms }, &entry.command);
         }
         Some(Payload::Blank(_) | Payload::Membership(_)) | None => machine.advance(index, term),
@@ -109,7 +111,7 @@ pub enum WriteStateError {
     /// The identity file could not be written.
     #[error(transparent)]
     Owner(#[from] OwnerError),
-    /// The directory of the snapshots could not be opened.
+    /// The snapshot directory could not be opened.
     #[error(transparent)]
     Snapshot(#[from] SnapshotOpenError),
     /// The log could not be created.
@@ -117,11 +119,12 @@ pub enum WriteStateError {
     Log(#[from] LogOpenError),
 }
 
-/// Creates the directory `raft` in `data_dir`, which must not have one yet: a snapshot of the state, and an empty log that begins after
-/// it. `node` at `address` (`host:port`) is the only voter. The incarnation is that of the state.
+/// Creates the `raft` directory in `data_dir`, where it must not exist yet, with a snapshot of the state and an empty
+/// log that starts after it. `node` at `address` (`host:port`) is the only voter. The incarnation ID is taken from the
+/// state.
 ///
 /// # Errors
-/// See [`WriteStateError`]. The directory is incomplete then, and must not be used.
+/// See [`WriteStateError`]. The directory is then incomplete, and must not be used.
 pub fn write_state(
     data_dir: &Path,
     machine: &StateMachine,
@@ -144,7 +147,7 @@ pub fn write_state(
     };
     SnapshotStore::new(SnapshotStore::directory(directory.join("snapshots"))?, incarnation).write(&view, &meta)?;
     let log = FileLog::open(FileLogOptions::new(directory.join("log"), incarnation))?;
-    // Terms must continue from that of the state: without this vote, raft would begin again with the first term.
+    // Terms must continue from the state's term. Without this vote, Raft would restart at the first term.
     let vote = Vote { term: last.term, node_id: node.0, committed: false };
     let written = [LogWrite::Vote(vote), LogWrite::Purge(last), LogWrite::Committed(Some(last))]
         .into_iter()
@@ -157,7 +160,7 @@ pub fn write_state(
 fn submit(log: &FileLog, write: LogWrite) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
     let done = move |result| {
-        // Fails only when the waiting thread has ended.
+        // Fails only if the waiting thread has exited.
         let _ = sender.send(result);
     };
     log.submit(write, Box::new(done));

@@ -12,12 +12,12 @@ use crate::marks::MemoryMark;
 use crate::snapshot::SnapshotStorage;
 use crate::transport::{NoPeers, Transport};
 
-/// Newest feature level of this version.
+/// The highest feature level that this version supports.
 pub const FEATURE_LEVEL: u32 = 8;
 
-/// A source of random numbers. A simulation brings its own, so that a run can be repeated.
+/// A source of random numbers. A simulation provides its own, so that runs are reproducible.
 pub trait Randomness: Send + Sync + 'static {
-    /// 64 random bits.
+    /// Returns 64 random bits.
     fn next_u64(&self) -> u64;
 }
 
@@ -31,20 +31,20 @@ impl Randomness for SystemRandomness {
     }
 }
 
-/// Authorises the writes that other nodes forward to this leader. The sending node has checked them too, but its view may be behind, and
-/// the node may be faulty or compromised.
+/// Authorizes the writes that other nodes forward to this leader. The sending node has checked them too, but its view
+/// may be stale, and the node may be faulty or compromised.
 pub trait ForwardedWrites: Send + Sync + 'static {
-    /// Whether the actor of a command is a node and not a person. Only that node itself may send the command.
+    /// Returns whether a command's actor is a node rather than a person. Only that node itself may send the command.
     fn actor_is_node(&self, command: &Command) -> bool;
 
-    /// Authorises a command that node `from` sent. `view` holds every change that this leader has acknowledged.
+    /// Authorizes a command that node `from` sent. `view` contains every change that this leader has acknowledged.
     ///
     /// # Errors
-    /// The reason for the refusal, as a text for users.
+    /// The reason for the rejection, as a user-facing message.
     fn judge(&self, view: &View, from: NodeId, command: &Command) -> Result<(), String>;
 }
 
-/// Refuses every write of another node. For a store without other nodes.
+/// Rejects every write from another node. Intended for a store without peers.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoForwardedWrites;
 
@@ -60,7 +60,7 @@ impl ForwardedWrites for NoForwardedWrites {
 
 /// Receives the events that metrics count.
 pub trait Observer: Send + Sync + 'static {
-    /// A transaction was committed and applied this long after it was proposed.
+    /// Called when a transaction has been committed and applied, with the time since it was proposed.
     fn committed(&self, _took: Duration) {}
 }
 
@@ -70,28 +70,31 @@ pub struct NoObserver;
 
 impl Observer for NoObserver {}
 
-/// Bounds and thresholds.
+/// Limits and thresholds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Time after which a proposal or linearizable read without an answer gives up.
+    /// The timeout for a proposal or a linearizable read.
     pub deadline: Duration,
-    /// A snapshot is made when this many entries follow the newest one.
+    /// The number of entries since the newest snapshot that triggers a new snapshot.
     pub snapshot_after_entries: u64,
-    /// A snapshot is made when commands of this many bytes follow the newest one.
+    /// The number of command bytes since the newest snapshot that triggers a new snapshot.
     pub snapshot_after_bytes: u64,
-    /// Least number of entries kept before the end of the newest snapshot, for followers that are slightly behind.
+    /// The minimum number of entries retained before the end of the newest snapshot, for followers that are slightly
+    /// behind.
     pub kept_entries: u64,
-    /// Size of a log segment, bytes. The active segment and a spare one always exist. A value below 4.25 MiB counts as 4.25 MiB.
+    /// The size of a log segment in bytes. The active segment and a preallocated one always exist. Values below 4.25
+    /// MiB are raised to 4.25 MiB.
     pub segment_bytes: u64,
     /// Below this many free bytes the disk counts as full.
     pub min_free_bytes: u64,
-    /// Longest time until new room on a full disk is noticed.
+    /// The maximum time until freed space on a full disk is noticed.
     pub space_check_interval: Duration,
-    /// Quota of the store, bytes of records. Above it, an operator's changes must not make the store larger.
+    /// The store's size quota, in bytes of records. Above it, an operator's changes must not grow the store.
     pub store_quota_bytes: u64,
-    /// Time between two marks of a node's disk, while the store changes or the node has data. A shorter step back may go unnoticed.
+    /// How often a node writes a new sequence number, while the cluster state is changing or the node holds data. A
+    /// restore that goes back less far may go undetected.
     pub mark_interval: Duration,
-    /// Bounds of watches.
+    /// Limits for watches.
     pub hub: HubLimits,
 }
 
@@ -112,31 +115,33 @@ impl Default for Limits {
     }
 }
 
-/// Raft's intervals. After the last heartbeat, a follower waits until the leader's lease is over, then for a random time between
-/// `election_min` and `election_max`; then it starts an election.
+/// Raft timing. After the last heartbeat, a follower waits until the leader's lease expires, then for a random time
+/// between `election_min` and `election_max`, and then starts an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Time between two heartbeats of a leader.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// Time between two attempts of a caller that waits for a leader.
+    /// The retry delay of a caller that is waiting for a leader.
     pub retry: Duration,
-    /// Shortest random wait before an election.
+    /// The minimum random delay before an election.
     pub election_min: Duration,
-    /// Longest random wait before an election; also the length of the leader's lease.
+    /// The maximum random delay before an election. It is also the duration of the leader's lease.
     pub election_max: Duration,
 }
 
 impl Timing {
-    /// How long a proposal or read waits for a leader: callers must not notice an ordinary election, or a second round of it.
+    /// Returns how long a proposal or read waits for a leader. Callers must not notice an ordinary election, even one
+    /// with a second round.
     pub(crate) fn wait_for_leader(&self) -> Duration {
         3 * self.election_max + 2 * self.retry
     }
 }
 
 impl Default for Timing {
-    /// With these intervals, a lost leader is replaced in about 0.9 s, and a heartbeat may be 345 ms late before the lease ends.
-    /// The heartbeats take most of an idle node's processor time. Four of them last a little longer than a second, so the read that
-    /// confirms the sessions every second replaces the fourth, if it takes less than 20 ms.
+    /// With these intervals, a lost leader is replaced in about 0.9 s, and a heartbeat may be 345 ms late before the
+    /// lease expires. Heartbeats account for most of an idle node's CPU time. Four intervals last slightly longer than
+    /// a second, so the read that confirms the sessions every second replaces the fourth heartbeat, provided that it
+    /// takes less than 20 ms.
     fn default() -> Self {
         Timing {
             heartbeat: Duration::from_millis(255),
@@ -150,9 +155,9 @@ impl Default for Timing {
 /// Settings of a [`ReplicatedStore`](crate::ReplicatedStore).
 #[derive(Clone)]
 pub struct Options {
-    /// The data directory, locked by the caller; everything goes into `raft/` in it.
+    /// The data directory, locked by the caller. All files go into its `raft/` subdirectory.
     pub data_dir: PathBuf,
-    /// This node.
+    /// This node's ID.
     pub node_id: NodeId,
     /// Wall clock and monotonic clock.
     pub clock: Arc<dyn Clock>,
@@ -162,31 +167,34 @@ pub struct Options {
     pub observer: Arc<dyn Observer>,
     /// Sends requests to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// Authorises the writes that other nodes forward.
+    /// Authorizes the writes that other nodes forward.
     pub forwarded_writes: Arc<dyn ForwardedWrites>,
-    /// Address at which other nodes reach this node's raft, `host:port`. It goes into the raft membership of a cluster that is initialised
-    /// here, and into requests for votes.
+    /// The `host:port` address at which other nodes reach this node's Raft endpoint. It is stored in the Raft
+    /// membership of a cluster that is initialized here, and sent in vote requests.
     pub address: String,
-    /// Incarnation of the cluster that the node joins or belongs to. A new data directory gets it; a directory with another one is refused.
-    /// With `None`, a new directory gets a random incarnation, and an existing one keeps its own.
+    /// The incarnation ID of the cluster that the node joins or belongs to. A new data directory is created with it,
+    /// and a directory with a different ID is rejected. With `None`, a new directory gets a random ID, and an existing
+    /// one keeps its own.
     pub incarnation: Option<u64>,
-    /// Newest feature level that this node supports. It does not serve a cluster of a higher level, as it could not read all records.
+    /// The highest feature level that this node supports. It does not serve a cluster at a higher level, because it
+    /// could not read all records.
     pub feature_level: u32,
     /// A log to use instead of files in the data directory.
     pub log: Option<Arc<dyn LogStorage>>,
-    /// Storage of snapshots to use instead of files in the data directory. With `log`, `snapshots` and `mark` set, the data
-    /// directory is not used at all; then every opening but the first needs `incarnation`.
+    /// Snapshot storage to use instead of files in the data directory. If `log`, `snapshots` and `mark` are all set,
+    /// the data directory is not used at all, and `incarnation` is required to reopen the store.
     pub snapshots: Option<Arc<dyn SnapshotStorage>>,
-    /// The place for the mark of the disk, instead of a file in the data directory.
+    /// Sequence number storage to use instead of a file in the data directory.
     pub mark: Option<Arc<MemoryMark>>,
-    /// Bounds.
+    /// Limits and thresholds.
     pub limits: Limits,
-    /// Raft's intervals.
+    /// Raft timing.
     pub timing: Timing,
 }
 
 impl Options {
-    /// The system's clock and random numbers, log and snapshots on disk, no other nodes, and default limits.
+    /// Creates options with the system clock and random numbers, the log and snapshots on disk, no peers, and default
+    /// limits.
     pub fn new(data_dir: impl Into<PathBuf>, node_id: NodeId) -> Self {
         Options {
             data_dir: data_dir.into(),

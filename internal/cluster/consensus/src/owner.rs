@@ -1,6 +1,6 @@
-//! Checks that a data directory belongs to this node and to the right incarnation of the cluster.
+//! Checks that a data directory belongs to this node and to the right cluster incarnation.
 //!
-//! Node id and incarnation are in a small file that is created with the directory.
+//! The node ID and incarnation ID are stored in a small identity file that is created with the directory.
 
 use std::fs;
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ struct StoredOwner {
     incarnation: u64,
 }
 
-/// Why the identity of a data directory could not be confirmed.
+/// Why the identity of a data directory could not be verified.
 #[derive(Debug, thiserror::Error)]
 pub enum OwnerError {
     /// The file could not be read or created.
@@ -31,16 +31,16 @@ pub enum OwnerError {
     Io {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The content of the file is damaged.
+    /// The file is corrupt.
     #[error("{} is damaged; nothing was changed: restore this node from a backup, or let it join anew", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
     },
-    /// The directory belongs to another incarnation of the cluster.
+    /// The directory belongs to another cluster incarnation.
     #[error(
         "{} says that this data directory is of incarnation {found:016x}, and this node belongs to incarnation {expected:016x}",
         path.display()
@@ -68,13 +68,13 @@ pub enum OwnerError {
 /// The incarnation that a data directory must have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Incarnation {
-    /// The incarnation of the cluster; a directory of another one is refused.
+    /// The cluster's incarnation ID. A directory with a different ID is rejected.
     Required(u64),
-    /// The incarnation for a new directory; an existing one keeps its own.
+    /// The incarnation ID for a new directory. An existing directory keeps its own.
     Fresh(u64),
 }
 
-/// Reads the identity of a directory, or creates it. Returns the incarnation.
+/// Reads a directory's identity file, or creates it. Returns the incarnation ID.
 pub(crate) fn open_owner(directory: &Path, node_id: NodeId, incarnation: Incarnation) -> Result<u64, OwnerError> {
     let path = directory.join("identity");
     match fs::read(&path) {

@@ -1,4 +1,4 @@
-//! Connects openraft with our log, state machine and network, and converts between its types and ours.
+//! Connects openraft to our log, state machine and network, and converts between its types and ours.
 //!
 //! In the workspace, only this module, `runtime` and `replicated_store` use openraft.
 

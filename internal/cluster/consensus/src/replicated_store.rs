@@ -1,4 +1,4 @@
-//! Opens, initialises, changes, reads and stops the replicated store of a node.
+//! Opens, initializes, writes, reads and stops a node's replicated store.
 
 mod append;
 mod batching;
@@ -49,18 +49,20 @@ type RaftHandle<R> = Raft<Types<R>, Machine<R>>;
 /// Whether the node belongs to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// No `ClusterMeta` is committed here. The node must be initialised (again, if an attempt was interrupted) or join a cluster.
+    /// No `ClusterMeta` is committed here. The node must be initialized (again, if an attempt was interrupted) or join
+    /// a cluster.
     Uninitialised,
     /// The node belongs to a cluster.
     InCluster,
 }
 
-/// The replicated store of this node. Cheap to clone; all clones are the same store.
+/// This node's replicated store. Cheap to clone, and all clones refer to the same store.
 ///
-/// Runs on the tokio runtime on which it was opened. It has six tasks (batches of proposals, forwarding, snapshots, marks, the timer, and a
-/// watch for failures of raft) and the two threads of [`FileLog`](crate::FileLog). [`ReplicatedStore::shutdown`] ends all of them.
+/// Runs on the tokio runtime on which it was opened. It has six tasks (proposal batching, forwarding, compaction, the
+/// self-check, the timer, and a monitor for Raft failures) and the two [`FileLog`](crate::FileLog) threads.
+/// [`ReplicatedStore::shutdown`] stops all of them.
 ///
-/// `R` is what raft runs on: tokio's runtime in a daemon, [`SeededRuntime`](crate::SeededRuntime) in a simulation.
+/// `R` is the runtime that Raft runs on: tokio in the daemon, [`SeededRuntime`](crate::SeededRuntime) in a simulation.
 pub struct ReplicatedStore<R: Runtime = TokioRuntime> {
     inner: Arc<Inner<R>>,
 }
@@ -79,9 +81,9 @@ struct Inner<R: Runtime> {
     gate: Arc<Gate>,
     address: String,
     feature_level: u32,
-    /// Held while a chunk of a snapshot from another node is stored, or the snapshot installed.
+    /// Held while a snapshot chunk from another node is stored, or the snapshot is installed.
     installing: tokio::sync::Mutex<()>,
-    /// Wakes when such a chunk was stored.
+    /// Notified when such a chunk has been stored.
     chunk_stored: tokio::sync::Notify,
     log: Arc<dyn LogStorage>,
     machine: Arc<MachineShared>,
@@ -90,7 +92,7 @@ struct Inner<R: Runtime> {
     forwarder: forward::batch::Forwarder,
     last_leader: predecessor::LastLeader,
     lease_alarm: lease_alarm::LeaseAlarm,
-    /// Notified with the interval of heartbeats while this node hears no leader, or leads without confirmation.
+    /// Notified every heartbeat interval while this node hears from no leader, or is an unconfirmed leader.
     leader_missed: tokio::sync::Notify,
     last_read: timer::LastRead,
     majority: majority::MajorityContact,
@@ -104,24 +106,24 @@ struct Inner<R: Runtime> {
     tasks: Mutex<JoinSet<()>>,
 }
 
-// The body of an `async fn` is compiled in the crate that awaits it. These return boxes, so that raft's tasks are compiled once, here, with
-// this crate's optimisation level (docs/adr/0022).
+// The body of an `async fn` is compiled in the crate that awaits it. These functions return boxed futures, so that
+// Raft's tasks are compiled once, here, with this crate's optimization level (docs/adr/0022).
 impl ReplicatedStore {
-    /// Opens the store of a data directory, or creates an empty one. On return the node takes part in its raft group; use
-    /// [`ReplicatedStore::ready`] to wait until the view holds everything that was acknowledged before.
+    /// Opens the store in a data directory, or creates an empty one. On return, the node takes part in its Raft group.
+    /// Use [`ReplicatedStore::ready`] to wait until the view contains everything that was previously acknowledged.
     ///
     /// # Errors
-    /// Damaged, missing or newer data, each with the file. Nothing on disk was changed then.
+    /// A file is corrupt, missing or in a newer format. The error names the file, and nothing on disk was changed.
     pub fn open(options: Options) -> BoxFuture<'static, Result<ReplicatedStore, OpenError>> {
         Box::pin(open::open(options))
     }
 
-    /// Opens the store of a node that belongs to a cluster, in the incarnation that its join record names. Removes a store from before the
-    /// node joined, which has another incarnation and holds no cluster.
+    /// Opens the store of a node that belongs to a cluster, with the incarnation ID from its join record. Removes a
+    /// store that predates the join, which has a different incarnation ID and holds no cluster.
     ///
     /// # Errors
-    /// Those of [`ReplicatedStore::open`]; [`OpenError::OtherIncarnation`] when the directory holds a cluster of another incarnation. Nothing was
-    /// changed then.
+    /// Those of [`ReplicatedStore::open`], and [`OpenError::OtherIncarnation`] if the directory holds a different
+    /// cluster incarnation. Nothing was changed in that case.
     pub fn open_joined(options: Options, record: &JoinRecord) -> BoxFuture<'_, Result<ReplicatedStore, OpenError>> {
         Box::pin(open_joined::open_joined(options, record))
     }
@@ -136,28 +138,28 @@ impl<R: Runtime> ReplicatedStore<R> {
         open::open(options).await
     }
 
-    /// Whether the node belongs to a cluster, as of its view.
+    /// Returns whether the node belongs to a cluster, according to its view.
     pub fn phase(&self) -> Phase {
         if self.view().cluster().is_some() { Phase::InCluster } else { Phase::Uninitialised }
     }
 
-    /// This node.
+    /// Returns this node's ID.
     pub fn node_id(&self) -> NodeId {
         self.inner.node_id
     }
 
-    /// The incarnation of the data directory, and of the cluster that is initialised on it.
+    /// Returns the incarnation ID of the data directory, and of the cluster that is initialized in it.
     pub fn incarnation(&self) -> u64 {
         self.inner.incarnation
     }
 
-    /// Newest feature level that this node supports.
+    /// Returns the highest feature level that this node supports.
     pub fn feature_level(&self) -> u32 {
         self.inner.feature_level
     }
 
-    /// Waits until this node's view holds everything that was acknowledged before it started; at once when there is nothing.
-    /// Gives up after the deadline of [`Limits`] with [`ProposeError::NoLeader`].
+    /// Waits until this node's view contains everything that was acknowledged before the node started, and returns
+    /// immediately if there is nothing. Fails with [`ProposeError::NoLeader`] after the request timeout in [`Limits`].
     pub async fn ready(&self) -> Result<View, ProposeError> {
         match self.inner.raft.is_initialized().await {
             Ok(true) => read::linearizable(&self.inner).await,
@@ -166,11 +168,12 @@ impl<R: Runtime> ReplicatedStore<R> {
         }
     }
 
-    /// Makes this node the only voter of a new cluster and commits its first transaction: `first`, with `meta` added under the
-    /// directory's incarnation. Another call completes an attempt that was interrupted.
+    /// Makes this node the only voter of a new cluster and commits its first transaction: `first`, plus `meta` with the
+    /// directory's incarnation ID. Calling it again completes an interrupted attempt.
     ///
     /// # Errors
-    /// [`InitialiseError::AlreadyInitialised`] when a `ClusterMeta` is committed; otherwise what kept the transaction from committing.
+    /// [`InitialiseError::AlreadyInitialised`] if a `ClusterMeta` is committed. Otherwise, whatever prevented the
+    /// transaction from committing.
     pub async fn initialise(&self, meta: ClusterMeta, mut first: Transaction) -> Result<Commit, InitialiseError> {
         if self.phase() == Phase::InCluster {
             return Err(InitialiseError::AlreadyInitialised);
@@ -184,7 +187,7 @@ impl<R: Runtime> ReplicatedStore<R> {
                 Err(error) => return Err(InitialiseError::Raft { reason: error.to_string() }),
             }
         }
-        // After this read the node leads, and has applied every entry of an earlier attempt.
+        // After this read, the node is the leader and has applied every entry from an earlier attempt.
         if read::linearizable(&self.inner).await?.cluster().is_some() {
             return Err(InitialiseError::AlreadyInitialised);
         }
@@ -199,42 +202,44 @@ impl<R: Runtime> ReplicatedStore<R> {
         }
     }
 
-    /// Resolves with the reason when the store has failed, for example after an I/O error of log or snapshots. Never resolves otherwise.
+    /// Resolves with the reason when the store fails, for example after an I/O error in the log or a snapshot. Never
+    /// resolves otherwise.
     pub fn fatal(&self) -> impl Future<Output = Fatal> + Send + 'static {
         let mut receiver = self.inner.fatal.subscribe();
         async move {
             let fatal = receiver.wait_for(Option::is_some).await.ok().and_then(|fatal| fatal.clone());
             match fatal {
                 Some(fatal) => fatal,
-                // The store was dropped without a failure: nothing fatal will ever come.
+                // The store was dropped without a failure, so no fatal error can follow.
                 None => std::future::pending().await,
             }
         }
     }
 
-    /// Returns when raft's task has answered a request, which shows that it does not hang. Also returns when raft has failed;
-    /// [`ReplicatedStore::fatal`] reports that.
+    /// Returns when the Raft task has responded to a request, which shows that it does not hang. Also returns if Raft
+    /// has failed, which [`ReplicatedStore::fatal`] reports.
     pub async fn answers(&self) {
         let _fatal = self.inner.raft.with_raft_state(|_state| ()).await;
     }
 
-    /// Transfers leadership to another voter, if one is alive. Call it while this node still answers requests: the new leader's requests
-    /// tell it that it was replaced.
+    /// Transfers leadership to another voter, if one is alive. Call it while this node still serves requests, because
+    /// it learns from the new leader's requests that it was replaced.
     pub async fn hand_over(&self) {
         self.inner.hand_over().await;
     }
 
-    /// Transfers leadership to another voter, if one is alive. Then stops raft, writes all queued records, and ends all tasks and threads.
-    /// Later calls of the store fail with [`ProposeError::Stopped`]. Idempotent.
+    /// Transfers leadership to another voter, if one is alive. Then stops Raft, writes all queued records, and stops
+    /// all tasks and threads. Later calls to the store fail with [`ProposeError::Stopped`]. Idempotent.
     pub async fn shutdown(&self) {
         self.inner.hand_over().await;
         self.halt().await;
     }
 
-    /// Like [`ReplicatedStore::shutdown`], without a transfer of leadership: the other voters elect a leader when its heartbeats end.
+    /// Like [`ReplicatedStore::shutdown`], but without a leadership transfer. The other voters elect a leader when the
+    /// heartbeats stop.
     pub async fn halt(&self) {
         self.inner.stopping.send_replace(true);
-        // The only error is a panic of raft's task, which `fatal` has reported already.
+        // The only possible error is a panic in the Raft task, which `fatal` has already reported.
         let _ = self.inner.raft.shutdown().await;
         self.inner.machine.hub.stop();
         let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
@@ -244,36 +249,37 @@ impl<R: Runtime> ReplicatedStore<R> {
             log.close();
             Ok(())
         });
-        // The only error is a panic of the thread, and the store has ended anyway.
+        // The only possible error is a panic in the thread, and the store has stopped anyway.
         let _ = closed.await;
     }
 
-    /// Time since this node was last in contact with a majority of the voters; zero while it leads.
+    /// Returns the time since this node was last in contact with a quorum, or zero while it is the leader.
     pub fn since_majority(&self) -> Duration {
         self.inner.majority.age(self.inner.leadership())
     }
 
-    /// Notes that a leader has answered this node, after a majority had confirmed it.
+    /// Records that this node received a response from a leader that a quorum had confirmed.
     pub fn note_majority(&self) {
         self.inner.majority.note(self.inner.leadership());
     }
 
-    /// What this node has found out about its own disk, now and from now on.
+    /// Returns a receiver for the current and future results of this node's self-check.
     pub fn self_check(&self) -> watch::Receiver<SelfCheck> {
         self.inner.gate.subscribe()
     }
 
-    /// The nodes that have lately told this one that they were put back, and the copies of nodes that have called.
+    /// Returns the nodes that recently reported being restored from a snapshot, and the clones that contacted this
+    /// node.
     pub fn sightings(&self) -> Vec<(NodeId, Sighting)> {
         self.inner.gate.sightings()
     }
 
-    /// Numbers for status and metrics.
+    /// Returns the statistics for status output and metrics.
     pub fn status(&self) -> Status {
         status::status(&self.inner)
     }
 
-    /// Writes a snapshot of the applied state, and drops the log entries that are no longer needed.
+    /// Writes a snapshot of the applied state, and purges the log entries that are no longer needed.
     ///
     /// # Errors
     /// The disk is full, or the store has stopped.
@@ -287,7 +293,7 @@ impl<R: Runtime> Inner<R> {
         self.fatal.borrow().is_some() || *self.stopping.borrow()
     }
 
-    /// Remembers the first reason, and ends all watches.
+    /// Records the first failure reason, and ends all watches.
     fn fail(&self, reason: impl Into<String>) {
         let fatal = Fatal { reason: reason.into() };
         tracing::error!(reason = fatal.reason, "the store of this node has failed");
@@ -302,7 +308,8 @@ impl<R: Runtime> Inner<R> {
 
 impl<R: Runtime> Store for ReplicatedStore<R> {
     fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>> {
-        // Encoded here and not when first polled: a future that holds the transaction as well is several times as large.
+        // Encode here instead of on the first poll, because a future that also holds the transaction is several times
+        // as large.
         let command = Command::new(transaction).and_then(|command| {
             let quota = self.inner.limits.store_quota_bytes;
             command.check_quota(|| self.view(), quota).map(|()| command)

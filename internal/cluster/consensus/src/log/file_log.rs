@@ -1,4 +1,4 @@
-//! Keeps the raft log in segment files: one thread writes and syncs, another prepares new segments.
+//! Stores the Raft log in segment files. One thread writes and syncs, and another preallocates new segments.
 
 use std::fs::File;
 use std::io;
@@ -28,24 +28,25 @@ use crate::data_dir::remove_temporary_files;
 /// Settings of a [`FileLog`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileLogOptions {
-    /// Directory of the segments; created with mode 0700 when missing.
+    /// The segment directory. It is created with mode 0700 if it is missing.
     pub directory: PathBuf,
-    /// Incarnation of the data directory, written into every segment.
+    /// The data directory's incarnation ID, which is written into every segment.
     pub incarnation: u64,
-    /// Size of new segments, bytes. At least four times `max_record_bytes`.
+    /// The size of new segments in bytes. Must be at least four times `max_record_bytes`.
     pub segment_bytes: u64,
-    /// Largest record that is ever appended, bytes.
+    /// The maximum size of an appended record in bytes.
     pub max_record_bytes: u64,
-    /// Entries kept in memory, bytes; older ones are read from disk.
+    /// The size of the in-memory entry cache in bytes. Older entries are read from disk.
     pub cache_bytes: u64,
     /// Below this many free bytes the disk counts as full.
     pub min_free_bytes: u64,
-    /// How often free space is checked: the longest time until new room on a full disk is noticed.
+    /// How often free space is checked, which bounds how long it takes to notice freed space on a full disk.
     pub check_interval: Duration,
 }
 
 impl FileLogOptions {
-    /// The settings of a daemon: segments of 8 MiB, records up to 1.25 MiB, a cache of 4 MiB, and 32 MiB left free on the disk.
+    /// Returns the daemon's settings: 8 MiB segments, records of up to 1.25 MiB, a 4 MiB cache, and 32 MiB of disk
+    /// space left free.
     pub fn new(directory: impl Into<PathBuf>, incarnation: u64) -> Self {
         FileLogOptions {
             directory: directory.into(),
@@ -58,7 +59,7 @@ impl FileLogOptions {
         }
     }
 
-    /// Prepared space that a write must leave free, bytes.
+    /// Returns the number of preallocated bytes that a write must leave free.
     fn reserve(&self, demand: Demand) -> u64 {
         match demand {
             Demand::Ordinary => self.segment_bytes / 4,
@@ -67,7 +68,7 @@ impl FileLogOptions {
     }
 }
 
-/// The raft log in segment files.
+/// A Raft log stored in segment files.
 pub struct FileLog {
     options: FileLogOptions,
     shared: Arc<Shared>,
@@ -78,8 +79,9 @@ pub struct FileLog {
 impl FileLog {
     /// Opens the log in a directory, or creates an empty one. Blocks while it reads the segments.
     ///
-    /// A torn tail, left by a crash in the middle of a write that was not acknowledged, is cut off with a warning. Any other unreadable
-    /// data is an error, and then nothing on disk is changed. Data that may exist only in the page cache is written again.
+    /// A torn tail, left by a crash during an unacknowledged write, is truncated with a warning. Any other unreadable
+    /// data is an error, and nothing on disk is changed in that case. Data that may exist only in the page cache is
+    /// rewritten.
     pub fn open(options: FileLogOptions) -> Result<FileLog, LogOpenError> {
         let failed = |source| LogOpenError::Io { path: options.directory.clone(), source };
         jaco_fs::create_directory(&options.directory, 0o700).map_err(failed)?;
@@ -172,7 +174,7 @@ fn header(options: &FileLogOptions, segment: u64) -> SegmentHeader {
     SegmentHeader { format: FORMAT_VERSION, incarnation: options.incarnation, segment, size: options.segment_bytes }
 }
 
-/// Opens the active segment for appending. Before that, all recovered data is on disk, and a torn tail is cleared.
+/// Opens the active segment for appending, after making all recovered data durable and clearing any torn tail.
 fn open_active(options: &FileLogOptions, path: &Path, recovered: &Recovered) -> io::Result<File> {
     let Unproven { segment, from, to } = recovered.unproven;
     write_again(&open_for_write(&options.directory, segment)?, from.into(), to.into())?;
@@ -240,13 +242,13 @@ impl LogStorage for FileLog {
         if self.shared.stopped.load(Ordering::Acquire) {
             return done(Err(self.shared.stopped()));
         }
-        // The lock is held while sending as well, so that the queue has the same order as the memory.
+        // The lock is also held while sending, so that the queue has the same order as the in-memory state.
         let mut memory = self.shared.memory();
         if let Err(error) = update_memory(&mut memory, &write) {
             drop(memory);
             return done(Err(error));
         }
-        // The writer adds the committed index to its next write, and need not be woken for it.
+        // The writer includes the committed index in its next write, so there is no need to wake it.
         if matches!(write, LogWrite::Committed(_)) {
             drop(memory);
             return done(Ok(()));
@@ -269,7 +271,7 @@ impl LogStorage for FileLog {
         if full && demand == Demand::Ordinary {
             return Room::Full;
         }
-        // The end of a segment counts as used when the largest record might not fit into it.
+        // The end of a segment counts as used, because the largest record might not fit into it.
         let unusable = self.options.max_record_bytes;
         let size = shared.size.load(Ordering::Acquire);
         let mut ready = size.saturating_sub(shared.tail.load(Ordering::Acquire)).saturating_sub(unusable);
@@ -332,7 +334,7 @@ impl Drop for FileLog {
     }
 }
 
-/// Applies a write to the state in memory, so that it is readable before it is on disk.
+/// Applies a write to the in-memory state, so that it is readable before it is on disk.
 fn update_memory(memory: &mut Memory, write: &LogWrite) -> io::Result<()> {
     match write {
         LogWrite::Vote(vote) => memory.vote = Some(*vote),

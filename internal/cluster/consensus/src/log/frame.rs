@@ -1,21 +1,22 @@
-//! Encodes records for a segment: a header of 16 bytes, the record, and zeros up to a multiple of eight.
+//! Encodes records as segment frames: a 16-byte header, the record, and zero padding up to a multiple of eight bytes.
 //!
-//! The header has a mark, the length of the record, its *durable offset* and a checksum. The durable offset says up to where the
-//! segment was known to be on disk when the record was written. It tells a torn write from damage: a write is acknowledged only after
-//! its sync, and the records written after that sync have a durable offset beyond it. The checksum also covers the segment's number and
-//! the record's place, so that a record counts only where it was written.
+//! The header contains a magic number, the record length, the *durable offset* and a checksum. The durable offset is
+//! how much of the segment was known to be on disk when the record was written. It distinguishes a torn write from
+//! corruption: a write is acknowledged only after its sync, and the records written after that sync have a durable
+//! offset beyond it. The checksum also covers the segment number and the record's offset, so that a record is valid
+//! only where it was written.
 
 use prost::Message;
 
 use super::record::Record;
 
-/// Bytes of a frame's header.
+/// The size of a frame header in bytes.
 pub(crate) const FRAME_HEADER: usize = 16;
-/// Frames begin at multiples of this.
+/// Frames start at multiples of this many bytes.
 pub(crate) const FRAME_ALIGN: usize = 8;
 const MARK: u32 = u32::from_le_bytes(*b"JREC");
 
-/// A frame with a correct checksum.
+/// A frame with a valid checksum.
 #[derive(Debug)]
 pub(crate) struct Frame<'a> {
     /// Everything before this offset of the segment was on disk when the frame was written.
@@ -26,7 +27,7 @@ pub(crate) struct Frame<'a> {
     pub next: usize,
 }
 
-/// Appends one frame to `buffer`, whose first byte lies at `base` in the segment.
+/// Appends one frame to `buffer`, whose first byte is at offset `base` in the segment.
 pub(crate) fn encode_frame(buffer: &mut Vec<u8>, segment: u64, base: u32, durable: u32, record: &Record) {
     let start = buffer.len();
     let offset = base + start as u32;
@@ -43,13 +44,13 @@ pub(crate) fn encode_frame(buffer: &mut Vec<u8>, segment: u64, base: u32, durabl
     buffer.resize(buffer.len().next_multiple_of(FRAME_ALIGN), 0);
 }
 
-/// Bytes that a record takes in a segment.
+/// Returns the number of bytes that a record occupies in a segment.
 pub(crate) fn framed_len(record: &Record) -> u64 {
     (FRAME_HEADER + record.encoded_len()).next_multiple_of(FRAME_ALIGN) as u64
 }
 
-/// The frame at `offset` of `content`, whose first byte lies at `base` in the segment; `None` when no frame with a correct checksum
-/// begins there.
+/// Reads the frame at `offset` in `content`, whose first byte is at offset `base` in the segment. Returns `None` if no
+/// frame with a valid checksum starts there.
 pub(crate) fn read_frame(content: &[u8], segment: u64, offset: usize, base: u32) -> Option<Frame<'_>> {
     let header = content.get(offset..offset + FRAME_HEADER)?;
     let field = |at: usize| Some(u32::from_le_bytes(header.get(at..at + 4)?.try_into().ok()?));

@@ -1,11 +1,11 @@
-//! Finds log entries by index: recent ones in memory, the others by their place on disk. Does no I/O.
+//! Looks up log entries by index: recent ones in memory, the others by their location on disk. Does no I/O.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::record::{LogEntry, LogId};
 
-/// The place of an entry's encoded record.
+/// The location of an entry's encoded record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Location {
     /// Segment number.
@@ -23,12 +23,12 @@ struct IndexedEntry {
     entry: Option<LogEntry>,
 }
 
-/// The result of looking for an entry.
+/// The result of an entry lookup.
 #[derive(Debug)]
 pub(crate) enum Found {
     /// The entry itself.
     Cached(LogEntry),
-    /// Where to read it.
+    /// Where to read the entry from.
     Stored(LogId, Location),
 }
 
@@ -44,22 +44,22 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// The newest entry, or the purged one when there is none.
+    /// Returns the newest entry, or the last purged one if the log is empty.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.slots.back().map(|slot| slot.id).or(self.purged)
     }
 
-    /// The last entry that was dropped at the front.
+    /// Returns the last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.purged
     }
 
-    /// Number of entries held.
+    /// Returns the number of entries.
     pub(crate) fn len(&self) -> u64 {
         self.slots.len() as u64
     }
 
-    /// Adds an entry. False when its index does not follow the last one.
+    /// Appends an entry. Returns false if its index does not follow the last one.
     pub(crate) fn append(&mut self, entry: LogEntry) -> bool {
         let weight = entry.weight();
         let added = self.push(IndexedEntry { id: entry.id, location: None, entry: Some(entry) });
@@ -69,7 +69,7 @@ impl Index {
         added
     }
 
-    /// Adds an entry that is on disk only. False when its index does not follow the last one.
+    /// Appends an entry that is only on disk. Returns false if its index does not follow the last one.
     pub(crate) fn append_stored(&mut self, id: LogId, location: Location) -> bool {
         self.push(IndexedEntry { id, location: Some(location), entry: None })
     }
@@ -77,7 +77,7 @@ impl Index {
     fn push(&mut self, slot: IndexedEntry) -> bool {
         match self.last() {
             Some(last) if slot.id.index != last.index + 1 => return false,
-            // An empty log may begin anywhere: the entries before came in a snapshot.
+            // An empty log may start at any index, because the earlier entries came in a snapshot.
             Some(_) | None => {}
         }
         if self.slots.is_empty() {
@@ -110,7 +110,8 @@ impl Index {
         self.purged = Some(upto);
     }
 
-    /// Records where entries were written. While the cache is larger than `cache_bytes`, the oldest written entries leave it.
+    /// Records where entries were written, then evicts the oldest written entries until the cache fits into
+    /// `cache_bytes`.
     pub(crate) fn stored(&mut self, written: &[(LogId, Location)], cache_bytes: u64) {
         for (id, location) in written {
             if let Some(slot) = self.slot_mut(id.index)
@@ -138,7 +139,7 @@ impl Index {
         self.slots.get_mut(usize::try_from(at).ok()?)
     }
 
-    /// The entries of a range, as many as fit into about `max_bytes` but at least one.
+    /// Returns the entries in a range: as many as fit into about `max_bytes`, but at least one.
     pub(crate) fn find(&self, range: Range<u64>, max_bytes: u64) -> Vec<Found> {
         let mut bytes = 0;
         let mut found = Vec::new();
@@ -147,7 +148,7 @@ impl Index {
             let (weight, item) = match (&slot.entry, slot.location) {
                 (Some(entry), _) => (entry.weight(), Found::Cached(entry.clone())),
                 (None, Some(location)) => (u64::from(location.length), Found::Stored(slot.id, location)),
-                // Entries leave the cache only after they were written.
+                // Entries are evicted from the cache only after they have been written.
                 (None, None) => break,
             };
             if !found.is_empty() && bytes + weight > max_bytes {

@@ -1,6 +1,6 @@
-//! Keeps the raft log in memory, for simulations and tests.
+//! Keeps the Raft log in memory, for simulations and tests.
 //!
-//! Every write counts as durable at once, and there is always room.
+//! Every write counts as durable immediately, and the log never runs out of space.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +25,7 @@ struct Inner {
 }
 
 impl MemoryLog {
-    /// Makes every later write fail, as a broken disk does.
+    /// Makes every later write fail, like a broken disk.
     pub fn fail(&self) {
         self.lock().failing = true;
         self.space.notify_waiters();

@@ -2,28 +2,28 @@
 
 use bytes::Bytes;
 
-/// Identifies an entry by its index and the term in which it was proposed. A term has one leader at most, so the leader's node, once
-/// field 2, is not needed.
+/// Identifies an entry by its index and the term in which it was proposed. A term has at most one leader, so the
+/// leader's node ID (the retired field 2) is not needed.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct LogId {
     /// Term of the leader that proposed it.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// Place in the log, from 0.
+    /// The position in the log, starting at 0.
     #[prost(uint64, tag = "3")]
     pub index: u64,
 }
 
-/// The vote of this node.
+/// This node's vote.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Vote {
-    /// Term voted in.
+    /// The term of the vote.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// Node voted for.
+    /// The node that received the vote.
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// A majority gave the same vote: the node leads the term.
+    /// Whether a quorum cast the same vote, so that the node is the leader of this term.
     #[prost(bool, tag = "3")]
     pub committed: bool,
 }
@@ -31,7 +31,7 @@ pub struct Vote {
 /// A set of voters.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct VoterSet {
-    /// Their node ids, sorted.
+    /// The voters' node IDs, sorted.
     #[prost(uint64, repeated, tag = "1")]
     pub node_ids: Vec<u64>,
 }
@@ -39,21 +39,21 @@ pub struct VoterSet {
 /// A voter or learner.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Member {
-    /// Node id.
+    /// The node ID.
     #[prost(uint64, tag = "1")]
     pub node_id: u64,
-    /// Where other nodes reach it, `host:port`. May be empty in a cluster of one node.
+    /// The `host:port` address at which other nodes reach it. May be empty in a single-node cluster.
     #[prost(string, tag = "2")]
     pub address: String,
 }
 
-/// The membership of the raft group.
+/// The Raft membership.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Membership {
-    /// One set, or two while the voters change.
+    /// One voter set, or two during a voter change (joint consensus).
     #[prost(message, repeated, tag = "1")]
     pub voter_sets: Vec<VoterSet>,
-    /// All voters and learners, sorted by node id.
+    /// All voters and learners, sorted by node ID.
     #[prost(message, repeated, tag = "2")]
     pub members: Vec<Member>,
 }
@@ -61,13 +61,13 @@ pub struct Membership {
 /// The content of an entry.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum Payload {
-    /// Nothing: a new leader's first entry.
+    /// No content. A new leader's first entry is blank.
     #[prost(bool, tag = "2")]
     Blank(bool),
-    /// A command of the state machine, opaque here.
+    /// A state machine command, which is opaque to the log.
     #[prost(bytes = "bytes", tag = "3")]
     Command(Bytes),
-    /// A membership.
+    /// A membership change.
     #[prost(message, tag = "4")]
     Membership(Membership),
 }
@@ -75,16 +75,16 @@ pub enum Payload {
 /// One entry of the log.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LogEntry {
-    /// Its identity.
+    /// The entry ID.
     #[prost(message, required, tag = "1")]
     pub id: LogId,
-    /// Its content; `None` when this version does not know the kind.
+    /// The content, or `None` if this version does not recognize its kind.
     #[prost(oneof = "Payload", tags = "2, 3, 4")]
     pub payload: Option<Payload>,
 }
 
 impl LogEntry {
-    /// About how many bytes the entry takes in the log, in memory and on disk.
+    /// Returns the approximate size of the entry in bytes, in memory and on disk.
     pub(crate) fn weight(&self) -> u64 {
         let body = match &self.payload {
             Some(Payload::Command(command)) => command.len(),
@@ -95,10 +95,11 @@ impl LogEntry {
     }
 }
 
-/// Upper bound of the bytes that frame, entry id and padding add to a command.
+/// An upper bound on the bytes that the frame, entry ID and padding add to a command.
 pub(crate) const RECORD_OVERHEAD: u64 = 96;
 
-/// State from older segments that must outlive them. It is the first record of every segment but the very first.
+/// The state carried over from older segments, so that they can be deleted. It is the first record of every segment
+/// except the very first.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Heading {
     #[prost(message, optional, tag = "1")]
@@ -107,12 +108,12 @@ pub(crate) struct Heading {
     pub committed: Option<LogId>,
     #[prost(message, optional, tag = "3")]
     pub purged: Option<LogId>,
-    /// The newest entry when the segment was begun.
+    /// The newest entry when the segment was started.
     #[prost(message, optional, tag = "4")]
     pub last: Option<LogId>,
 }
 
-/// Drops entries after a point.
+/// Removes the entries after a position.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Truncate {
     #[prost(message, optional, tag = "1")]
@@ -141,10 +142,10 @@ pub(crate) enum RecordKind {
     Purge(LogId),
     #[prost(message, tag = "6")]
     Heading(Heading),
-    /// The segment ends here; the log continues in the next one.
+    /// Marks the end of the segment. The log continues in the next one.
     #[prost(bool, tag = "7")]
     Seal(bool),
-    /// Has no content: it is written for the durable offset in the header of its frame.
+    /// An empty record, written only for the durable offset in its frame header.
     #[prost(bool, tag = "8")]
     Marker(bool),
 }

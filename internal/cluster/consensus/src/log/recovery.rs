@@ -1,8 +1,10 @@
-//! Reads the segments when the log is opened, and tells damage from interrupted writes. Changes nothing on disk.
+//! Reads the segments when the log is opened, and distinguishes corruption from interrupted writes. Changes nothing on
+//! disk.
 //!
-//! An unreadable record is damage when a later frame proves that it had been acknowledged: every frame has the offset up to which the
-//! segment was on disk when the frame was written, and that offset then lies beyond the unreadable record. With damage, the log does not
-//! open. Without such a frame, the record is a *torn tail*: a write that a crash interrupted. It is cut off.
+//! An unreadable record is corrupt if a later frame proves that it had been acknowledged. Every frame stores the offset
+//! up to which the segment was on disk when the frame was written, and in that case the offset is beyond the unreadable
+//! record. A corrupt log does not open. Without such a frame, the record is a *torn tail*, a write that a crash
+//! interrupted, and is truncated.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,7 +27,7 @@ pub enum LogOpenError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
     /// Data that had been acknowledged cannot be read.
@@ -36,9 +38,9 @@ pub enum LogOpenError {
     Damaged {
         /// The segment.
         path: PathBuf,
-        /// Offset at which the damage begins.
+        /// The offset at which the corruption starts.
         offset: u64,
-        /// What is wrong with it.
+        /// What is wrong with the data.
         reason: String,
     },
     /// A segment is missing.
@@ -52,38 +54,38 @@ pub enum LogOpenError {
     OtherFormat {
         /// The segment.
         path: PathBuf,
-        /// Its format.
+        /// The segment's format version.
         found: u32,
     },
-    /// The segment belongs to another cluster, or to the time before a restore.
+    /// The segment belongs to another cluster, or predates a restore.
     #[error("{} belongs to incarnation {found:016x}, this data directory is {expected:016x}", path.display())]
     WrongIncarnation {
         /// The segment.
         path: PathBuf,
-        /// Its incarnation.
+        /// The segment's incarnation ID.
         found: u64,
-        /// The incarnation of the data directory.
+        /// The data directory's incarnation ID.
         expected: u64,
     },
 }
 
-/// The remains of an interrupted write at the end of a segment. It holds no acknowledged data.
+/// The remains of an interrupted write at the end of a segment. It contains no acknowledged data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TornTail {
-    /// Where it begins.
+    /// The start offset.
     pub offset: u32,
-    /// Bytes up to the last one that is not zero.
+    /// The length up to the last nonzero byte.
     pub bytes: u64,
 }
 
-/// Bytes of a segment that may exist only in the page cache: no record proves that they are on disk.
+/// A byte range of a segment that may exist only in the page cache, because no record proves that it is on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Unproven {
-    /// Number of the segment.
+    /// The segment number.
     pub segment: u64,
-    /// Where they begin.
+    /// The start offset.
     pub from: u32,
-    /// Where they end.
+    /// The end offset.
     pub to: u32,
 }
 
@@ -92,25 +94,25 @@ pub(crate) struct Unproven {
 pub(crate) struct Recovered {
     /// Entries, without their content.
     pub index: Index,
-    /// Vote, committed index, purged and last entry.
+    /// The vote, the committed index, the last purged entry and the last entry.
     pub heading: Heading,
-    /// The highest entry index in each segment, by the segment's number.
+    /// The highest entry index in each segment, by segment number.
     pub segments: BTreeMap<u64, u64>,
     /// The segment to append to.
     pub active: u64,
-    /// Where to append in it.
+    /// The offset at which to append.
     pub tail: u32,
-    /// Size of the active segment, bytes.
+    /// The size of the active segment in bytes.
     pub size: u64,
-    /// Whether the segment after the active one exists already.
+    /// Whether the segment after the active one already exists.
     pub spare: bool,
     /// The torn tail, which must be cleared before the next append.
     pub torn: Option<TornTail>,
-    /// Bytes that must be written again before the log relies on them.
+    /// The bytes that must be rewritten before the log relies on them.
     pub unproven: Unproven,
 }
 
-/// Reads every segment of a directory. `None` when there is none.
+/// Reads every segment in a directory. Returns `None` if there are none.
 pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recovered>, LogOpenError> {
     let numbers = list_segments(directory)?;
     let Some(first) = numbers.first().copied() else { return Ok(None) };
@@ -150,7 +152,7 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
             None => {}
         }
         let scan = replay.segment(&path, number, &content)?;
-        // A segment gets its first record only after the segment before it was synced to its end.
+        // A segment receives its first record only after the previous segment has been fully synced.
         if scan.end > SEGMENT_HEADER {
             unproven = Unproven { segment: number, from: scan.proven, to: scan.end };
         }
@@ -200,7 +202,7 @@ fn damaged(path: PathBuf, offset: u64, reason: impl Into<String>) -> LogOpenErro
 }
 
 fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> Result<SegmentHeader, LogOpenError> {
-    // Headers are on disk before a segment gets its name, so a crash never leaves half of one.
+    // A segment is renamed into place only after its header is on disk, so a crash never leaves a partial header.
     let Some(header) = SegmentHeader::decode(content) else {
         return Err(damaged(path.to_owned(), 0, "this is no header of a segment"));
     };
@@ -227,7 +229,7 @@ fn check_header(path: &Path, content: &[u8], number: u64, incarnation: u64) -> R
 /// The result of reading one segment. Its last readable record ends at `end`.
 struct Scan {
     end: u32,
-    /// Everything before this offset is on disk, as the records prove.
+    /// The records prove that everything before this offset is on disk.
     proven: u32,
     sealed: bool,
     torn: Option<TornTail>,
@@ -305,7 +307,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// The entries before the first segment must all have been purged.
+    /// Checks that all entries before the first segment were purged.
     fn check_beginning(&self) -> Result<(), LogOpenError> {
         let Some(before) = self.before_first else { return Ok(()) };
         if self.heading.purged.is_some_and(|purged| purged.index >= before.index) {
@@ -316,14 +318,15 @@ impl Replay<'_> {
     }
 }
 
-/// The position of the last byte that is not zero. Most of a young log is zeros, so whole blocks are compared first.
+/// Returns the position of the last nonzero byte. A new log is mostly zeros, so whole blocks are compared first.
 fn last_written(bytes: &[u8]) -> Option<usize> {
     static ZEROS: [u8; 4096] = [0; 4096];
     let (number, block) = bytes.chunks(ZEROS.len()).enumerate().rfind(|(_, block)| !ZEROS.starts_with(block))?;
     Some(number * ZEROS.len() + block.iter().rposition(|byte| *byte != 0)?)
 }
 
-/// Examines the bytes after the last readable record. Returns the torn tail, if there is one; acknowledged data is an error.
+/// Examines the bytes after the last readable record, and returns the torn tail if there is one. Acknowledged data
+/// there is an error.
 fn torn_tail(path: &Path, number: u64, content: &[u8], end: usize) -> Result<Option<TornTail>, LogOpenError> {
     let rest = content.get(end..).unwrap_or_default();
     let Some(last) = last_written(rest) else { return Ok(None) };

@@ -1,19 +1,20 @@
-//! Writes data again that may exist only in the page cache, before the log relies on it.
+//! Rewrites data that may exist only in the page cache, before the log relies on it.
 //!
-//! After a failed sync, Linux marks the pages as clean: they are read as if they were on disk, and the next sync writes nothing and
-//! succeeds. The process that saw the error has ended, so every start assumes that there was one. Bytes that no record proves to be on
-//! disk are written a second time, as they were read. A crash in the middle of that leaves the old bytes or the same new ones.
+//! After a failed sync, Linux marks the pages as clean. They are read as if they were on disk, and the next sync writes
+//! nothing and succeeds. The process that saw the error has exited, so every startup assumes that there was one. Bytes
+//! that no record proves to be on disk are rewritten exactly as they were read. A crash during the rewrite leaves
+//! either the old bytes or identical new ones.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
-/// Bytes read and written at a time.
+/// The number of bytes read and written at a time.
 const PIECE: u64 = 256 * 1024;
 
 /// A segment file. Tests use a simulated file whose page cache and disk differ.
 pub(super) trait Disk {
-    /// Fills the buffer from this offset on.
+    /// Fills the buffer, starting at this offset.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Overwrites bytes.
     fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
@@ -35,7 +36,7 @@ impl Disk for File {
     }
 }
 
-/// Writes the bytes from `from` up to `to` again as they are, and syncs.
+/// Rewrites the bytes from `from` up to `to` unchanged, and syncs.
 pub(super) fn write_again(disk: &impl Disk, from: u64, to: u64) -> io::Result<()> {
     let mut piece = Vec::new();
     let mut at = from;
@@ -50,8 +51,9 @@ pub(super) fn write_again(disk: &impl Disk, from: u64, to: u64) -> io::Result<()
 
 /// Overwrites a torn write with zeros up to the end of the segment, so that no part of it is ever read as a record.
 ///
-/// `last` is the offset of its last byte, which is cleared after all others were synced. While that byte is there, the next start finds
-/// the torn write and clears it again. So a failed sync cannot leave a record on disk that the page cache no longer shows.
+/// `last` is the offset of its last byte, which is cleared only after all others have been synced. As long as that byte
+/// exists, the next startup finds the torn write and clears it again. A failed sync therefore cannot leave a record on
+/// disk that the page cache no longer shows.
 pub(super) fn clear(disk: &impl Disk, offset: u64, last: u64, size: u64) -> io::Result<()> {
     zero(disk, offset, last)?;
     zero(disk, last + 1, size)?;

@@ -1,7 +1,7 @@
-//! Creates and opens the segment files of the raft log.
+//! Creates and opens the Raft log's segment files.
 //!
-//! A segment has a fixed size, and is filled with zeros and synced before its first use. So appending changes no metadata of the file
-//! system, and cannot meet a full disk.
+//! A segment has a fixed size, and is zero-filled and synced before its first use. An append therefore changes no file
+//! system metadata, and cannot fail because the disk is full.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -9,21 +9,21 @@ use std::path::{Path, PathBuf};
 
 use crate::data_dir::replace_file;
 
-/// Bytes before the first frame.
+/// The number of bytes before the first frame.
 pub(crate) const SEGMENT_HEADER: u32 = 64;
-/// Version of the layout of segments and records.
+/// The format version of segments and records.
 pub(crate) const FORMAT_VERSION: u32 = 2;
 const MAGIC: &[u8; 8] = b"JACOLOG\n";
 const ZEROS: usize = 256 * 1024;
 
-/// The fixed part at the beginning of a segment.
+/// The fixed header at the start of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
-    /// Version of the layout.
+    /// The format version.
     pub format: u32,
-    /// Incarnation of the data directory.
+    /// The data directory's incarnation ID.
     pub incarnation: u64,
-    /// Number of the segment. Segments are numbered without gaps.
+    /// The segment number. Segments are numbered without gaps.
     pub segment: u64,
     /// Size of the file.
     pub size: u64,
@@ -42,7 +42,7 @@ impl SegmentHeader {
         bytes
     }
 
-    /// Reads a header; `None` when it is damaged, or not the header of a segment.
+    /// Decodes a header. Returns `None` if it is corrupt or not a segment header.
     pub(crate) fn decode(content: &[u8]) -> Option<SegmentHeader> {
         let mut bytes: [u8; SEGMENT_HEADER as usize] = content.get(..SEGMENT_HEADER as usize)?.try_into().ok()?;
         let crc = u32::from_le_bytes(bytes.get(12..16)?.try_into().ok()?);
@@ -64,21 +64,21 @@ fn header_checksum(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)
 }
 
-/// The path of a segment.
+/// Returns the path of a segment.
 pub(crate) fn segment_path(directory: &Path, segment: u64) -> PathBuf {
     directory.join(format!("{segment:016x}.log"))
 }
 
-/// The number in a segment's file name.
+/// Parses the number from a segment's file name.
 pub(crate) fn segment_number(path: &Path) -> Option<u64> {
     let stem = path.file_name()?.to_str()?.strip_suffix(".log")?;
     (stem.len() == 16).then(|| u64::from_str_radix(stem, 16).ok()).flatten()
 }
 
-/// Creates a segment under a temporary name, syncs it, and gives it its final name. Leaves no file behind when it fails.
+/// Creates a segment under a temporary name, syncs it, and renames it into place. Leaves no file behind if it fails.
 pub(crate) fn create_segment(directory: &Path, header: SegmentHeader) -> io::Result<()> {
     replace_file(&segment_path(directory, header.segment), |mut file| {
-        // Fails at once on a full disk, before anything was written.
+        // Fails immediately on a full disk, before anything is written.
         match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, header.size) {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
             Err(error) => return Err(error.into()),

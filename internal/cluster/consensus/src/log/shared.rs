@@ -26,7 +26,7 @@ pub(super) struct Shared {
     pub(super) io_since: Mutex<Option<Instant>>,
 }
 
-/// The state of the log in memory, pending writes included.
+/// The in-memory state of the log, including pending writes.
 pub(super) struct Memory {
     pub(super) index: Index,
     pub(super) vote: Option<Vote>,
@@ -38,12 +38,12 @@ impl Shared {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The newest entry that is known to be committed.
+    /// Returns the newest entry that is known to be committed.
     pub(super) fn committed(&self) -> Option<LogId> {
         self.memory().committed
     }
 
-    /// Remembers the first error; from then on every write fails with it.
+    /// Records the first error. Every later write fails with it.
     pub(super) fn fail(&self, error: &io::Error) {
         if self.failure.set((error.kind(), error.to_string())).is_ok() {
             tracing::error!(%error, "the raft log cannot be written; it takes nothing more");
@@ -71,7 +71,7 @@ impl Shared {
         self.queued.fetch_sub(1, Ordering::AcqRel);
     }
 
-    /// Runs a call to the disk, so that [`Shared::pending_io`] shows one that does not return.
+    /// Runs a disk operation and tracks its duration, so that [`Shared::pending_io`] reveals one that hangs.
     pub(super) fn timed<T>(&self, call: impl FnOnce() -> T) -> T {
         let set = |since| *self.io_since.lock().unwrap_or_else(PoisonError::into_inner) = since;
         set(Some(Instant::now()));

@@ -1,6 +1,6 @@
-//! Creates the log's next segment ahead of time, removes old segments, and watches the free space of the disk.
+//! Preallocates the log's next segment, removes old segments, and monitors free disk space.
 //!
-//! A thread of its own does this, so that the writer does not wait for it.
+//! This runs in a dedicated thread, so that the writer does not wait for it.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -14,11 +14,12 @@ use jaco_fs::{disk_space, sync_directory};
 use super::segment::{SegmentHeader, create_segment, segment_path};
 use crate::data_dir::is_disk_full;
 
-/// With this many bytes above its minimum, a disk is checked only every [`RARE_CHECKS`] intervals: few are written full sooner.
+/// With this many free bytes above the minimum, the disk is checked only every [`RARE_CHECKS`] intervals, because few
+/// disks fill up faster.
 const PLENTY: u64 = 4 << 30;
 const RARE_CHECKS: u32 = 4;
 
-/// The free space of the disk.
+/// How much disk space is free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Free {
     TooLittle,
@@ -45,7 +46,7 @@ pub(crate) struct Space {
 
 #[derive(Default)]
 struct SpaceState {
-    /// Number of the segment to create next; `None` when it exists.
+    /// The number of the segment to create next, or `None` if it already exists.
     wanted: Option<u64>,
     obsolete: VecDeque<u64>,
     disk_full: bool,
@@ -57,7 +58,7 @@ struct SpaceState {
 pub(crate) struct SpaceOptions {
     /// Directory of the segments.
     pub directory: PathBuf,
-    /// Header of new segments; the number is filled in.
+    /// The header template for new segments. The segment number is filled in.
     pub header: SegmentHeader,
     /// Below this many free bytes the disk counts as full.
     pub min_free_bytes: u64,
@@ -78,27 +79,28 @@ impl Space {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the disk had no room at the last check.
+    /// Returns whether the disk was full at the last check.
     pub(crate) fn disk_full(&self) -> bool {
         self.lock().disk_full
     }
 
-    /// Whether the segment after the active one is ready.
+    /// Returns whether the segment after the active one is ready.
     pub(crate) fn spare_ready(&self) -> bool {
         self.lock().wanted.is_none()
     }
 
-    /// Why no more segments can be created; `None` when they can, and when the disk is only full.
+    /// Returns why no more segments can be created. Returns `None` if they can, or if the disk is merely full.
     pub(crate) fn failure(&self) -> Option<String> {
         self.lock().failed.clone()
     }
 
-    /// Wakes when `disk_full`, `spare_ready` or `failure` may have changed.
+    /// Returns a notifier that fires when `disk_full`, `spare_ready` or `failure` may have changed.
     pub(crate) fn notify(&self) -> Arc<tokio::sync::Notify> {
         self.notify.clone()
     }
 
-    /// Waits until the segment after the active one is ready, then asks for the one after that. Fails on a full disk.
+    /// Waits until the segment after the active one is ready, then requests the one after that. Fails if the disk is
+    /// full.
     pub(crate) fn take_spare(&self, next_wanted: u64) -> io::Result<()> {
         let mut state = self.lock();
         loop {
@@ -117,20 +119,20 @@ impl Space {
         }
     }
 
-    /// Has the thread remove segments that are no longer needed, oldest first.
+    /// Queues obsolete segments for removal, oldest first.
     pub(crate) fn remove(&self, segments: impl IntoIterator<Item = u64>) {
         self.lock().obsolete.extend(segments);
         self.changed.notify_all();
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub(crate) fn stop(&self) {
         self.lock().stop = true;
         self.changed.notify_all();
         self.notify.notify_waiters();
     }
 
-    /// The thread's body.
+    /// Runs the thread's main loop.
     pub(crate) fn run(&self, options: &SpaceOptions) {
         loop {
             let (wanted, obsolete) = {
@@ -180,7 +182,7 @@ impl Space {
     fn work(&self, options: &SpaceOptions, wanted: Option<u64>, obsolete: &VecDeque<u64>) -> io::Result<Free> {
         for segment in obsolete {
             fs::remove_file(segment_path(&options.directory, *segment))?;
-            // One by one: a power cut must never leave an older segment when a newer one is gone.
+            // Sync after each removal, so that a power failure never leaves an older segment while a newer one is gone.
             sync_directory(&options.directory)?;
         }
         let needed = if wanted.is_some() { options.header.size } else { 0 };

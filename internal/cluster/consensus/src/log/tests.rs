@@ -153,7 +153,7 @@ fn a_closed_log_refuses_writes() {
 #[test]
 fn a_disk_below_the_reserve_refuses_ordinary_writes_first() {
     let directory = tempfile::tempdir().unwrap();
-    // More free space than any disk has: the disk counts as full once the first segment exists.
+    // Require more free space than any disk has, so that the disk counts as full once the first segment exists.
     let full = FileLogOptions { min_free_bytes: u64::MAX / 2, ..options(directory.path()) };
     let log = FileLog::open(full).unwrap();
     let deadline = Instant::now() + Duration::from_secs(20);
@@ -165,7 +165,7 @@ fn a_disk_below_the_reserve_refuses_ordinary_writes_first() {
     assert_eq!(log.reserve(100, Demand::DeletesOnly), Room::Granted);
     log.give_back(100);
     assert_eq!(log.reserve(SEGMENT, Demand::DeletesOnly), Room::Full);
-    // Raft's own writes still go through.
+    // Raft's own writes still succeed.
     append(&log, 0..5);
     assert_entries(&log, 0..5);
 }

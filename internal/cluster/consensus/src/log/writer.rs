@@ -1,6 +1,6 @@
-//! Appends queued records to the active segment, all of them with one write and one sync.
+//! Appends all queued records to the active segment with one write and one sync.
 //!
-//! Runs in a thread of its own.
+//! Runs in a dedicated thread.
 
 use std::fs::File;
 use std::io;
@@ -18,15 +18,15 @@ use super::segment::{SEGMENT_HEADER, open_for_write};
 use super::shared::Shared;
 use super::{Completion, LogWrite};
 
-/// A request to the writer's thread.
+/// A request to the writer thread.
 pub(crate) enum Request {
     Write(LogWrite, Completion),
     Close,
 }
 
-/// One write takes at most about this many bytes; the rest goes into the next.
+/// The approximate maximum size of one write. The rest goes into the next write.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// Room kept at the end of a segment for the marker and the seal.
+/// The space reserved at the end of a segment for the marker and seal records.
 const SEGMENT_TRAILER: u64 = 128;
 
 pub(crate) struct Writer {
@@ -38,9 +38,9 @@ pub(crate) struct Writer {
     pub tail: u32,
     /// Everything before this offset was synced.
     pub durable: u32,
-    /// The heading for the next segment.
+    /// The state to carry over into the next segment.
     pub heading: Heading,
-    /// Highest entry index per segment, the active one included.
+    /// The highest entry index per segment, including the active one.
     pub highest: std::collections::BTreeMap<u64, u64>,
     pub cache_bytes: u64,
     pub shared: Arc<Shared>,
@@ -56,7 +56,7 @@ struct Batch {
 }
 
 impl Writer {
-    /// The thread's body. Ends when the log is closed, or after the first error.
+    /// Runs the thread's main loop. Returns when the log is closed, or after the first error.
     pub(crate) fn run(mut self, requests: &Receiver<Request>) {
         let mut batch = Batch::default();
         while let Ok(first) = requests.recv() {
@@ -89,7 +89,7 @@ impl Writer {
                 self.refuse_all(requests);
                 return;
             }
-            // Only while no write is queued, so that the marker delays no caller.
+            // Write the marker only if no write is queued, so that it delays no caller.
             if self.durable == self.tail
                 && self.shared.queue_is_empty()
                 && let Err(error) = self.mark(false)
@@ -123,14 +123,14 @@ impl Writer {
         }
     }
 
-    /// The newest committed index, when it is not in the log yet. It is written before the batch that may hold the entry it names; that is
-    /// safe, since a start ignores a committed index whose entry is not in the log.
+    /// Returns the newest committed index if it is not in the log yet. It is written before the batch that may contain
+    /// its entry. That is safe, because startup ignores a committed index whose entry is not in the log.
     fn unwritten_committed(&self) -> Option<Option<LogId>> {
         let latest = self.shared.committed();
         (latest != self.heading.committed).then_some(latest)
     }
 
-    /// Adds a record to the batch; begins the next segment when the record does not fit.
+    /// Adds a record to the batch, and starts the next segment if the record does not fit.
     fn record(&mut self, batch: &mut Batch, kind: RecordKind) -> io::Result<()> {
         let record = Record::from(kind);
         let needed = framed_len(&record) + SEGMENT_TRAILER;
@@ -159,7 +159,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a written record to the heading for the next segment.
+    /// Applies a written record to the state that is carried over into the next segment.
     fn update_heading(&mut self, kind: Option<RecordKind>) {
         match kind {
             Some(RecordKind::Entry(entry)) => self.heading.last = Some(entry.id),
@@ -176,7 +176,7 @@ impl Writer {
         }
     }
 
-    /// Seals and syncs the active segment, then begins the next one.
+    /// Seals and syncs the active segment, then starts the next one.
     fn next_segment(&mut self, batch: &mut Batch) -> io::Result<()> {
         self.shared.space.take_spare(self.segment + 2)?;
         encode_frame(&mut batch.buffer, self.segment, self.tail, self.durable, &RecordKind::Seal(true).into());
@@ -223,7 +223,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Reports the result of the batch to the callers whose writes were in it. Returns whether the batch failed.
+    /// Reports the batch's result to the callers whose writes were in it. Returns whether the batch failed.
     fn complete(&mut self, batch: &mut Batch, result: &io::Result<()>) -> bool {
         if let Err(error) = result {
             self.shared.fail(error);
@@ -242,8 +242,8 @@ impl Writer {
         result.is_err()
     }
 
-    /// Writes a record with the durable offset, and with the committed index if that is new. Without it, later damage before that offset
-    /// would look like a torn write.
+    /// Writes a record that carries the durable offset, and the committed index if that has changed. Without it, later
+    /// corruption before that offset would look like a torn write.
     fn mark(&mut self, sync: bool) -> io::Result<()> {
         let committed = self.unwritten_committed();
         if self.durable == SEGMENT_HEADER && committed.is_none() {
@@ -263,7 +263,7 @@ impl Writer {
         if sync { self.sync() } else { Ok(()) }
     }
 
-    /// Has segments removed whose entries were all purged, beginning with the oldest and without leaving a gap.
+    /// Queues the fully purged segments for removal, oldest first and without leaving a gap.
     fn remove_purged(&mut self) {
         let Some(purged) = self.heading.purged else { return };
         let obsolete: Vec<u64> = self
@@ -279,7 +279,7 @@ impl Writer {
         self.shared.space.remove(obsolete);
     }
 
-    /// Fails the writes that are still queued: the log accepts no more.
+    /// Stops the log and fails the writes that are still queued.
     fn refuse_all(&self, requests: &Receiver<Request>) {
         self.shared.stop();
         loop {

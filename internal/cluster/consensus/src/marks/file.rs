@@ -1,4 +1,4 @@
-//! Keeps the mark of a node's disk, and what the node has found out about that disk, in one small file.
+//! Stores a node's latest sequence number and its self-check result in one small file.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -12,20 +12,22 @@ use crate::transport::EncodedMark;
 const MAGIC: &[u8; 8] = b"JACOMARK";
 const FORMAT_VERSION: u32 = 1;
 
-/// The content of the file. A directory without the file has the default. Never reuse or change a field number.
+/// The file content. A missing file is equivalent to the default. Never reuse or change a field number.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct StoredMark {
     #[prost(message, required, tag = "1")]
     pub mark: EncodedMark,
-    /// The node has not caught up yet. After a crash its log may be long enough to hide that it was put back.
+    /// Whether the node was restored from a snapshot and has not caught up yet. After a crash, its log may be long
+    /// enough to hide the restore.
     #[prost(bool, tag = "2")]
     pub is_put_back: bool,
-    /// On a copy: the address of the original. A copy must not take over while the original reboots.
+    /// On a clone, the address of the original. It is stored so that the clone does not take over while the original
+    /// reboots.
     #[prost(string, tag = "3")]
     pub original: String,
 }
 
-/// Stands in for the file in simulations and tests. Every write is durable at once.
+/// An in-memory replacement for the file, for simulations and tests. Every write is durable immediately.
 #[derive(Debug, Default)]
 pub struct MemoryMark(Mutex<StoredMark>);
 
@@ -35,7 +37,7 @@ impl Clone for MemoryMark {
     }
 }
 
-/// The place of the mark.
+/// Where the sequence number is stored.
 #[derive(Debug, Clone)]
 pub(crate) enum MarkFile {
     Disk(PathBuf),
@@ -47,7 +49,7 @@ impl MarkFile {
         data_dir.join("raft/mark")
     }
 
-    /// Blocks.
+    /// Reads the file. Blocks.
     pub(crate) fn read(&self) -> io::Result<StoredMark> {
         let damaged = || {
             let text = "the file is damaged; delete it, and this node counts as put back to an earlier state";
@@ -60,7 +62,7 @@ impl MarkFile {
         }
     }
 
-    /// Returns when the new content is durable.
+    /// Replaces the content, and returns when it is durable.
     pub(crate) async fn write(&self, stored: StoredMark) -> io::Result<()> {
         match self.clone() {
             MarkFile::Memory(memory) => {

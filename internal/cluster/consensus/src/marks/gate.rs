@@ -1,4 +1,5 @@
-//! Holds what a node knows about its own disk and those of others, and decides by it which requests may leave and enter.
+//! Decides which requests a node may send and accept, based on what it knows about its own disk and those of other
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,10 +16,10 @@ use super::{SelfCheck, Sighting};
 use crate::log::{LogId, LogState};
 use crate::transport::{Evidence, Machine, PeerCall, Preface, Refusal, RefusalCode};
 
-/// A sighting is forgotten after this time. A machine repeats it more often.
+/// How long a reported finding is kept. A machine repeats its report more often than this.
 const SIGHTING: Duration = Duration::from_secs(30);
 
-/// The gate of one node.
+/// A node's filter for incoming and outgoing peer requests.
 pub(crate) struct Gate {
     address: String,
     view: Box<dyn Fn() -> View + Send + Sync>,
@@ -30,20 +31,22 @@ pub(crate) struct Gate {
 #[derive(Default)]
 struct State {
     mark: Mark,
-    /// There was evidence. It is set before the check has ended, which may still find that this machine is a copy.
+    /// Whether there is evidence of a restore. Set before the check finishes, which may still find that this machine is
+    /// a clone.
     is_put_back: bool,
     floor: Option<Floor>,
-    /// No other node has answered yet, and this one has a new address or is the only voter.
+    /// Whether no other node has responded yet, while this node has a new address or is the only voter.
     is_unconfirmed: bool,
     /// See [`Evidence::acknowledged`].
     acknowledged: BTreeMap<NodeId, LogId>,
-    /// The nodes that have called since the evidence. A disk that was put back may know none of their addresses.
+    /// The nodes that have sent requests since the restore was detected. A restored disk may know none of their
+    /// addresses.
     callers: BTreeSet<(NodeId, String)>,
-    /// With the time, and the mark that was known of the node then.
+    /// The reported findings, each with its time and the node's known sequence number at that time.
     sightings: BTreeMap<(NodeId, Sighting), (Instant, Mark)>,
 }
 
-/// Whether a request is one of raft's own, on which majorities rest.
+/// Returns whether a request is part of the Raft protocol, and therefore counts toward a quorum.
 fn counts_for_majority(call: &PeerCall) -> bool {
     match call {
         PeerCall::Append(_)
@@ -60,7 +63,7 @@ fn kept_out(why: &str) -> Result<(), Refusal> {
 }
 
 impl Gate {
-    /// The gate of the machine at `address`. It is closed until [`Gate::conclude`].
+    /// Creates the gate for the machine at `address`. It is closed until [`Gate::conclude`].
     pub(crate) fn new(
         address: &str,
         stored: &StoredMark,
@@ -72,7 +75,7 @@ impl Gate {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic elsewhere leaves the state whole: no change has a step that can panic.
+        // A panic elsewhere leaves the state consistent, because no update has a step that can panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -88,14 +91,14 @@ impl Gate {
         self.check.send_if_modified(|known| std::mem::replace(known, check) != *known);
     }
 
-    /// Sets the outcome of a check. Evidence that has arrived meanwhile overrules a good one.
+    /// Sets the result of a check. Evidence that arrived in the meantime overrides a passing result.
     pub(crate) fn conclude(&self, check: SelfCheck) {
         let state = self.state();
         let is_overruled = state.is_put_back && !matches!(check, SelfCheck::Copy { .. });
         self.publish(if is_overruled { SelfCheck::PutBack } else { check });
     }
 
-    /// Lets a node that was put back take part like any other again.
+    /// Lets a restored node take part normally again.
     pub(crate) fn caught_up(&self) {
         let mut state = self.state();
         (state.is_put_back, state.floor) = (false, None);
@@ -115,7 +118,7 @@ impl Gate {
         self.state().is_unconfirmed
     }
 
-    /// A learner that is ahead stays so: later answers of it are not examined.
+    /// Sets the floor. A learner that is ahead remains so, because its later responses are not examined.
     pub(crate) fn set_floor(&self, mut floor: Floor) {
         let mut state = self.state();
         floor.ahead.extend(state.floor.iter().flat_map(|earlier| &earlier.ahead));
@@ -130,33 +133,35 @@ impl Gate {
         self.state().callers.clone()
     }
 
-    /// This machine, as it describes itself to others.
+    /// Returns this machine's description of itself, as sent to other nodes.
     pub(crate) fn machine(&self) -> Machine {
         let state = self.state();
         let is_copy = matches!(*self.check.borrow(), SelfCheck::Copy { .. });
         Machine { address: self.address.clone(), mark: state.mark.into(), is_put_back: state.is_put_back, is_copy }
     }
 
-    /// What this node knows that the disk of another one has held.
+    /// Returns what this node knows to have been on another node's disk.
     pub(crate) fn evidence(&self, view: &View, node: NodeId) -> Evidence {
         let acknowledged = self.state().acknowledged.get(&node).copied();
         Evidence { mark: rules::known_mark(view, node).into(), acknowledged }
     }
 
-    /// The preface of a request to this node. `None` in a cluster without marks, whose nodes may not know it.
+    /// Returns the header for a request to the node `to`. Returns `None` in a cluster without sequence numbers, whose
+    /// nodes may not support the header.
     pub(crate) fn preface(&self, to: NodeId, call: &PeerCall) -> Option<Preface> {
         let view = (self.view)();
         let sender = self.machine();
-        // After a start the view may lag behind the disk.
+        // After startup, the view may lag behind the disk.
         let knows_marks =
             view.cluster().is_some_and(ClusterMeta::has_marks) || sender.mark.count > 0 || sender.is_put_back;
         let is_due = knows_marks || matches!(call, PeerCall::Check(_));
         is_due.then(|| Preface { sender, evidence: self.evidence(&view, to) })
     }
 
-    /// Notes that a node has its log on disk up to this entry, in answer to this node as the leader of `term`.
+    /// Records that a node acknowledged its log up to this entry to this node, as the leader of `term`.
     pub(crate) fn note_acknowledged(&self, node: NodeId, term: u64, entry: LogId) {
-        // Entries of an earlier term may be followed by others that raft must drop, and a snapshot then drops them all for a moment.
+        // An entry from an earlier term may be followed by entries that Raft must discard, and a snapshot then briefly
+        // discards them all.
         if entry.term == term {
             let mut state = self.state();
             let known = state.acknowledged.entry(node).or_insert(entry);
@@ -164,7 +169,8 @@ impl Gate {
         }
     }
 
-    /// Holds evidence against this node's disk, and closes the gate if the disk was put back. `log` must be newer than it.
+    /// Compares evidence with this node's disk, and closes the gate if the disk was restored from a snapshot. `log`
+    /// must be read after the evidence was received.
     pub(crate) fn examine(&self, evidence: Evidence, log: &LogState) {
         let term = log.vote.map_or(0, |vote| vote.term);
         let last = rules::log_end(log, &(self.view)());
@@ -174,7 +180,7 @@ impl Gate {
         }
     }
 
-    /// Closes the gate, as the disk was put back.
+    /// Closes the gate because the disk was restored from a snapshot.
     pub(crate) fn note_put_back(&self) {
         self.close(self.state());
     }
@@ -187,22 +193,25 @@ impl Gate {
         }
     }
 
-    /// Whether a node has applied entries that the cluster has lost. Raft would overwrite them in its log, and leave them in its state.
+    /// Returns whether a node has applied entries that the cluster has lost. Raft would overwrite them in its log but
+    /// leave them in its state.
     pub(crate) fn is_ahead(&self, view: &View, node: NodeId) -> bool {
         view.get::<NodeMark>(&node.to_string()).is_some_and(|record| record.is_ahead)
             || self.state().floor.as_ref().is_some_and(|floor| floor.ahead.contains(&node))
     }
 
-    /// Whether this node may send a request.
+    /// Checks whether this node may send a request.
     pub(crate) fn may_send(&self, to: NodeId, call: &PeerCall) -> Result<(), Refusal> {
-        // The receiver of a request for votes takes the sender's address for the node's, and a learner would follow any machine as its voter.
+        // The receiver of a vote request treats the sender's address as the node's address, and a learner would follow
+        // any machine as its voter.
         if counts_for_majority(call) && self.is_unconfirmed() {
             return kept_out("no other node has confirmed this one since its start");
         }
         self.may_take_part(&(self.view)(), to, call)
     }
 
-    /// Whether this node may answer a request. It examines the preface first, and waits for the end of this node's check if it must.
+    /// Checks whether this node may serve a request. Examines the request header first, and waits for this node's
+    /// self-check to finish if necessary.
     pub(crate) async fn may_answer(
         &self,
         from: NodeId,
@@ -220,7 +229,7 @@ impl Gate {
             if sender.is_copy && !matches!(call, PeerCall::Check(_)) {
                 return kept_out("the sender is a copy of its node");
             }
-            // A sender that knows of its state keeps to its floor.
+            // A sender that knows it was restored enforces its own floor.
             if counts_for_majority(call) && !sender.is_put_back && Mark::from(sender.mark).lacks(known) {
                 return kept_out("the sender has an earlier disk than the one that is known of its node");
             }
@@ -229,7 +238,8 @@ impl Gate {
             return kept_out("the sender has a disk from before the first mark of its node");
         }
         if counts_for_majority(call) && *self.check.borrow() == SelfCheck::Pending {
-            // A refusal would make the leader pause after every restart of a follower. The sender lives as long as the gate.
+            // A rejection would make the leader back off after every follower restart. The watch sender lives as long
+            // as the gate.
             let _ended = self.subscribe().wait_for(|check| *check != SelfCheck::Pending).await.is_ok();
         }
         self.may_take_part(&view, from, call)
@@ -265,11 +275,11 @@ impl Gate {
         }
     }
 
-    /// What other machines have lately said about themselves, and still holds.
+    /// Returns the findings that other machines recently reported about themselves and that still apply.
     pub(crate) fn sightings(&self) -> Vec<(NodeId, Sighting)> {
         let view = (self.view)();
         let holds = |(node, sighting): &(NodeId, Sighting), (at, known): &(Instant, Mark)| {
-            // A node that was put back makes a new mark when it has caught up.
+            // A restored node writes a new sequence number when it has caught up.
             at.elapsed() < SIGHTING && (*sighting != Sighting::PutBack || *known == rules::known_mark(&view, *node))
         };
         self.state().sightings.iter().filter(|(key, seen)| holds(key, seen)).map(|(key, _)| key.clone()).collect()

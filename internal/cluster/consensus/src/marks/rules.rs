@@ -1,4 +1,4 @@
-//! Decides whether a node was put back or copied, and what it may do then. Pure.
+//! Decides whether a node is a clone or was restored from a snapshot, and what it may do in that case. Pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,24 @@ use jaco_types::{Mark, Node, NodeId, NodeMark, ReplicaDesired, ServiceSpec, Volu
 use crate::log::{LogId, LogState, Membership};
 use crate::transport::{CheckAnswer, Evidence, Machine, PeerCall};
 
-/// Raft's order of logs, by their last entries.
+/// Returns the key by which Raft orders logs, given their last entries.
 pub(crate) fn rank(id: LogId) -> (u64, u64) {
     (id.term, id.index)
 }
 
-/// The end of a node's log. A snapshot from the leader is applied before the log learns of it, so the view counts too.
+/// Returns the end of a node's log. A snapshot from the leader is applied before the log learns of it, so the view
+/// counts too.
 pub(crate) fn log_end(log: &LogState, view: &View) -> LogId {
     let applied = LogId { term: view.term(), index: view.index() };
     std::cmp::max_by_key(log.last.unwrap_or_default(), applied, |id| rank(*id))
 }
 
-/// The committed mark of a node.
+/// Returns a node's committed sequence number.
 pub(crate) fn known_mark(view: &View, node: NodeId) -> Mark {
     view.get::<NodeMark>(&node.to_string()).map(|record| record.mark).unwrap_or_default()
 }
 
-/// The address of the machine that holds a node's identity.
+/// Returns the address of the machine that holds a node's identity.
 pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
     let key = node.to_string();
     let marked = view.get::<NodeMark>(&key).map(|record| record.address.as_str());
@@ -32,7 +33,7 @@ pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
     marked.into_iter().chain(announced).find(|address| !address.is_empty())
 }
 
-/// Whether containers keep data on the node, which changes while the store does not.
+/// Returns whether containers store data on the node. That data changes even while the cluster state does not.
 pub(crate) fn has_data(view: &View, node: NodeId) -> bool {
     let keeps_data = |replica: &ReplicaDesired| {
         let service =
@@ -47,43 +48,48 @@ pub(crate) fn is_only_voter(membership: &Membership, node: NodeId) -> bool {
     matches!(membership.voter_sets.as_slice(), [set] if set.node_ids == [node.0])
 }
 
-/// Whether the evidence proves that a disk was put back. The disk has this mark, a vote of this term, and a log that ends at `last`.
+/// Returns whether the evidence proves that a disk was restored from a snapshot. The disk has this sequence number, a
+/// vote in this term, and a log that ends at `last`.
 pub(crate) fn is_put_back(evidence: Evidence, mark: Mark, term: u64, last: LogId) -> bool {
-    // The leader of a later term may rightly have replaced the entry, if it was never committed.
+    // The leader of a later term may legitimately have replaced the entry, if it was never committed.
     let lost_entry = evidence.acknowledged.is_some_and(|entry| term <= entry.term && rank(last) < rank(entry));
     lost_entry || mark.lacks(evidence.mark.into())
 }
 
-/// Whether `asking` is a copy, given that `other` answers where its node is known with the mark `known`.
+/// Returns whether `asking` is a clone, given that `other` responds at the node's known address and `known` is the
+/// node's committed sequence number.
 pub(crate) fn is_copy(asking: &Machine, other: &Machine, known: Mark) -> bool {
-    // A machine that has marked its disk later than both has taken over, and the judging node has missed that.
+    // A machine whose sequence number is higher than both has taken over, and the evaluating node has missed that.
     let has_taken_over = asking.mark.count > known.count.max(other.mark.count);
-    // With the same address it is the same machine, which its old address still leads to.
+    // If the addresses are equal, it is the same machine, still reachable at its old address.
     other.address != asking.address && !other.is_copy && !has_taken_over
 }
 
-/// Whether the only voter has lost a mark of its own that a learner knows.
+/// Returns whether the only voter has lost one of its own sequence numbers that a learner knows.
 fn has_lost_mark(voter: &CheckAnswer, learner: Evidence) -> bool {
     let on_disk = Mark::from(voter.machine.mark);
     let has_lost_only_file = on_disk.count == 0 && voter.evidence.mark.count > 0;
     !has_lost_only_file && on_disk.lacks(learner.mark.into())
 }
 
-/// Stands in for the votes and entries that a node has forgotten: none of those that count is above it.
+/// The minimum term and log position at which a restored node takes part in Raft. It covers every relevant vote and
+/// entry that the node has lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Floor {
     pub term: u64,
     pub last: LogId,
-    /// Learners that have applied what no voter has any more.
+    /// The learners that have applied entries which no voter has anymore.
     pub ahead: BTreeSet<NodeId>,
 }
 
 impl Floor {
-    /// The floor of the node `own`, from its own state and the answers of other nodes. `None` until enough voters have answered.
+    /// Computes the floor of the node `own` from its own state and the other nodes' responses. Returns `None` until
+    /// enough voters have responded.
     ///
-    /// Every majority that the node was part of must have another voter among those that have answered, and one that has forgotten nothing.
-    /// When all voters have answered, nothing more can be known, whatever they have forgotten. So a cluster goes on whose servers were all
-    /// put back. `knowing_more` are the nodes that have applied an entry which this one lacks.
+    /// Every quorum that the node was part of must contain another voter that has responded and has lost nothing. Once
+    /// all voters have responded, nothing more can be learned, whatever they have lost. This lets a cluster continue
+    /// after all its servers were restored from snapshots. `knowing_more` are the nodes that have applied an entry that
+    /// this node lacks.
     pub(crate) fn of(
         own: NodeId,
         state: &CheckAnswer,
@@ -116,11 +122,11 @@ impl Floor {
         Some(Floor { term, last, ahead })
     }
 
-    /// Whether the node may send or answer this request.
+    /// Returns whether the node may send or serve this request.
     pub(crate) fn allows(&self, call: &PeerCall) -> bool {
         let has_log = |last: Option<LogId>| rank(last.unwrap_or_default()) >= rank(self.last);
         match call {
-            // It binds no node, and a candidate's term grows only after it.
+            // A pre-vote commits no node to anything, and a candidate's term increases only afterward.
             PeerCall::PreVote(request) => has_log(request.last),
             PeerCall::Vote(request) => has_log(request.last) && request.vote.term > self.term,
             PeerCall::Append(request) => request.vote.term >= self.term,

@@ -1,7 +1,8 @@
-//! Compares a stored identity file of format 1 with today's code: it must open, and the code must write the same bytes.
+//! Tests the current code against a stored format 1 identity file: the file must open, and the code must write the same
+//! bytes.
 //!
-//! `JACO_BLESS=1 cargo test` writes the fixture anew. Unless the format version grows with it, the new code cannot open the data
-//! directories of existing nodes.
+//! `JACO_BLESS=1 cargo test` regenerates the fixture. Unless the format version is increased along with it, the new
+//! code cannot open the data directories of existing nodes.
 
 use super::*;
 

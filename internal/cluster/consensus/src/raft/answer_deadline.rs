@@ -1,4 +1,4 @@
-//! Detects that an answer on an ordered stream takes too long.
+//! Detects response timeouts on an ordered stream.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Counts the requests of one stream that have no answer yet.
+/// Tracks the requests on one stream that are still waiting for a response.
 pub(crate) struct AnswerDeadline {
     limit: Duration,
     pending: Mutex<Pending>,
@@ -15,7 +15,7 @@ pub(crate) struct AnswerDeadline {
 
 struct Pending {
     requests: u64,
-    /// Since when the next answer has been awaited.
+    /// When the wait for the next response started.
     since: Instant,
 }
 
@@ -40,14 +40,14 @@ impl AnswerDeadline {
         self.request_sent.notify_one();
     }
 
-    /// Counts an answer that arrived. The next one gets the full time again.
+    /// Counts a received response, and restarts the timeout for the next one.
     pub(crate) fn answer_received(&self) {
         let mut pending = self.lock();
         pending.requests = pending.requests.saturating_sub(1);
         pending.since = Instant::now();
     }
 
-    /// Resolves when an answer has taken longer than the limit.
+    /// Resolves when a response has timed out.
     pub(crate) async fn exceeded(&self) {
         loop {
             let due = {

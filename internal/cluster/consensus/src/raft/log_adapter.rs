@@ -1,4 +1,4 @@
-//! Adapts [`LogStorage`] to openraft's traits for a log.
+//! Adapts [`LogStorage`] to openraft's log traits.
 
 use std::fmt::Debug;
 use std::io;
@@ -18,7 +18,7 @@ use super::types::{LeaderId, Types};
 use crate::log::{LogEntry, LogStorage, LogWrite};
 use crate::runtime::blocking;
 
-/// Entries are read from the log in pieces of about this size.
+/// The approximate number of bytes read from the log at a time.
 const READ_BYTES: u64 = 1 << 20;
 
 /// Any [`LogStorage`] as openraft's log, for a runtime `R`.
@@ -36,8 +36,8 @@ impl<R> LogAdapter<R> {
         self.read_stored(range).await?.into_iter().map(entry_to_raft).collect()
     }
 
-    /// Reads entries. Those that are not in memory are read outside of the runtime's threads: a leader that sends old entries to a follower
-    /// must not miss its heartbeats because its disk is slow.
+    /// Reads entries. Those that are not in memory are read on a blocking thread, so that a slow disk does not make a
+    /// leader miss its heartbeats while it sends old entries to a follower.
     async fn read_stored(&self, range: Range<u64>) -> io::Result<Vec<LogEntry>> {
         let blocks = self.log.blocks();
         if blocks && let Some(entries) = self.log.read_from_memory(range.clone(), READ_BYTES) {
@@ -47,7 +47,7 @@ impl<R> LogAdapter<R> {
         blocking(blocks, move || log.read(range, READ_BYTES)).await
     }
 
-    /// Queues a write without waiting: writes stay in order, and a failed one fails all that follow.
+    /// Queues a write without waiting. Writes stay in order, and a failed write fails all later ones.
     fn submit(&self, write: LogWrite) {
         self.log.submit(write, Box::new(|_result| {}));
     }
@@ -81,7 +81,7 @@ impl<R: AsyncRuntime> RaftLogReader<Types<R>> for LogAdapter<R> {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // Piece by piece: after a start the range may be the whole log.
+        // Read in chunks, because at startup the range may cover the whole log.
         let state = (self.clone(), index_range(&range), Vec::new().into_iter());
         stream::unfold(state, |(log, mut range, mut piece)| async move {
             let mut next: Option<RaftLogEntry> = piece.next();
@@ -143,7 +143,7 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
     async fn save_vote(&mut self, vote: &openraft::Vote<LeaderId>) -> Result<(), io::Error> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| {
-            // Fails only when raft has been stopped.
+            // Fails only if Raft has stopped.
             let _ = sender.send(result);
         });
         self.log.submit(LogWrite::Vote(vote_from_raft(vote)), done);
@@ -158,9 +158,9 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
     async fn read_committed(&mut self) -> Result<Option<RaftEntryId>, io::Error> {
         let state = self.log.state();
         let Some(id) = state.committed else { return Ok(None) };
-        // The committed index is written before the batch with its entry, and a crash may have cut off the batch. Then the entry is
-        // missing, or the log still has the older entry that it should have replaced. This node has not acknowledged the batch, so the
-        // index can be ignored: the leader sends it again.
+        // The committed index is written before the batch that contains its entry, and a crash may have truncated that
+        // batch. The entry is then missing, or the log still has the older entry that it should have replaced. This
+        // node has not acknowledged the batch, so the index can be ignored and the leader resends it.
         let is_dropped = state.purged.is_some_and(|purged| id.index <= purged.index);
         let held = self.read_stored(id.index..id.index.saturating_add(1)).await?;
         let is_held = held.iter().any(|entry| entry.id == id);

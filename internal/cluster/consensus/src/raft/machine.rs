@@ -1,4 +1,4 @@
-//! Applies committed entries to the state machine, publishes the new view, and answers the proposers.
+//! Applies committed entries to the state machine, publishes the new view, and responds to the proposers.
 
 use std::io;
 use std::marker::PhantomData;
@@ -19,12 +19,12 @@ use crate::log::{LogId, Membership};
 use crate::runtime::blocking;
 use crate::snapshot::{SnapshotMeta as StoredMeta, SnapshotStore, StoredSnapshot};
 
-/// The number of entries that are applied before the view is published and their proposers are answered.
+/// The number of entries that are applied before the view is published and their proposers receive a response.
 const APPLY_BATCH: usize = 512;
 
 pub(crate) type RaftSnapshot = Snapshot<ElectedId, u64, RaftNode, StoredSnapshot>;
 
-/// The state at one index, with raft's data for a snapshot of it.
+/// The state at one index, with the Raft metadata for a snapshot of it.
 #[derive(Debug, Clone)]
 pub(crate) struct Checkpoint {
     pub view: View,
@@ -36,13 +36,13 @@ pub(crate) struct MachineShared {
     pub hub: Hub,
     pub snapshots: SnapshotStore,
     inner: Mutex<MachineState>,
-    /// Wakes the compaction loop, which makes snapshots.
+    /// Wakes the compaction loop, which writes snapshots.
     pub grown: tokio::sync::Notify,
-    /// When to wake it.
+    /// When to wake the compaction loop.
     pub policy: SnapshotAfter,
-    /// Newest feature level that this node supports.
+    /// The highest feature level that this node supports.
     pub feature_level: u32,
-    /// Watches the size of the store.
+    /// Monitors the store's size against its quota.
     pub fullness: Fullness,
 }
 
@@ -57,7 +57,7 @@ struct MachineState {
     checkpoint: Checkpoint,
     /// The newest snapshot on disk.
     snapshot: Option<StoredSnapshot>,
-    /// A snapshot that was written for raft, and that raft does not know of yet.
+    /// A snapshot that was written for Raft but has not been handed to it yet.
     prepared: Option<StoredSnapshot>,
     grown_entries: u64,
     grown_bytes: u64,
@@ -82,8 +82,8 @@ impl MachineShared {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes a snapshot of the applied state, unless the newest one has it already. Blocks while it writes. The store goes on applying
-    /// entries meanwhile, since the view that is written never changes.
+    /// Writes a snapshot of the applied state, unless the newest snapshot already contains it. Blocks while it writes.
+    /// The store keeps applying entries in the meantime, because the view being written is immutable.
     pub(crate) fn write_snapshot(&self) -> io::Result<StoredSnapshot> {
         let checkpoint = {
             let mut inner = self.lock();
@@ -99,12 +99,12 @@ impl MachineShared {
         Ok(stored)
     }
 
-    /// Keeps this snapshot for raft, which gets it when it next asks for one.
+    /// Keeps this snapshot until Raft next requests one.
     pub(crate) fn prepare(&self, snapshot: StoredSnapshot) {
         self.lock().prepared = Some(snapshot);
     }
 
-    /// Index of the newest snapshot.
+    /// Returns the index of the newest snapshot.
     pub(crate) fn snapshot_index(&self) -> Option<u64> {
         self.lock().snapshot.as_ref().map(|snapshot| snapshot.meta.place().0)
     }
@@ -121,7 +121,7 @@ pub(crate) struct Machine<R> {
 }
 
 impl<R> Machine<R> {
-    /// A state machine that begins with this state, which was read from `snapshot` if there is one.
+    /// Creates a state machine with this initial state, which was read from `snapshot` if there is one.
     pub(crate) fn new(machine: StateMachine, snapshot: Option<StoredSnapshot>, shared: Arc<MachineShared>) -> Self {
         let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone()).unwrap_or_default();
         let mut inner = shared.lock();
@@ -134,13 +134,13 @@ impl<R> Machine<R> {
         Machine { machine, applied, membership, membership_id, shared, runtime: PhantomData }
     }
 
-    /// Fails when the cluster's feature level is higher than this node supports, as the node could misread later records. The error stops
-    /// raft.
+    /// Fails if the cluster's feature level is higher than this node supports, because the node could misread later
+    /// records. The error stops Raft.
     fn check_level(&self) -> Result<(), io::Error> {
         TooOld::check(&self.machine.view(), self.shared.feature_level).map_err(io::Error::other)
     }
 
-    /// Publishes the new view, then answers the proposers.
+    /// Publishes the new view, then responds to the proposers.
     fn publish<C: openraft::RaftTypeConfig<R = Reply>>(&self, unpublished: &mut Unpublished<C>) {
         let view = self.machine.view();
         self.shared.fullness.check(&view);
@@ -165,8 +165,8 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Applies one entry. An entry that cannot be read is an error, which stops raft: without the entry, this node's state would differ
-    /// from that of the other nodes.
+    /// Applies one entry. An unreadable entry is an error that stops Raft, because skipping it would make this node's
+    /// state diverge from that of the other nodes.
     fn apply_entry(
         &mut self,
         id: &RaftEntryId,
@@ -202,7 +202,7 @@ impl<R> Machine<R> {
     }
 }
 
-/// The results of entries that were applied, and not published yet.
+/// The results of entries that have been applied but not yet published.
 struct Unpublished<C: openraft::RaftTypeConfig> {
     batches: Vec<Batch>,
     answers: Vec<(ApplyResponder<C>, Reply)>,
@@ -268,7 +268,7 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
     }
 }
 
-/// Gives openraft the newest snapshot. Writes one first when none holds the applied state.
+/// Provides openraft with the newest snapshot, and writes one first if none contains the applied state.
 pub(crate) struct Builder<R> {
     shared: Arc<MachineShared>,
     runtime: PhantomData<fn() -> R>,
@@ -278,7 +278,8 @@ impl<R: AsyncRuntime> RaftSnapshotBuilder<Types<R>> for Builder<R> {
     type SnapshotData = StoredSnapshot;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
-        // The compaction loop writes the file before it asks raft for a snapshot: it can handle a full disk, raft cannot.
+        // The compaction loop writes the file before it triggers a Raft snapshot, because it can handle a full disk and
+        // Raft cannot.
         let prepared = self.shared.lock().prepared.take();
         let stored = match prepared {
             Some(stored) => stored,
@@ -291,7 +292,7 @@ impl<R: AsyncRuntime> RaftSnapshotBuilder<Types<R>> for Builder<R> {
     }
 }
 
-/// A snapshot in openraft's form.
+/// Converts a snapshot to openraft's type.
 pub(crate) fn raft_snapshot(stored: StoredSnapshot) -> io::Result<RaftSnapshot> {
     let membership = membership_to_raft(stored.meta.membership.clone().unwrap_or_default())?;
     let meta = SnapshotMeta {

@@ -44,30 +44,31 @@ pub(crate) struct PeerNetwork {
     transport: Arc<dyn Transport>,
     node_id: NodeId,
     incarnation: u64,
-    /// An append stream is given up when an answer takes longer than this.
+    /// An append stream is abandoned if a response takes longer than this.
     append_limit: Duration,
     addresses: Addresses,
-    /// Where other nodes reach this one.
+    /// The address at which other nodes reach this node.
     own_address: String,
     gate: Arc<Gate>,
     /// The clocks of other nodes.
     pub(crate) clocks: Clocks,
 }
 
-/// The newest known addresses of other nodes. openraft keeps a link with its first address even when the node has moved.
+/// The latest known addresses of other nodes. openraft keeps using a link's original address even after the node has
+/// moved.
 #[derive(Clone, Default)]
 struct Addresses(Arc<Mutex<BTreeMap<NodeId, NodeAddress>>>);
 
 struct NodeAddress {
-    /// The address in raft's membership. It may be outdated, and openraft repeats it with each new link.
+    /// The address in the Raft membership. It may be outdated, and openraft passes it again for each new link.
     in_membership: String,
-    /// The newest address that is known.
+    /// The latest known address.
     newest: String,
 }
 
 impl Addresses {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeAddress>> {
-        // A panic elsewhere leaves the map whole: each change is a single step.
+        // A panic elsewhere leaves the map consistent, because each update is a single step.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -94,13 +95,14 @@ impl PeerNetwork {
         }
     }
 
-    /// Sets the address that this node's requests for votes carry.
+    /// Sets the address that this node sends in its vote requests.
     pub(crate) fn reached_at(self, address: &str) -> Self {
         PeerNetwork { own_address: address.to_owned(), ..self }
     }
 
-    /// Stores the address that a node's request for votes carries. A leader might not reach the node at its old address, and so lead
-    /// without a majority for ever: no other voter has the end of the log, and the new address cannot be committed.
+    /// Stores the address from a node's vote request. Otherwise a leader that cannot reach the node at its old address
+    /// could stay without a quorum forever: no other voter has the end of the log, and the new address cannot be
+    /// committed.
     pub(crate) fn address_from_request(&self, node: NodeId, address: &str) {
         if NodeText::Endpoint.check(address).is_err() {
             return;
@@ -110,7 +112,7 @@ impl PeerNetwork {
         }
     }
 
-    /// Stores the address that a node has in raft's membership. Existing links use it from now on, too.
+    /// Stores a node's address from the Raft membership. Existing links switch to it too.
     pub(crate) fn address_from_membership(&self, target: &RaftTarget) {
         let mut addresses = self.addresses.lock();
         if addresses.get(&target.node_id).is_none_or(|known| known.in_membership != target.address) {
@@ -134,14 +136,14 @@ impl PeerNetwork {
         PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, preface, call }
     }
 
-    /// Notes what a node has acknowledged to this one, as the leader of this term.
+    /// Records what a node has acknowledged to this node, as the leader of this term.
     fn note_answer(&self, node: NodeId, term: u64, answer: AppendAnswer) {
         if let Some(Outcome::Flushed(Flushed { upto: Some(entry) })) = answer.outcome {
             self.gate.note_acknowledged(node, term, entry);
         }
     }
 
-    /// Sends one request to another node. A refusal, or an answer from another incarnation, is an error.
+    /// Sends one request to another node. A rejection, or a response from another incarnation, is an error.
     pub(crate) async fn call(
         &self,
         target: RaftTarget,
@@ -155,7 +157,7 @@ impl PeerNetwork {
         self.accept(to, answered.unwrap_or(Err(TransportError::TimedOut))?)
     }
 
-    /// Sends a stream of requests to another node. The answers come in the order of the requests, and are checked as in
+    /// Sends a stream of requests to another node. The responses arrive in request order, and are checked as in
     /// [`PeerNetwork::call`].
     pub(crate) async fn stream(
         &self,
@@ -168,7 +170,7 @@ impl PeerNetwork {
         Ok(Box::pin(answers.map(move |answer| network.accept(to, answer?))))
     }
 
-    /// The content of an answer. A refusal, or an answer from another cluster or node, is an error.
+    /// Returns the content of a response. A rejection, or a response from another cluster or node, is an error.
     fn accept(&self, expected: NodeId, response: PeerResponse) -> Result<PeerAnswer, TransportError> {
         if let PeerAnswer::Refused(refusal) = response.answer {
             return Err(TransportError::Refused(refusal));
@@ -192,11 +194,11 @@ impl<R: Runtime> RaftNetworkFactory<Types<R>> for PeerNetwork {
     }
 }
 
-/// Sends the requests of raft to one other node.
+/// Sends Raft requests to one other node.
 pub(crate) struct Link<R: Runtime> {
     network: PeerNetwork,
     node: NodeId,
-    /// Never locked: raft requires a link to be `Sync`, and a stream is not.
+    /// Never locked. The mutex exists because Raft requires a link to be `Sync`, and a stream is not.
     heartbeats: Mutex<Option<HeartbeatStream<R>>>,
 }
 
@@ -205,7 +207,7 @@ fn unexpected() -> TransportError {
 }
 
 impl<R: Runtime> Link<R> {
-    /// The node, with its newest known address.
+    /// Returns the node with its latest known address.
     fn target(&self) -> RaftTarget {
         let address =
             self.network.addresses.lock().get(&self.node).map(|known| known.newest.clone()).unwrap_or_default();
@@ -241,7 +243,8 @@ impl<R: Runtime> Link<R> {
     }
 }
 
-/// A refusing node counts as unreachable, so that raft waits before it tries again.
+/// Converts a transport error. A node that rejects a request counts as unreachable, so that Raft backs off before it
+/// retries.
 fn rpc_error<R: Runtime>(
     id: u64,
     target: u64,
@@ -288,7 +291,8 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
     where
         S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
-        // Raft does not say which it is, but entries come in a stream without an end. Either way is correct for both.
+        // Raft does not flag heartbeats, but entries arrive in an unbounded stream. Both code paths are correct for
+        // both cases.
         let is_heartbeat = input.size_hint() == (1, Some(1));
         if is_heartbeat {
             return Box::pin(async move {
@@ -355,10 +359,11 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
 
 type AppendResult<R> = Result<StreamAppendResult<Types<R>>, RPCError<Types<R>>>;
 
-/// Sends raft's requests in a stream, and returns the answers in order. Gives up when an answer takes too long.
+/// Sends Raft's requests on a stream, and returns the responses in order. Fails if a response times out.
 ///
-/// It connects only when there is a request: after a failure, raft delays the first one, so that an unreachable node is not called again
-/// at once. When the answers end or are dropped, the requests are taken back from the transport.
+/// It connects only when there is a request. After a failure, Raft delays the first request, so an unreachable node is
+/// not retried immediately. When the response stream ends or is dropped, the request stream is revoked from the
+/// transport.
 async fn append_stream<R: Runtime, S>(
     network: PeerNetwork,
     target: RaftTarget,

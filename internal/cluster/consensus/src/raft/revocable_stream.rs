@@ -1,7 +1,8 @@
-//! Lends a stream so that its owner can take it back at any time, even while the borrower holds it.
+//! Lends out a stream so that its owner can revoke it at any time, even while the borrower holds it.
 //!
-//! Raft's stream of requests holds a lock while it waits for the next request, and the next stream to the same node needs that lock. The
-//! answers may end long before the transport drops the requests: see `docs/adr/0010-streams-are-taken-back.md`.
+//! Raft's request stream holds a lock while it waits for the next request, and the next stream to the same node needs
+//! that lock. The responses may end long before the transport drops the requests. See
+//! `docs/adr/0010-streams-are-taken-back.md`.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,7 @@ use futures_util::{Stream, StreamExt};
 
 struct SharedStream<S> {
     stream: Option<S>,
-    /// Wakes the borrower, when it waits for an item.
+    /// Wakes the borrower if it is waiting for an item.
     waiting: Option<Waker>,
 }
 
@@ -52,7 +53,7 @@ impl<S: Stream + Unpin> Stream for Lent<S> {
         let Some(stream) = &mut slot.stream else { return Poll::Ready(None) };
         let next = stream.poll_next_unpin(context);
         slot.waiting = next.is_pending().then(|| context.waker().clone());
-        // Raft's stream panics when it is polled after its end.
+        // Raft's stream panics if it is polled after it has ended.
         if matches!(next, Poll::Ready(None)) {
             slot.stream = None;
         }
@@ -67,7 +68,7 @@ mod tests {
 
     use super::*;
 
-    /// A stream that takes the lock, and then waits for ever.
+    /// Returns a stream that takes the lock and then waits forever.
     fn waiting(lock: Arc<Mutex<()>>) -> Pin<Box<dyn Stream<Item = u8> + Send>> {
         Box::pin(stream::once(async move {
             let _held = lock.lock().await;
@@ -102,7 +103,7 @@ mod tests {
         }
     }
 
-    /// Polls a stream without a runtime, and knows whether it was woken.
+    /// Polls a stream without a runtime, and records whether it was woken.
     struct ManualPoll<'a, S> {
         stream: &'a mut S,
         woken: Arc<Woken>,

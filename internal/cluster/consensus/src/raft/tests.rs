@@ -106,7 +106,7 @@ impl LogStorage for SlowDisk {
     fn close(&self) {}
 }
 
-/// On one thread, so that a blocking read would hold up all other tasks.
+/// Runs on one thread, so that a blocking read would stall all other tasks.
 #[tokio::test]
 async fn reading_the_log_from_disk_does_not_block_other_tasks() {
     let (heartbeats, turn) = channel();
@@ -136,7 +136,7 @@ async fn a_committed_index_without_its_entry_is_ignored() {
     let entry = |index| LogEntry { id: id(1, index), payload: Some(Payload::Blank(true)) };
     let write = |write| log.submit(write, Box::new(|written| written.unwrap()));
     write(LogWrite::Append((0..4).map(entry).collect()));
-    // The entry of term 2 was to replace one of term 1, and a torn batch has left only its committed index.
+    // The term 2 entry was meant to replace a term 1 entry, but a torn batch left only its committed index.
     for (stored, expected) in [(id(1, 2), true), (id(2, 2), false), (id(1, 4), false), (id(2, 9), false)] {
         write(LogWrite::Committed(Some(stored)));
         let committed = adapter.read_committed().await.unwrap();

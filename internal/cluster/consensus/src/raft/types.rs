@@ -1,4 +1,4 @@
-//! Defines the types with which openraft is configured, for any of its runtimes.
+//! Defines openraft's type configuration, for any of its runtimes.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -29,11 +29,11 @@ impl fmt::Display for Proposal {
 pub(crate) enum Reply {
     /// The entry carried no command.
     Nothing,
-    /// Committed now or before.
+    /// The command was committed, now or earlier.
     Commit(Commit),
-    /// The check at this position did not hold.
+    /// The check at this position failed.
     Refused(usize),
-    /// The request id is too old to know whether the request was committed before.
+    /// The request ID is too old to determine whether the request was already committed.
     RequestTooOld,
 }
 
@@ -47,19 +47,19 @@ impl From<Outcome> for Reply {
     }
 }
 
-/// Raft's data about a node, beside its id.
+/// The node metadata that Raft stores in addition to the ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct RaftNode {
-    /// Where other nodes reach it, `host:port`. May be empty in a cluster of one node.
+    /// The `host:port` address at which other nodes reach it. May be empty in a single-node cluster.
     pub address: String,
 }
 
 /// openraft's type configuration, for a runtime `R`.
 pub(crate) struct Types<R>(PhantomData<fn() -> R>);
 
-/// The candidate of a vote: a term and a node. A voter votes for one node in a term, so a term has one leader at most.
+/// The candidate of a vote: a term and a node. A voter votes for one node per term, so a term has at most one leader.
 pub(crate) type LeaderId = leader_id_std::LeaderId<u64, u64>;
-/// A leader that a majority has elected. Its term identifies it.
+/// A leader that a quorum has elected, identified by its term.
 pub(crate) type ElectedId = openraft::vote::leader_id_std::CommittedLeaderId<u64>;
 
 impl<R: AsyncRuntime> RaftTypeConfig for Types<R> {

@@ -1,4 +1,4 @@
-//! Converts between openraft's requests and answers and our messages to other nodes. Pure functions.
+//! Converts between openraft's requests and responses and our peer messages. Pure functions.
 
 use std::io;
 
@@ -16,7 +16,7 @@ use crate::transport::{
     VoteAnswer, VoteRequest,
 };
 
-/// openraft's answer to one request of an append stream.
+/// openraft's response to one request on an append stream.
 pub(crate) type Appended<R> = openraft::raft::StreamAppendResult<Types<R>>;
 
 fn invalid(reason: impl Into<String>) -> io::Error {
@@ -32,7 +32,7 @@ pub(crate) fn append_from_raft<R: Runtime>(request: AppendEntriesRequest<Types<R
     }
 }
 
-/// Refuses entries with a gap between them: raft relies on there being none.
+/// Converts an append request. Rejects entries with gaps, because Raft relies on consecutive indexes.
 pub(crate) fn append_to_raft<R: Runtime>(request: AppendRequest) -> io::Result<AppendEntriesRequest<Types<R>>> {
     let mut next = request.previous.map_or(0, |previous| previous.index.saturating_add(1));
     for entry in &request.entries {
@@ -67,7 +67,8 @@ pub(crate) fn appended_to_raft<R: Runtime>(answer: AppendAnswer) -> io::Result<A
     }
 }
 
-/// The answer to a request outside of a stream. openraft's answer lacks the positions, so they come from the request.
+/// Converts the response to a request that was not part of a stream. openraft's response lacks the positions, so they
+/// are taken from the request.
 pub(crate) fn append_response_from_raft<R: Runtime>(
     response: &AppendEntriesResponse<Types<R>>,
     request: &AppendShape,

@@ -1,4 +1,4 @@
-//! Appends commands to the log of this node while it leads, and reserves room for them on its disk.
+//! Appends commands to the leader's own log, and reserves disk space for them.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use crate::log::{Demand, LogStorage, RECORD_OVERHEAD, Room};
 use crate::raft::{Proposal, Reply};
 use crate::runtime::Runtime;
 
-/// Commits a command on this node, which leads in this term. [`ProposeError::NoLeader`] means that it no longer leads, and nothing was written.
+/// Commits a command on this node, which is the leader of this term. [`ProposeError::NoLeader`] means that it is no
+/// longer the leader, and nothing was written.
 pub(super) async fn append<R: Runtime>(
     inner: &Arc<Inner<R>>,
     command: &Command,
@@ -32,18 +33,18 @@ pub(super) async fn append<R: Runtime>(
     }
 }
 
-/// Turns the state machine's answer to a command into the result for the proposer.
+/// Converts the state machine's reply to a command into the proposer's result.
 pub(super) fn outcome(command: &Command, (index, reply): (u64, Reply)) -> Result<Commit, ProposeError> {
     match reply {
         Reply::Commit(commit) => Ok(commit),
         Reply::Refused(failed) => Err(command.refused(failed, index)),
         Reply::RequestTooOld => Err(ProposeError::RequestTooOld),
-        // A command was proposed, so an answer to something else cannot be trusted.
+        // A command was proposed, so a reply for an entry without a command cannot be trusted.
         Reply::Nothing => Err(ProposeError::OutcomeUnknown),
     }
 }
 
-/// Reserved room in the log. It is given back when the value is dropped.
+/// Reserved log space, which is released on drop.
 pub(super) struct Reservation {
     log: Arc<dyn LogStorage>,
     bytes: u64,
@@ -55,7 +56,7 @@ impl Drop for Reservation {
     }
 }
 
-/// Reserves room in the log for a proposal.
+/// Reserves log space for a proposal.
 async fn reserve<R: Runtime>(
     inner: &Inner<R>,
     command: &Command,
@@ -66,7 +67,7 @@ async fn reserve<R: Runtime>(
     reserve_bytes(inner, bytes, demand, deadline).await
 }
 
-/// Reserves room in the log.
+/// Reserves log space.
 pub(super) async fn reserve_bytes<R: Runtime>(
     inner: &Inner<R>,
     bytes: u64,
@@ -76,13 +77,13 @@ pub(super) async fn reserve_bytes<R: Runtime>(
     match inner.log.reserve(bytes, demand) {
         Room::Granted => {}
         Room::Full => return Err(ProposeError::DiskFull),
-        // Boxed, since it is rare, and the future of every proposal would otherwise include its size.
+        // Boxed because this case is rare, and would otherwise enlarge every proposal's future.
         Room::Wait => Box::pin(wait_for_room(inner, bytes, demand, deadline)).await?,
     }
     Ok(Reservation { log: inner.log.clone(), bytes })
 }
 
-/// Waits until room is granted, which takes milliseconds unless the disk is full.
+/// Waits until the space is granted, which takes milliseconds unless the disk is full.
 async fn wait_for_room<R: Runtime>(
     inner: &Inner<R>,
     bytes: u64,
@@ -92,7 +93,7 @@ async fn wait_for_room<R: Runtime>(
     let changed = inner.log.space_changed();
     loop {
         let mut notified = std::pin::pin!(changed.notified());
-        // Enabled before the request, so that no change between request and wait is missed.
+        // Enable the notification before the request, so that no change between the request and the wait is missed.
         notified.as_mut().enable();
         match inner.log.reserve(bytes, demand) {
             Room::Granted => return Ok(()),
@@ -105,7 +106,7 @@ async fn wait_for_room<R: Runtime>(
         if Instant::now() >= deadline {
             return Err(ProposeError::DiskFull);
         }
-        // Room that other writes give back wakes nobody, so this also asks again after a pause.
+        // Space that other writes release triggers no notification, so also retry after a delay.
         let _paused = tokio::time::timeout_at(deadline.min(Instant::now() + inner.timing.retry), notified).await;
     }
 }

@@ -1,11 +1,11 @@
-//! Gathers proposals into batches, so that many of them share one write and one sync of the log.
+//! Batches proposals, so that many of them share one log write and one sync.
 //!
-//! At most one batch is under way. A proposal that arrives while there is none goes to raft at once. The next ones wait until that batch
-//! is done, and then go together. Without this, each sync would carry only a few proposals, and raft's cost per batch would be paid more
-//! often.
+//! At most one batch is in flight. A proposal that arrives while there is none goes to Raft immediately. Later ones
+//! wait until that batch is done, and are then submitted together. Without this, each sync would cover only a few
+//! proposals, and Raft's per-batch cost would be paid more often.
 //!
-//! Callers often propose again right after an answer. The loop lets them run before it sends the next batch. Otherwise the first of them
-//! would go alone, and every other sync would carry one proposal.
+//! Callers often propose again right after a response, so the loop yields to them before it sends the next batch.
+//! Otherwise the first of them would be sent alone, and every other sync would cover a single proposal.
 
 use futures_util::{Stream, StreamExt};
 use jaco_state::ProposeError;
@@ -18,20 +18,20 @@ use super::Inner;
 use crate::raft::{Proposal, Reply, Types};
 use crate::runtime::Runtime;
 
-/// Maximum number of proposals in a batch, and of those that wait for one.
+/// The maximum number of proposals in a batch, and in the queue.
 const MAX_PROPOSALS: usize = 1024;
-/// How often other tasks may run before a batch leaves, as long as the batch grows each time.
+/// The maximum number of times to yield to other tasks before a batch is sent, as long as the batch grows each time.
 const MOST_YIELDS: usize = 8;
 
-/// The outcome of a proposal: its log index and the state machine's answer.
+/// The outcome of a proposal: its log index and the state machine's reply.
 pub(super) type Written = Result<(u64, Reply), ProposeError>;
 
 /// Whether a proposal arrives together with others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Arrival {
-    /// By itself: it goes to raft at once when no batch is under way.
+    /// The proposal arrives alone. It goes to Raft immediately if no batch is in flight.
     Single,
-    /// With others at the same moment: it waits in the queue, so that all go in one batch.
+    /// The proposal arrives with others. It waits in the queue, so that all go into one batch.
     Together,
 }
 
@@ -40,10 +40,10 @@ struct Queued {
     answer: oneshot::Sender<Written>,
 }
 
-/// Takes the proposals for raft.
+/// Accepts proposals and submits them to Raft.
 pub(super) struct Batcher {
     queue: mpsc::Sender<Queued>,
-    /// One permit: the right to have a batch under way.
+    /// A single permit, held while a batch is in flight.
     turn: Semaphore,
 }
 
@@ -56,12 +56,12 @@ impl Batcher {
         (Batcher { queue, turn: Semaphore::new(1) }, Queue(receiver))
     }
 
-    /// Has raft write a proposal, and waits for its outcome.
+    /// Submits a proposal to Raft, and waits for its outcome.
     pub(super) async fn write<R: Runtime>(&self, inner: &Inner<R>, proposal: Proposal, arrival: Arrival) -> Written {
         if arrival == Arrival::Single
             && let Ok(_turn) = self.turn.try_acquire()
         {
-            // Boxed, since the futures of all waiting proposals would otherwise include its size.
+            // Boxed because it would otherwise enlarge the futures of all waiting proposals.
             return match Box::pin(inner.raft.client_write(proposal)).await {
                 Ok(response) => Ok((response.log_id.index, response.data)),
                 Err(error) => Err(error.into_api_error().as_ref().map_or(ProposeError::OutcomeUnknown, refusal)),
@@ -69,14 +69,14 @@ impl Batcher {
         }
         let (answer, outcome) = oneshot::channel();
         self.queue.send(Queued { proposal, answer }).await.map_err(|_| ProposeError::Stopped)?;
-        // Without an answer, the loop has ended. It may have given the proposal to raft before.
+        // No reply means that the loop has exited. It may already have submitted the proposal to Raft.
         outcome.await.unwrap_or(Err(ProposeError::OutcomeUnknown))
     }
 }
 
 fn refusal<R: Runtime>(error: &ClientWriteError<Types<R>>) -> ProposeError {
     match error {
-        // Refused before it was appended.
+        // Rejected before it was appended.
         ClientWriteError::ForwardToLeader(_) => ProposeError::NoLeader,
         ClientWriteError::LogEntryDiscarded(_)
         | ClientWriteError::ChangeMembershipError(_)
@@ -84,7 +84,8 @@ fn refusal<R: Runtime>(error: &ClientWriteError<Types<R>>) -> ProposeError {
     }
 }
 
-/// Sends the batches to raft. Ends with the store; the outcome of proposals that still wait then is unknown.
+/// Sends the batches to Raft until the store stops. Proposals that are still waiting at that point have an unknown
+/// outcome.
 pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>, mut queue: Queue) {
     let mut stopping = inner.stopping.subscribe();
     let mut batch = Vec::with_capacity(MAX_PROPOSALS);
@@ -125,15 +126,16 @@ async fn gather(queue: &mut Queue, batch: &mut Vec<Queued>) {
 async fn send<R: Runtime>(inner: &Inner<R>, batch: &mut Vec<Queued>) {
     let (proposals, answers): (Vec<_>, Vec<_>) = batch.drain(..).map(|queued| (queued.proposal, queued.answer)).unzip();
     let Ok(results) = inner.raft.client_write_many(proposals).await else { return };
-    // An error means that raft has ended. It may have written the proposal before.
+    // An error means that Raft has stopped. It may already have written the proposal.
     hand_out(results.map(|result| result.map_or(Err(ProposeError::OutcomeUnknown), written)), answers).await;
 }
 
-/// The results end early when raft does. The remaining answers are dropped then, which their proposers take for an unknown outcome.
+/// Delivers the results to the proposers. If Raft stops, the results end early and the remaining senders are dropped,
+/// which their proposers treat as an unknown outcome.
 async fn hand_out(mut results: impl Stream<Item = Written> + Unpin, answers: Vec<oneshot::Sender<Written>>) {
     for answer in answers {
         let Some(written) = results.next().await else { return };
-        // Fails only when the proposer has given up, after its deadline.
+        // Fails only if the proposer has timed out.
         let _ = answer.send(written);
     }
 }
@@ -151,7 +153,7 @@ mod tests {
 
     #[tokio::test]
     async fn results_that_end_before_their_batch_are_not_asked_for_again() {
-        // As raft's own stream, this one panics when it is polled after its end.
+        // Like Raft's own stream, this one panics if it is polled after it has ended.
         let results = futures_util::stream::unfold(true, |is_first| async move {
             is_first.then_some((Err(ProposeError::OutcomeUnknown), false))
         });

@@ -1,4 +1,4 @@
-//! Writes snapshots when the log has grown, and drops log entries that are no longer needed.
+//! Writes snapshots when the log has grown, and purges log entries that are no longer needed.
 
 use std::io;
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use super::Inner;
 use crate::data_dir::is_disk_full;
 use crate::runtime::{Runtime, blocking};
 
-/// Time between attempts to write a snapshot while the disk is full.
+/// The delay between snapshot attempts while the disk is full.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// Writes a snapshot whenever the log has grown enough. Ends with the store. Any error but a full disk makes the store fail.
+/// Writes a snapshot whenever the log has grown enough, until the store stops. Any error other than a full disk is
+/// fatal.
 pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
     let mut stopping = inner.stopping.subscribe();
     loop {
@@ -38,12 +39,12 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
     }
 }
 
-/// Writes a snapshot, hands it to raft, and drops the log up to the end of the previous snapshot.
+/// Writes a snapshot, hands it to Raft, and purges the log up to the end of the previous snapshot.
 pub(super) async fn compact<R: Runtime>(inner: &Arc<Inner<R>>) -> io::Result<()> {
     let machine = inner.machine.clone();
     let previous = machine.snapshot_index();
     let snapshot = blocking(machine.snapshots.blocks(), move || machine.write_snapshot()).await?;
-    // Nothing was applied yet, so there is nothing to drop either.
+    // Nothing has been applied yet, so there is nothing to purge.
     let Some(last) = snapshot.meta.last else { return Ok(()) };
     inner.machine.prepare(snapshot);
     inner.raft.trigger().snapshot().await.map_err(io::Error::other)?;
@@ -63,10 +64,12 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<Inner<R>>) -> io::Result<()>
     }
 }
 
-/// The index up to which the log can be dropped, when the newest snapshot ends at `newest` and the one before it at `previous`.
+/// Returns the index up to which the log can be purged, if the newest snapshot ends at `newest` and the one before it
+/// at `previous`.
 ///
-/// Entries after the previous snapshot stay: they replace the newest snapshot, should that become unreadable. The last `kept` entries
-/// before the end of the newest snapshot stay too, for followers that are slightly behind.
+/// Entries after the previous snapshot are retained, because they can replace the newest snapshot if it becomes
+/// unreadable. The last `kept` entries before the end of the newest snapshot are retained too, for followers that are
+/// slightly behind.
 fn purge_limit(previous: Option<u64>, newest: u64, kept: u64) -> Option<u64> {
     let previous = previous.filter(|previous| *previous < newest)?;
     newest.checked_sub(kept).map(|upto| upto.min(previous))
@@ -78,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_log_reaches_back_to_the_snapshot_before_the_newest() {
-        // (previous, newest, kept) -> dropped up to
+        // (previous, newest, kept) -> purged up to
         let cases = [
             ((None, 500, 10), None, "there is only one: the log alone can take its place"),
             ((Some(300), 500, 10), Some(300), "the usual case"),

@@ -1,4 +1,4 @@
-//! Forwards proposals to the leader, and carries out those that other nodes forward to this one.
+//! Forwards proposals to the leader, and executes those that other nodes forward to this node.
 
 pub(super) mod batch;
 
@@ -18,24 +18,26 @@ use crate::transport::{
     RaftTarget, Refusal, RefusalCode, TransportError,
 };
 
-/// How often a proposal is forwarded at most: to the leader, and from a leader that was just replaced to its successor.
+/// The maximum number of times a proposal is forwarded: once to the leader, and once from a leader that was just
+/// replaced to its successor.
 const MAX_HOPS: u32 = 2;
 
 /// Why one attempt to forward a proposal failed.
 enum AttemptError {
-    /// The proposal was certainly not written, and may be tried again.
+    /// The proposal was definitely not written, and can be retried.
     NotWritten(ProposeError),
-    /// The proposal must not be tried again.
+    /// The proposal must not be retried.
     Final(ProposeError),
 }
 
-/// Proposes through the leader, and waits out an election. On return this node's view has applied the commit.
+/// Proposes through the leader, and waits for an election to finish if necessary. On return, this node's view has
+/// applied the commit.
 pub(super) async fn forward<R: Runtime>(
     inner: &Arc<Inner<R>>,
     command: Command,
     deadline: Instant,
 ) -> Result<Commit, ProposeError> {
-    // A leader plans from its own view. Once it no longer leads, its plan must not be applied.
+    // A leader plans from its own view. Once it has lost leadership, its plan must not be applied.
     if command.is_leader_only() || inner.is_alone() {
         return Err(ProposeError::NoLeader);
     }
@@ -73,7 +75,7 @@ pub(super) async fn forward<R: Runtime>(
     }
 }
 
-/// Waits until this node's view holds a commit.
+/// Waits until this node's view contains a commit.
 async fn applied<R: Runtime>(inner: &Inner<R>, commit: Commit, deadline: Instant) -> Result<Commit, ProposeError> {
     match tokio::time::timeout_at(deadline, inner.machine.hub.reached(commit.index)).await {
         Ok(Ok(_view)) => Ok(commit),
@@ -94,7 +96,7 @@ async fn send<R: Runtime>(
     match answer.unwrap_or(Err(TransportError::TimedOut)) {
         Ok(answer) => answered(answer),
         Err(TransportError::TimedOut) => Err(AttemptError::Final(ProposeError::OutcomeUnknown)),
-        // The known leader is unreachable: this node may be cut off from the majority, or an election is due.
+        // The known leader is unreachable. This node may be partitioned from the quorum, or an election is due.
         Err(TransportError::Unreachable { .. }) => Err(AttemptError::NotWritten(ProposeError::QuorumLost)),
         Err(TransportError::Refused(refusal)) => Err(refused(&refusal)),
     }
@@ -138,7 +140,7 @@ fn answered(answer: ProposalAnswer) -> Result<(u64, Reply), AttemptError> {
     }
 }
 
-/// Handles several proposals at once. Each has its own result, as from [`receive`].
+/// Handles several proposals concurrently. Each has its own result, as from [`receive`].
 pub(super) async fn receive_all<R: Runtime>(
     inner: &Arc<Inner<R>>,
     from: NodeId,
@@ -149,7 +151,8 @@ pub(super) async fn receive_all<R: Runtime>(
     futures_util::future::join_all(received).await.into_iter().collect()
 }
 
-/// Authorises a proposal of another node and carries it out. When this node no longer leads, it forwards the proposal once more.
+/// Authorizes and executes another node's proposal. If this node is no longer the leader, it forwards the proposal once
+/// more.
 pub(super) async fn receive<R: Runtime>(
     inner: &Arc<Inner<R>>,
     from: NodeId,
@@ -172,7 +175,8 @@ pub(super) async fn receive<R: Runtime>(
             append(inner, &command, term, deadline, arrival).await
         }
         Leadership::Follower { leader: _ } => match inner.other_leader() {
-            // A command of a node is accepted only from that node, so it is not forwarded again: the node finds the next leader itself.
+            // A node's command is accepted only from that node, so it is not forwarded again. The node finds the next
+            // leader itself.
             Some(leader) if request.hops < MAX_HOPS && !inner.forwarded_writes.actor_is_node(&command) => {
                 let proposal = ProposalRequest { hops: request.hops + 1, ..request };
                 match send(inner, &leader, proposal, deadline).await {
@@ -198,7 +202,7 @@ pub(super) async fn receive<R: Runtime>(
     Ok(ProposalAnswer { outcome: Some(outcome) })
 }
 
-/// Authorises a command of another node, by a view that is up to date.
+/// Authorizes another node's command against an up-to-date view.
 async fn judge<R: Runtime>(
     inner: &Arc<Inner<R>>,
     from: NodeId,
@@ -208,7 +212,7 @@ async fn judge<R: Runtime>(
 ) -> Result<(), Refusal> {
     let mut view = inner.machine.hub.view();
     if view.term() < term {
-        // A new leader may not have applied all that its predecessors acknowledged, such as the revocation of a token.
+        // A new leader may not have applied everything that its predecessors acknowledged, such as a token revocation.
         let caught_up = tokio::time::timeout_at(deadline, Box::pin(read::linearizable(inner))).await;
         view = caught_up.unwrap_or(Err(ProposeError::QuorumLost)).map_err(|error| inner.refusal(&error))?;
     }

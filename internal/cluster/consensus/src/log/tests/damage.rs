@@ -1,4 +1,5 @@
-//! Checks how a damaged log opens: a torn tail is cut off; unreadable acknowledged data is an error, and changes no file.
+//! Tests opening a corrupt log: a torn tail is truncated, whereas unreadable acknowledged data is an error and changes
+//! no file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,7 +32,8 @@ fn restore(directory: &Path, files: &Files) {
     }
 }
 
-/// The files of a log with several segments that was closed properly, so that its records prove that all of them were acknowledged.
+/// Returns the files of a cleanly closed log with several segments, whose records prove that all of them were
+/// acknowledged.
 fn sample(directory: &Path) -> Files {
     let log = FileLog::open(options(directory)).unwrap();
     append(&log, 0..300);
@@ -41,7 +43,7 @@ fn sample(directory: &Path) -> Files {
     files
 }
 
-/// Offsets of the frames of a segment, and where the last one ends.
+/// Returns the offsets of a segment's frames, and the end of the last one.
 fn frames(content: &[u8], segment: u64) -> (Vec<usize>, usize) {
     let mut offsets = Vec::new();
     let mut at = SEGMENT_HEADER as usize;
@@ -79,10 +81,10 @@ fn a_flipped_bit_in_an_acknowledged_record_stops_the_opening_and_is_named() {
         };
         let last_entry = *offsets.iter().rev().find(is_entry).unwrap();
         let open = number == used(&files).last().unwrap().0;
-        // Every part of a header, and the body, of frames all over the segment.
+        // Corrupt every header field and the body, in frames throughout the segment.
         for frame in offsets.iter().copied().step_by(5).chain(offsets.iter().rev().copied().skip(1).take(3)) {
             for at in [frame, frame + 5, frame + 9, frame + 13, frame + FRAME_HEADER, frame + FRAME_HEADER + 3] {
-                // After the last entry of the open segment there are only markers; padding has no meaning.
+                // Only markers follow the last entry of the open segment, and padding is ignored.
                 let body = read_frame(content, number, frame, 0).unwrap().body.len();
                 if open && frame > last_entry || at >= frame + FRAME_HEADER + body {
                     continue;
@@ -128,13 +130,13 @@ fn a_missing_segment_stops_the_opening() {
         assert!(!matches!(error, LogOpenError::Io { .. }), "{error}");
         restore(directory.path(), &files);
     }
-    // The spare segment may be missing: it is created again.
+    // The preallocated segment may be missing, because it is recreated.
     let _ = fs::remove_file(segment_path(directory.path(), numbers.last().unwrap() + 1));
     FileLog::open(options(directory.path())).unwrap();
 }
 
-/// Leaves a log as a crash in the middle of a write does: acknowledged records, their marker, then the bytes that `torn` makes.
-/// Returns where those bytes begin.
+/// Simulates a crash during a write: the log has acknowledged records, their marker, and then the bytes that `torn`
+/// produces. Returns the offset of those bytes.
 fn crashed(directory: &Path, torn: impl FnOnce(&mut Vec<u8>, u64, u32, u32)) -> usize {
     let log = FileLog::open(options(directory)).unwrap();
     append(&log, 0..20);
@@ -166,7 +168,7 @@ fn a_torn_tail_is_cut_off_at_every_length() {
         });
         let log = FileLog::open(options(directory.path())).unwrap();
         let complete = log.state().last == Some(id(20));
-        // Zeros at the end of a record's padding are no loss.
+        // Zeroing the end of a record's padding loses nothing.
         assert!(complete || log.state().last == Some(id(19)), "kept {keep} of {length}: {:?}", log.state().last);
         append(&log, if complete { 21..25 } else { 20..25 });
         drop(log);
@@ -186,7 +188,7 @@ fn a_batch_whose_first_record_is_torn_is_cut_off_with_those_behind_it() {
     });
     let log = FileLog::open(options(directory.path())).unwrap();
     assert_eq!(log.state().last, Some(id(19)));
-    // The new record ends where the second old one began: that one must not be read again.
+    // The new record ends where the second old one started, and that old record must not be read again.
     write(&log, LogWrite::Append(vec![entry(20)]));
     drop(log);
     let log = FileLog::open(options(directory.path())).unwrap();

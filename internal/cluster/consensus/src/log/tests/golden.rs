@@ -1,7 +1,8 @@
-//! Compares a stored segment of format 2 with today's code: it must open, and the code must write the same bytes.
+//! Tests the current code against a stored format 2 segment: the segment must open, and the code must write the same
+//! bytes.
 //!
-//! Nothing was released with format 1. `JACO_BLESS=1 cargo test` writes the fixture anew. Unless the format version grows with it, the
-//! new code cannot read the logs of existing nodes.
+//! No release used format 1. `JACO_BLESS=1 cargo test` regenerates the fixture. Unless the format version is increased
+//! along with it, the new code cannot read the logs of existing nodes.
 
 use std::fs;
 use std::path::PathBuf;
@@ -54,7 +55,7 @@ fn a_segment_of_format_1_is_refused_with_the_way_out_and_stays_as_it_is() {
     assert_eq!(fs::read(path).unwrap(), fs::read(old).unwrap());
 }
 
-/// The first segment after the writes of [`writes`].
+/// Returns the first segment after the writes of [`writes`].
 fn written() -> Vec<u8> {
     let directory = tempfile::tempdir().unwrap();
     let log = FileLog::open(options(directory.path())).unwrap();
@@ -98,7 +99,7 @@ fn todays_records_have_the_bytes_of_the_fixture() {
         let mut at = SEGMENT_HEADER as usize;
         while let Some(frame) = read_frame(content, 0, at, 0) {
             let kind = Record::decode(frame.body).unwrap().kind.unwrap();
-            // Markers and committed indexes are written when the writer has nothing else to do, so their places vary.
+            // Markers and committed indexes are written when the writer is idle, so their positions vary.
             if !matches!(kind, RecordKind::Marker(_) | RecordKind::Committed(_)) {
                 bodies.push(frame.body.to_vec());
             }
@@ -109,7 +110,7 @@ fn todays_records_have_the_bytes_of_the_fixture() {
     assert_eq!(bodies(&written()), bodies(&fs::read(fixture()).unwrap()));
 }
 
-/// Recovery neither panics at a damaged segment nor changes it.
+/// Recovery neither panics on a corrupt segment nor changes it.
 #[test]
 fn fuzz_raft_segment() {
     let segment = fs::read(fixture()).unwrap();

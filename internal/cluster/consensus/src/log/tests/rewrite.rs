@@ -1,4 +1,4 @@
-//! Checks the recovery of a segment whose page cache and disk differ after a failed sync.
+//! Tests the recovery of a segment whose page cache and disk differ after a failed sync.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ impl Cached {
         Cached { cache: cache.into(), disk: disk.into(), dirty: RefCell::default(), fails: Cell::new(false) }
     }
 
-    /// Writes the dirty sectors to the disk for which `arrives` is true.
+    /// Writes the dirty sectors for which `arrives` is true to the disk.
     fn flush(&self, arrives: impl Fn(usize) -> bool) {
         for sector in self.dirty.borrow().iter().copied().filter(|sector| arrives(*sector)) {
             let range = sector * SECTOR..(sector + 1) * SECTOR;
@@ -59,14 +59,14 @@ impl Disk for Cached {
         if !failed {
             self.flush(|_| true);
         }
-        // Clean either way: this is what Linux does.
+        // Like Linux, mark the pages as clean either way.
         self.dirty.borrow_mut().clear();
         if failed { Err(io::Error::other("a broken disk")) } else { Ok(()) }
     }
 }
 
-/// The segment of a log with 20 acknowledged entries and 40 more that were written but never synced: as the page cache shows it, and as
-/// it is on disk.
+/// Returns a segment with 20 acknowledged entries and 40 more that were written but never synced, both as the page
+/// cache shows it and as it is on disk.
 fn unsynced(directory: &Path) -> (Vec<u8>, Vec<u8>) {
     let log = FileLog::open(options(directory)).unwrap();
     append(&log, 0..20);
@@ -112,7 +112,7 @@ fn a_crash_between_the_rewrite_and_its_sync_loses_nothing_that_was_acknowledged(
     for chosen in 0..64usize {
         let cached = Cached::new(cache.clone(), disk.clone());
         cached.fails.set(true);
-        // The power goes while the rewritten sectors are on their way: any of them may have arrived.
+        // The power fails while the rewritten sectors are in flight, so any of them may have reached the disk.
         let mut piece = vec![0; (unproven.to - unproven.from) as usize];
         cached.read(&mut piece, unproven.from.into()).unwrap();
         cached.write(&piece, unproven.from.into()).unwrap();
@@ -143,7 +143,7 @@ fn the_unproven_end_of_a_sealed_segment_counts_until_the_next_one_has_a_record()
     let incarnation = options(directory.path()).incarnation;
     let after = recover(directory.path(), incarnation).unwrap().unwrap();
     assert_eq!(after.unproven.segment, after.active);
-    // The sync of the seal failed: nothing was written to the next segment.
+    // Syncing the seal record failed, so nothing was written to the next segment.
     let path = segment_path(directory.path(), after.active);
     let mut content = fs::read(&path).unwrap();
     content[SEGMENT_HEADER as usize..].fill(0);
@@ -158,7 +158,7 @@ fn the_unproven_end_of_a_sealed_segment_counts_until_the_next_one_has_a_record()
 fn a_torn_write_is_found_again_until_its_clearing_was_synced() {
     let directory = tempfile::tempdir().unwrap();
     let (mut content, _) = unsynced(directory.path());
-    // The first record is unreadable, those behind it are whole.
+    // The first record is unreadable, and those after it are intact.
     let first = read(directory.path(), &content).unproven.from as usize;
     content[first] ^= 1;
     let found = read(directory.path(), &content).torn.unwrap();

@@ -1,4 +1,4 @@
-//! Tests the decisions about nodes that were put back or copied.
+//! Tests the decisions about cloned and restored nodes.
 
 use super::*;
 use crate::log::{Vote, VoterSet};
@@ -20,7 +20,8 @@ fn state(last: LogId, sets: &[&[u64]]) -> CheckAnswer {
     CheckAnswer { term: last.term, last, membership, ..CheckAnswer::default() }
 }
 
-/// The floor of a node that remembers a cluster of itself alone. Each answer is a node, and whether that was put back too.
+/// Returns the floor of a node whose disk knows only a single-node cluster. Each response is a node, and whether that
+/// node was restored too.
 fn floor(sets: &[&[u64]], answers: &[(u64, bool)]) -> Option<Floor> {
     let answer = |(node, is_put_back): &(u64, bool)| {
         let machine = Machine { is_put_back: *is_put_back, ..Machine::default() };

@@ -1,6 +1,7 @@
-//! Sends the heartbeats for one node on a stream that stays open.
+//! Sends the heartbeats for one node on a persistent stream.
 //!
-//! Raft asks for a new stream for each heartbeat. Opening and closing it would cost both nodes more than the heartbeat does.
+//! Raft requests a new stream for each heartbeat. Opening and closing one would cost both nodes more than the heartbeat
+//! itself.
 
 use futures_util::{FutureExt, StreamExt, stream};
 use openraft::base::BoxStream;
@@ -12,10 +13,11 @@ use crate::raft::types::Types;
 use crate::runtime::Runtime;
 use crate::transport::RaftTarget;
 
-/// An open stream on which every request has its answer.
+/// An open stream with no outstanding requests.
 ///
-/// [`HeartbeatStream::send`] takes the stream, and gives it back only with an answer. So when raft gives up waiting, the stream is
-/// dropped, and a late answer is never taken for that of the next heartbeat. That would prolong a leader's lease.
+/// [`HeartbeatStream::send`] consumes the stream, and returns it only together with a response. If Raft stops waiting,
+/// the stream is therefore dropped, and a late response is never attributed to the next heartbeat. That would wrongly
+/// extend the leader's lease.
 pub(super) struct HeartbeatStream<R: Runtime> {
     target: RaftTarget,
     requests: mpsc::Sender<AppendEntriesRequest<Types<R>>>,
@@ -23,7 +25,8 @@ pub(super) struct HeartbeatStream<R: Runtime> {
 }
 
 impl<R: Runtime> HeartbeatStream<R> {
-    /// The kept stream if it still leads to the target, and otherwise a new one. That connects with its first request.
+    /// Reuses the existing stream if it is still connected to the target. Otherwise creates a new one, which connects
+    /// on its first request.
     pub(super) fn to(target: RaftTarget, kept: Option<Self>, network: &PeerNetwork) -> Self {
         if let Some(mut kept) = kept
             && kept.target == target
@@ -37,12 +40,14 @@ impl<R: Runtime> HeartbeatStream<R> {
         HeartbeatStream { target, requests, answers }
     }
 
-    /// Returns the answer, unless the stream ends before. It also returns the stream, if that can carry the next heartbeat.
+    /// Sends a heartbeat and returns the response, unless the stream ends first. Also returns the stream if it can be
+    /// reused.
     pub(super) async fn send(
         mut self,
         request: AppendEntriesRequest<Types<R>>,
     ) -> (Option<AppendResult<R>>, Option<Self>) {
-        // The queue is empty, as the last request was answered. If it is closed, the answers end with the reason.
+        // The queue is empty, because the last request has received its response. If the queue is closed, the response
+        // stream ends with the reason.
         let _closed = self.requests.try_send(request);
         let answer = self.answers.next().await;
         let goes_on = matches!(answer, Some(Ok(Ok(_))));

@@ -1,7 +1,7 @@
-//! Sends a snapshot to another node, in chunks.
+//! Sends a snapshot to another node in chunks.
 //!
-//! Each answer reports how many bytes the receiver has, and the sender continues from there. So a transfer that was cut off does not
-//! begin again.
+//! Each response reports how many bytes the receiver has, and the sender continues from there. An interrupted transfer
+//! therefore resumes instead of restarting.
 
 use std::io;
 use std::time::Duration;
@@ -20,25 +20,25 @@ use crate::runtime::{Runtime, blocking};
 use crate::snapshot::StoredSnapshot;
 use crate::transport::{ChunkAnswer, PeerAnswer, PeerCall, SnapshotChunk, SnapshotId};
 
-/// Bytes of a snapshot in one message.
+/// The number of snapshot bytes per message.
 const CHUNK_BYTES: usize = 512 << 10;
-/// Chunks of a snapshot without an answer: the next ones travel while the receiver writes. Few, since entries and heartbeats use the same
-/// connection.
+/// The maximum number of unacknowledged chunks. Further chunks are sent while the receiver writes, but only a few,
+/// because entries and heartbeats share the connection.
 const CHUNKS_UNDER_WAY: usize = 4;
-/// Time for one chunk of a snapshot to reach the receiver's disk.
+/// The timeout for one chunk to reach the receiver's disk.
 const CHUNK_DEADLINE: Duration = Duration::from_secs(10);
-/// Time for the last chunk, after which the receiver reads and installs the whole state.
+/// The timeout for the last chunk, after which the receiver reads and installs the whole state.
 const INSTALL_DEADLINE: Duration = Duration::from_secs(120);
 
 impl<R: Runtime> Link<R> {
-    /// Sends a snapshot in chunks, beginning after the bytes that the receiver has already.
+    /// Sends a snapshot in chunks, starting after the bytes that the receiver already has.
     pub(super) async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: StoredSnapshot,
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
         let id = self.read(&snapshot, StoredSnapshot::identify).await?;
-        // A chunk without bytes asks how much the receiver has from an earlier attempt.
+        // An empty chunk queries how much the receiver has from an earlier attempt.
         let answer = self.send_chunk(vote, &snapshot, id, 0, Vec::new()).await?;
         if let Some(vote) = answer.installed {
             return Ok(SnapshotResponse::new(vote_to_raft(vote)));
@@ -57,14 +57,14 @@ impl<R: Runtime> Link<R> {
                 let sent = self.send_chunk(vote, &snapshot, id, offset, bytes);
                 under_way.push_back(async move { sent.await.map(|answer| (end, answer)) });
             }
-            // The receiver has all bytes and did not install the snapshot: there is nothing left to send.
+            // The receiver has all bytes but did not install the snapshot, so there is nothing left to send.
             let Some(answered) = under_way.next().await else { return Err(NetworkError::new(&unexpected()).into()) };
             let (end, answer) = answered?;
             if let Some(vote) = answer.installed {
                 return Ok(SnapshotResponse::new(vote_to_raft(vote)));
             }
             if answer.have != end {
-                // The receiver did not accept this chunk, or has more bytes from elsewhere: continue after those it has.
+                // The receiver did not accept this chunk, or has more bytes from elsewhere. Continue from its offset.
                 next = answer.have;
                 under_way = FuturesOrdered::new();
             }
@@ -77,7 +77,8 @@ impl<R: Runtime> Link<R> {
         read: impl FnOnce(&StoredSnapshot) -> io::Result<T> + Send + 'static,
     ) -> Result<T, StreamingError<Types<R>>> {
         let snapshot = snapshot.clone();
-        // The file is gone when newer snapshots have replaced it. That must not stop raft, which then begins again with the newest one.
+        // The file is gone if newer snapshots have replaced it. That must not stop Raft, which then restarts with the
+        // newest snapshot.
         blocking(snapshot.blocks(), move || read(&snapshot))
             .await
             .map_err(|error| StreamingError::Network(NetworkError::new(&error)))

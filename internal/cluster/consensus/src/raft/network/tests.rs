@@ -12,7 +12,7 @@ use crate::transport::BoxStream;
 type Request = AppendEntriesRequest<Types<TokioRuntime>>;
 type Answers = BoxStream<Result<PeerResponse, TransportError>>;
 
-/// A transport that only carries streams. Each opens at once, and a single call times out.
+/// A transport that supports only streams. Each stream opens immediately, and every unary call times out.
 trait StreamTransport: Send + Sync + 'static {
     fn open(&self, target: RaftTarget, requests: BoxStream<PeerRequest>) -> Answers;
 }
@@ -36,8 +36,8 @@ impl<T: StreamTransport> Transport for T {
     }
 }
 
-/// A transport that ends the answers at once and never drops the requests, like a connection that has not noticed yet that its peer is
-/// gone.
+/// A transport that ends the response stream immediately and never drops the requests, like a connection that has not
+/// yet noticed that its peer is gone.
 #[derive(Default)]
 struct KeepingTransport {
     kept: Mutex<Vec<BoxStream<PeerRequest>>>,
@@ -61,7 +61,7 @@ fn heartbeat() -> Request {
     }
 }
 
-/// Requests as raft makes them: the stream holds a lock while it waits for the next request.
+/// Returns a request stream like Raft's, which holds a lock while it waits for the next request.
 fn requests(lock: Arc<tokio::sync::Mutex<()>>) -> BoxStream<Request> {
     let waiting = stream::once(async move {
         let _held = lock.lock().await;
@@ -76,8 +76,8 @@ fn open_gate() -> Arc<Gate> {
     gate
 }
 
-/// Found by the simulation (seed 65): after a voter had lost its power at the wrong moment, the leader sent it no more entries. When that
-/// voter was needed for a majority, nothing was committed any more.
+/// Found by the simulation (seed 65): after a voter lost power at the wrong moment, the leader sent it no more entries.
+/// If that voter was needed for the quorum, nothing could be committed.
 #[tokio::test]
 async fn the_requests_are_dropped_when_the_answers_end_even_if_the_transport_keeps_them() {
     let transport = Arc::new(KeepingTransport::default());
@@ -107,7 +107,7 @@ async fn a_node_is_reached_at_its_newest_address() {
     assert_eq!(address(network.new_client(2, &moved).await), "192.0.2.9:7001");
 }
 
-/// A node that answers each request after a while, and notes the address of each stream.
+/// A node that responds to each request after a delay, and records the address of each stream.
 #[derive(Default)]
 struct AnsweringTransport {
     opened: Mutex<Vec<String>>,
@@ -131,7 +131,7 @@ impl StreamTransport for AnsweringTransport {
     }
 }
 
-/// Whether a heartbeat, sent as raft sends it, is answered within 150 ms.
+/// Returns whether a heartbeat, sent the way Raft sends it, receives a response within 150 ms.
 async fn is_answered(link: &mut Link<TokioRuntime>) -> bool {
     let limit = Duration::from_millis(150);
     let request = Box::pin(stream::once(async { heartbeat() }));
