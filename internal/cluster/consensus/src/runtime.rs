@@ -1,7 +1,7 @@
-//! Defines the async runtimes that raft can run on: tokio's for a daemon, a seeded one for simulations.
+//! Defines the async runtimes that Raft can run on: tokio for the daemon, and a seeded one for simulations.
 //!
-//! The runtime is a parameter of [`ReplicatedStore`](crate::ReplicatedStore). Other crates use the names of this module, and so do not
-//! depend on openraft.
+//! The runtime is a type parameter of [`ReplicatedStore`](crate::ReplicatedStore). Other crates use the names from this
+//! module, so they do not depend on openraft.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -15,13 +15,14 @@ use openraft::{AsyncRuntime, OptionalSend};
 
 use crate::options::Randomness;
 
-/// The runtime of a daemon: tokio's, with the system's random numbers.
-#[allow(deprecated)] // The crate that the hint names is no dependency of ours; this is the same type.
+/// The daemon's runtime: tokio, with the system's random numbers.
+#[allow(deprecated)] // The suggested crate is not one of our dependencies, and this is the same type.
 pub type TokioRuntime = openraft::TokioRuntime;
 
-/// A runtime that raft can run on.
+/// A runtime that Raft can run on.
 pub trait Runtime: AsyncRuntime {
-    /// Runs a future. If the runtime supports it, all random numbers that raft uses in the future and its tasks come from this source.
+    /// Runs a future. If the runtime supports it, all random numbers that Raft uses in the future and its tasks come
+    /// from this source.
     fn with_randomness<F>(_randomness: Arc<dyn Randomness>, future: F) -> impl Future<Output = F::Output> + Send
     where
         F: Future + Send,
@@ -32,9 +33,9 @@ pub trait Runtime: AsyncRuntime {
 
 impl Runtime for TokioRuntime {}
 
-/// Tokio's runtime with the random numbers of [`Options::randomness`](crate::Options::randomness), for simulations.
+/// The tokio runtime with random numbers from [`Options::randomness`](crate::Options::randomness), for simulations.
 ///
-/// On a current-thread runtime with paused time, the behaviour of raft then depends on that source alone.
+/// On a current-thread runtime with paused time, Raft's behavior then depends only on that source.
 pub struct SeededRuntime(TokioRuntime);
 
 tokio::task_local! {
@@ -57,7 +58,7 @@ impl fmt::Debug for SeededRuntime {
     }
 }
 
-/// A generator of random numbers from the source of the running task.
+/// A random number generator that draws from the running task's source.
 pub struct TaskRandomness(Arc<dyn Randomness>);
 
 impl rand::TryRng for TaskRandomness {
@@ -80,8 +81,8 @@ impl rand::TryRng for TaskRandomness {
     }
 }
 
-/// The state of the generator outside of a node's tasks, with the same sequence on every thread. Raft uses random numbers only within
-/// its tasks.
+/// The generator state outside of a node's tasks, with the same sequence on every thread. Raft uses random numbers only
+/// within its tasks.
 struct Fixed(RefCell<u64>);
 
 thread_local! {
@@ -162,7 +163,7 @@ impl AsyncRuntime for SeededRuntime {
         self.0.block_on(future)
     }
 
-    /// Runs the work on this thread: on another one, the order of events would depend on the machine.
+    /// Runs the work on this thread. On another thread, the order of events would depend on the machine.
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = Result<T, io::Error>> + Send
     where
         F: FnOnce() -> T + Send + 'static,
@@ -172,7 +173,7 @@ impl AsyncRuntime for SeededRuntime {
     }
 }
 
-/// Runs work that blocks on a thread of its own, so that it does not hold up the runtime. Work that does not block runs here.
+/// Runs blocking work on a separate thread, so that it does not stall the runtime. Nonblocking work runs inline.
 pub(crate) async fn blocking<T: Send + 'static>(
     blocks: bool,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

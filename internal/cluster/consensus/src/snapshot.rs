@@ -1,9 +1,11 @@
-//! Writes, reads and keeps snapshots: files with an envelope for raft, then the state as `jaco_state` writes it.
+//! Writes, reads and retains snapshots: files with an envelope of Raft metadata, followed by the state as `jaco_state`
+//! writes it.
 //!
-//! Layout: magic `JACORSNP`, format version (u32), CRC-32 of the rest of the envelope (u32), incarnation of the data directory
-//! (u64), length (u32) and message of [`SnapshotMeta`], then the state's own stream, which has its own checksum. Integers are
-//! little-endian. A file gets its final name only when it is complete and on disk; a snapshot from another node must have been read, too.
-//! The newest two are kept, with the log entries after the older one: see [`SnapshotStore::load`].
+//! Layout: magic `JACORSNP`, format version (u32), CRC-32 of the rest of the envelope (u32), the data directory's
+//! incarnation ID (u64), length (u32) and message of [`SnapshotMeta`], then the state stream, which has its own
+//! checksum. Integers are little-endian. A file is renamed to its final name only when it is complete and on disk, and
+//! a snapshot from another node must also have been read successfully. The newest two are retained, with the log
+//! entries after the older one. See [`SnapshotStore::load`].
 
 mod incoming;
 mod memory;
@@ -27,24 +29,25 @@ use crate::data_dir::format_advice;
 use crate::log::{LogId, Membership};
 
 const MAGIC: &[u8; 8] = b"JACORSNP";
-/// Version of the envelope.
+/// The envelope's format version.
 const FORMAT_VERSION: u32 = 2;
-/// Snapshots kept.
+/// The number of snapshots to retain.
 const KEPT: usize = 2;
 /// Extension of complete snapshots.
 const EXTENSION: &str = "snap";
 /// Extension of snapshots that are being received from another node.
 const PART_EXTENSION: &str = "part";
-/// An envelope's message is far smaller; a length above this is damage.
+/// The maximum length of the envelope's message. Real messages are far smaller, so a greater length indicates
+/// corruption.
 const MAX_META: u32 = 1 << 20;
 
-/// Extension of complete snapshots that could not be read, and that an older one has replaced.
+/// Extension of complete snapshots that were unreadable and were replaced by an older one.
 const UNREADABLE_EXTENSION: &str = "unreadable";
 
-/// Raft's data about a snapshot.
+/// A snapshot's Raft metadata.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct SnapshotMeta {
-    /// The last entry in it; none in a snapshot of the empty state.
+    /// The last entry in the snapshot, or `None` in a snapshot of the empty state.
     #[prost(message, optional, tag = "1")]
     pub last: Option<LogId>,
     /// The entry that set the membership.
@@ -56,7 +59,7 @@ pub(crate) struct SnapshotMeta {
 }
 
 impl SnapshotMeta {
-    /// Index and term of the last entry; zero for the empty state.
+    /// Returns the index and term of the last entry, or zeros for the empty state.
     pub(crate) fn place(&self) -> (u64, u64) {
         self.last.map_or((0, 0), |last| (last.index, last.term))
     }
@@ -93,10 +96,10 @@ pub enum SnapshotOpenError {
     Io {
         /// File or directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The envelope is damaged.
+    /// The envelope is corrupt.
     #[error("the snapshot {} is damaged: {reason}", path.display())]
     Damaged {
         /// File.
@@ -104,33 +107,33 @@ pub enum SnapshotOpenError {
         /// What is wrong.
         reason: &'static str,
     },
-    /// The state in it cannot be read.
+    /// The state in the snapshot cannot be read.
     #[error("the snapshot {} cannot be used", path.display())]
     State {
         /// File.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: SnapshotError,
     },
-    /// Another version of jacod wrote it.
+    /// Another version of jacod wrote the snapshot.
     #[error("the snapshot {} has format {found}, this version reads {FORMAT_VERSION}. Nothing was changed: {}", path.display(), format_advice(*found, FORMAT_VERSION))]
     OtherFormat {
         /// File.
         path: PathBuf,
-        /// Its format.
+        /// The snapshot's format version.
         found: u32,
     },
-    /// It belongs to another incarnation.
+    /// The snapshot belongs to another incarnation.
     #[error("the snapshot {} belongs to incarnation {found:016x}, this data directory is {expected:016x}", path.display())]
     WrongIncarnation {
         /// File.
         path: PathBuf,
-        /// Its incarnation.
+        /// The snapshot's incarnation ID.
         found: u64,
-        /// The incarnation of the data directory.
+        /// The data directory's incarnation ID.
         expected: u64,
     },
-    /// The newest snapshot cannot be read, and nothing can take its place.
+    /// The newest snapshot is unreadable, and there is no fallback.
     #[error(
         "{}. No older snapshot can take its place, as the log begins after index {purged}. Nothing was changed: keep a copy of the data \
          directory. If the cluster has other nodes, remove this one there (`jaco node remove --force`) and let it join anew with an empty \
@@ -138,31 +141,32 @@ pub enum SnapshotOpenError {
         with_causes(newest)
     )]
     NoOther {
-        /// What is wrong with the newest one.
+        /// What is wrong with the newest snapshot.
         newest: Box<SnapshotOpenError>,
-        /// Index up to which the log was dropped.
+        /// The index up to which the log was purged.
         purged: u64,
     },
 }
 
-/// An error with its causes, in one line.
+/// Formats an error and its causes on one line.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
-/// The snapshots of this node.
+/// This node's snapshots.
 pub(crate) struct SnapshotStore {
     storage: Arc<dyn SnapshotStorage>,
     incarnation: u64,
     /// Held while a chunk from another node is stored.
     receiving: Mutex<()>,
-    /// A received snapshot that was read and waits for raft to install it, so that it need not be read twice.
+    /// A received snapshot that has been read and is waiting for Raft to install it. It is cached so that it need not
+    /// be read twice.
     verified: Mutex<Option<(StateMachine, StoredSnapshot)>>,
 }
 
 impl SnapshotStore {
-    /// Snapshots in a directory, which is created (mode 0700) when missing.
+    /// Opens the snapshot storage in a directory, which is created (mode 0700) if it is missing.
     pub(crate) fn directory(directory: PathBuf) -> Result<Arc<dyn SnapshotStorage>, SnapshotOpenError> {
         match FileSnapshots::open(directory.clone()) {
             Ok(storage) => Ok(Arc::new(storage)),
@@ -170,17 +174,17 @@ impl SnapshotStore {
         }
     }
 
-    /// The snapshots in a storage.
+    /// Creates a snapshot store on top of a storage.
     pub(crate) fn new(storage: Arc<dyn SnapshotStorage>, incarnation: u64) -> Self {
         SnapshotStore { storage, incarnation, receiving: Mutex::new(()), verified: Mutex::default() }
     }
 
-    /// Whether the calls block.
+    /// Returns whether the calls block.
     pub(crate) fn blocks(&self) -> bool {
         self.storage.blocks()
     }
 
-    /// Reads a snapshot, complete or just received.
+    /// Reads a snapshot, either a stored one or one that was just received.
     fn read(&self, name: &str) -> Result<(StateMachine, StoredSnapshot), SnapshotOpenError> {
         let path = self.storage.location(name);
         let opened = self.storage.open(name);
@@ -202,7 +206,7 @@ impl SnapshotStore {
         StoredSnapshot { storage: self.storage.clone(), name, meta }
     }
 
-    /// Writes a snapshot, and removes all but the newest two. Leaves no file behind when it fails.
+    /// Writes a snapshot, and removes all but the newest two. Leaves no file behind if it fails.
     pub(crate) fn write(&self, view: &View, meta: &SnapshotMeta) -> io::Result<StoredSnapshot> {
         let name = name_of(meta);
         self.storage.write(&name, &mut |file| {
@@ -215,7 +219,8 @@ impl SnapshotStore {
         Ok(self.stored(name, meta.clone()))
     }
 
-    /// Installs a snapshot that was received, or that lies in another storage. It gets its final name only after it was read.
+    /// Installs a snapshot that was received or is in another storage. It is renamed to its final name only after it
+    /// has been read successfully.
     pub(crate) fn install(&self, snapshot: &StoredSnapshot) -> io::Result<(StateMachine, StoredSnapshot)> {
         let name = name_of(&snapshot.meta);
         let mut from = snapshot.name.clone();
@@ -224,7 +229,7 @@ impl SnapshotStore {
             let copy = |file: &mut dyn Write| io::copy(&mut snapshot.storage.open(&snapshot.name)?, file).map(|_| ());
             self.storage.write(&from, &mut { copy })?;
         } else if self.storage.size(&from)?.is_none() {
-            // The same snapshot was handed over twice, and is installed already.
+            // The same snapshot was passed in twice, and is already installed.
             from.clone_from(&name);
         }
         let verified = self.verified().take().filter(|(_, known)| known.name == from);
@@ -240,7 +245,7 @@ impl SnapshotStore {
         self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Names with this extension, oldest first.
+    /// Returns the file names with this extension, oldest first.
     fn list(&self, extension: &str) -> io::Result<Vec<String>> {
         let mut names = self.storage.list()?;
         names.retain(|name| Path::new(name).extension().is_some_and(|found| found == extension));
@@ -267,7 +272,7 @@ impl SnapshotStore {
     }
 }
 
-/// The file name of a snapshot. Names sort by index, then term.
+/// Returns the file name of a snapshot. Names sort by index, then term.
 fn name_of(meta: &SnapshotMeta) -> String {
     let (index, term) = meta.place();
     format!("{index:016x}-{term:016x}.{EXTENSION}")

@@ -1,13 +1,13 @@
-//! Computes cluster time, the time that the leader stamps on log entries.
+//! Computes cluster time, the timestamp that the leader puts on log entries.
 //!
-//! A stamp never goes back, so a single wrong clock could move it forward for good. Cluster time is therefore the latest time that the
-//! clocks of a majority of the voters have reached. Every answer to a leader or candidate carries the clock of its sender, so a new leader
-//! knows the clocks as soon as it is elected. When those of a majority move on, as during a long outage of all nodes, cluster time follows
-//! at once.
+//! Timestamps never move backward, so a single wrong clock could move them forward permanently. Cluster time is
+//! therefore the latest time that the clocks of a majority of the voters have reached. Every response to a leader or
+//! candidate carries its sender's clock, so a new leader knows the clocks as soon as it is elected. When the clocks of
+//! a majority advance, as during a long outage of all nodes, cluster time follows immediately.
 //!
-//! A single voter has only its own wall clock. It uses that clock at the beginning of a term, and from then on follows it only as far as
-//! the monotonic clock has advanced. The same applies while the clocks of a majority are unknown, as with voters of older versions, whose
-//! answers have no clock.
+//! A single voter has only its own wall clock. It uses that clock at the start of a term, and then follows it only as
+//! far as the monotonic clock has advanced. The same applies while the clocks of a majority are unknown, as with voters
+//! that run older versions, whose responses carry no clock.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,19 +17,20 @@ use jaco_state::Clock;
 use jaco_types::NodeId;
 use tokio::time::Instant;
 
-/// The wall clocks of other nodes, as of their last answers. All clones share the same values.
+/// The wall clocks of other nodes, as of their last responses. All clones share the same values.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clocks(Arc<Mutex<BTreeMap<NodeId, (u64, Instant)>>>);
 
 impl Clocks {
-    /// Stores the clock from a node's answer: milliseconds since the Unix epoch, 0 when the answer had none.
+    /// Stores the clock from a node's response, in milliseconds since the Unix epoch. 0 means that the response had
+    /// none.
     pub(crate) fn update(&self, node: NodeId, wall_ms: u64) {
         if wall_ms > 0 {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, (wall_ms, Instant::now()));
         }
     }
 
-    /// The present time on the clocks of these nodes; `None` for a node whose clock is unknown.
+    /// Returns the current time on each node's clock, or `None` for a node whose clock is unknown.
     pub(crate) fn now(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<Option<u64>> {
         let clocks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.map(|node| clocks.get(&node).map(|(wall_ms, at)| wall_ms.saturating_add(millis(at.elapsed())))).collect()
@@ -40,7 +41,7 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Makes stamps that never go back, and never run ahead of the clocks of a majority.
+/// Produces timestamps that never move backward, and never run ahead of the clocks of a majority.
 pub(crate) struct ClusterTime {
     clock: Arc<dyn Clock>,
     state: Mutex<State>,
@@ -52,7 +53,7 @@ struct State {
     anchor: Option<Anchor>,
 }
 
-/// The stamp and the monotonic clock at the beginning of a term.
+/// The timestamp and the monotonic clock at the start of a term.
 #[derive(Debug, Clone, Copy)]
 struct Anchor {
     term: u64,
@@ -65,13 +66,13 @@ impl ClusterTime {
         ClusterTime { clock, state: Mutex::default() }
     }
 
-    /// This node's own wall clock, milliseconds since the Unix epoch.
+    /// Returns this node's wall clock time, in milliseconds since the Unix epoch.
     pub(crate) fn own(&self) -> u64 {
         self.clock.now_ms()
     }
 
-    /// The stamp of an entry proposed now, milliseconds since the Unix epoch. `applied` is the stamp of the last applied entry,
-    /// `other_clocks` has the clocks of the other voters.
+    /// Returns the timestamp for an entry proposed now, in milliseconds since the Unix epoch. `applied` is the
+    /// timestamp of the last applied entry, and `other_clocks` holds the clocks of the other voters.
     pub(crate) fn stamp(&self, term: u64, applied: u64, other_clocks: &[Option<u64>]) -> u64 {
         let wall = self.clock.now_ms();
         let monotonic = self.clock.monotonic();
@@ -87,15 +88,15 @@ impl ClusterTime {
     }
 }
 
-/// The latest time that the clocks of a majority have reached. `None` for a single voter, and while fewer clocks than a majority are
-/// known.
+/// Returns the latest time that the clocks of a quorum have reached. Returns `None` for a single voter, and while too
+/// few clocks are known.
 fn agreed(own: u64, other_clocks: &[Option<u64>]) -> Option<u64> {
     if other_clocks.is_empty() {
         return None;
     }
     let mut clocks: Vec<u64> = other_clocks.iter().flatten().copied().chain([own]).collect();
     clocks.sort_unstable_by(|a, b| b.cmp(a));
-    // The latest clock is first, so a majority has reached the time at this place.
+    // The clocks are sorted in descending order, so a quorum has reached the time at this index.
     clocks.get(other_clocks.len().div_ceil(2)).copied()
 }
 

@@ -1,8 +1,9 @@
-//! Defines how nodes exchange requests and answers, independently of openraft and of the network.
+//! Defines how nodes exchange requests and responses, independently of openraft and of the network.
 //!
-//! Both are messages of our own ([`PeerRequest`], [`PeerResponse`]), each with a format version and the incarnation. A [`Transport`]
-//! carries them without knowing their meaning. The receiving node passes them to [`PeerService`], which
-//! [`ReplicatedStore`](crate::ReplicatedStore) implements. On the network they travel as encoded bytes, in single calls and in streams.
+//! Both use our own message types ([`PeerRequest`], [`PeerResponse`]), each with a format version and the incarnation
+//! ID. A [`Transport`] carries them without interpreting them. The receiving node passes them to [`PeerService`], which
+//! [`ReplicatedStore`](crate::ReplicatedStore) implements. On the network, they are sent as encoded bytes, in unary
+//! calls and in streams.
 
 mod check;
 mod message;
@@ -37,35 +38,37 @@ pub type BoxStream<T> = Pin<Box<dyn Stream<Item = T> + Send + 'static>>;
 /// A node to which requests are sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftTarget {
-    /// The node that must answer at the address.
+    /// The node that is expected at the address.
     pub node_id: NodeId,
-    /// Where other nodes reach it, `host:port`, as the raft membership has it.
+    /// The node's `host:port` address in the Raft membership.
     pub address: String,
 }
 
-/// Why a request to another node has no answer.
+/// Why a request to another node failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// No connection could be made: the node has certainly not seen the request.
+    /// No connection could be established, so the node has definitely not received the request.
     #[error("the node cannot be reached: {reason}")]
     Unreachable {
         /// What failed.
         reason: String,
     },
-    /// The node refused the request.
+    /// The node rejected the request.
     #[error("the node refused: {}", .0.message)]
     Refused(Refusal),
-    /// No answer in time, or the connection broke: the node may have carried the request out.
+    /// The request timed out or the connection broke. The node may have executed the request.
     #[error("no answer came in time")]
     TimedOut,
 }
 
-/// Carries messages to other nodes.
+/// Sends messages to other nodes.
 ///
-/// Both futures may be dropped at any time; the request may have been carried out then. When it is unknown whether a request was
-/// delivered, an implementation returns [`TransportError::TimedOut`], never [`TransportError::Unreachable`].
+/// Both futures may be dropped at any time, and the request may still have been executed. If it is unknown whether a
+/// request was delivered, an implementation returns [`TransportError::TimedOut`], never
+/// [`TransportError::Unreachable`].
 pub trait Transport: Send + Sync + 'static {
-    /// One request, one answer. The caller gives up after `deadline`, and so should the implementation.
+    /// Sends one request and returns its response. The caller times out after `deadline`, and so should the
+    /// implementation.
     fn call(
         &self,
         target: RaftTarget,
@@ -73,8 +76,9 @@ pub trait Transport: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>>;
 
-    /// A stream of requests, answered in their order. It ends with the requests, with the first error, or when the answers are
-    /// dropped. Several requests may be under way. The caller itself limits the time for an answer.
+    /// Sends a stream of requests and returns the responses in order. The stream ends with the requests, on the first
+    /// error, or when the responses are dropped. Several requests may be in flight. The caller enforces the response
+    /// timeout.
     fn stream(
         &self,
         target: RaftTarget,
@@ -109,15 +113,15 @@ impl Transport for NoPeers {
     }
 }
 
-/// Answers the requests that arrive from other nodes.
+/// Handles incoming requests from other nodes.
 ///
-/// `from` is the node in the certificate of the connection. A request that names another sender is refused.
+/// `from` is the node in the connection's certificate. A request that claims another sender is rejected.
 pub trait PeerService: Send + Sync + 'static {
-    /// Answers one request. A request that cannot be served is answered with a [`Refusal`].
+    /// Handles one request. The response to a request that cannot be served is a [`Refusal`].
     fn receive(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerResponse>;
 
-    /// Answers a stream of requests in their order: a leader's entries, or forwarded proposals. The first request decides which. The first
-    /// refusal ends the stream.
+    /// Handles a stream of requests in order: either a leader's entries or forwarded proposals, as determined by the
+    /// first request. The first rejection ends the stream.
     fn receive_stream(&self, from: NodeId, requests: BoxStream<PeerRequest>) -> BoxStream<PeerResponse>;
 
     /// [`PeerService::receive`] on encoded messages.

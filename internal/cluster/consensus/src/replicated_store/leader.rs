@@ -1,4 +1,4 @@
-//! Finds the leader, and waits for changes of leader or membership.
+//! Finds the leader, and waits for leadership or membership changes.
 
 use std::time::Duration;
 
@@ -35,25 +35,26 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Resolves when this node leads and a majority has confirmed it. Each step of raft wakes it, so it suits short waits only.
+    /// Resolves when this node is the leader and a quorum has confirmed it. Every Raft step wakes it, so use it only
+    /// for short waits.
     pub(super) async fn until_confirmed(&self) {
         let mut metrics = self.raft.metrics();
         while !matches!(self.leadership(), Leadership::Leader { .. }) {
             if metrics.changed().await.is_err() {
-                // Raft has ended, so no change will come.
+                // Raft has stopped, so no change can follow.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// When the last confirmation of a majority stops counting.
+    /// Returns when the last quorum confirmation expires.
     pub(super) fn lease_end(&self) -> Instant {
         let now = Instant::now();
         let age = self.raft.metrics().borrow_watched().last_quorum_acked.as_ref().map(|acked| acked.elapsed());
         now + age.map_or(Duration::ZERO, |age| self.timing.election_max.saturating_sub(age))
     }
 
-    /// The leader, when it is another node.
+    /// Returns the leader, if it is another node.
     pub(super) fn other_leader(&self) -> Option<RaftTarget> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -62,13 +63,13 @@ impl<R: Runtime> Inner<R> {
         Some(RaftTarget { node_id: NodeId(leader), address: peer.address.clone() })
     }
 
-    /// Whether a node other than `former` leads, or the store has stopped.
+    /// Returns whether a node other than `former` is the leader, or the store has stopped.
     pub(super) fn has_successor(&self, former: NodeId) -> bool {
         let leads_here = matches!(self.leadership(), Leadership::Leader { .. });
         leads_here || self.has_failed() || self.other_leader().is_some_and(|leader| leader.node_id != former)
     }
 
-    /// Resolves when a node other than `former` leads, or the store stops. Never resolves after the deadline.
+    /// Resolves when a node other than `former` is the leader, or the store stops. Never resolves after the deadline.
     pub(super) async fn succession(&self, former: NodeId, deadline: Instant) {
         loop {
             let mut change = self.leader_change();
@@ -81,7 +82,7 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Whether there is no other voter, and so no other node that could lead.
+    /// Returns whether there is no other voter, and therefore no other possible leader.
     pub(super) fn is_alone(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -89,13 +90,14 @@ impl<R: Runtime> Inner<R> {
         !voters.any(|voter| voter != self.node_id.0)
     }
 
-    /// The error when no other leader is known: this node leads without its majority, or there is no leader.
+    /// Returns the error for when no other leader is known: either this node is a leader without a quorum, or there is
+    /// no leader.
     pub(super) fn without_leader(&self) -> ProposeError {
         let leads = self.raft.metrics().borrow_watched().state.is_leader();
         if leads { ProposeError::QuorumLost } else { ProposeError::NoLeader }
     }
 
-    /// The refusal for another node whose request has failed with this error.
+    /// Returns the rejection to send to another node whose request failed with this error.
     pub(super) fn refusal(&self, error: &ProposeError) -> Refusal {
         let code = match error {
             ProposeError::NoLeader => RefusalCode::NotLeader,
@@ -114,7 +116,7 @@ impl<R: Runtime> Inner<R> {
         Refusal { leader: self.other_leader().map(|leader| leader.node_id.0), ..Refusal::new(code, error.to_string()) }
     }
 
-    /// Begins to watch for a change of leader or membership.
+    /// Starts watching for a leadership or membership change.
     pub(super) fn leader_change(&self) -> LeaderChange<R> {
         let mut receiver = self.raft.server_metrics();
         receiver.borrow_and_update();
@@ -122,15 +124,15 @@ impl<R: Runtime> Inner<R> {
     }
 }
 
-/// Waits for changes of leader or membership that come after this value was made.
+/// Waits for leadership or membership changes that occur after its creation.
 pub(super) struct LeaderChange<R: Runtime> {
     receiver: WatchReceiverOf<Types<R>, openraft::metrics::RaftServerMetrics<Types<R>>>,
     stopping: tokio::sync::watch::Receiver<bool>,
 }
 
 impl<R: Runtime> LeaderChange<R> {
-    /// Waits for a change, but at most for `pause`. Returns false when the deadline has passed or the store stops. A loop around it must
-    /// end then, as this function no longer waits.
+    /// Waits for a change, but at most for `pause`. Returns false if the deadline has passed or the store is stopping.
+    /// The calling loop must then exit, because this function no longer waits.
     pub(super) async fn wait(&mut self, deadline: Instant, pause: Duration) -> bool {
         let next = deadline.min(Instant::now() + pause);
         tokio::select! {
@@ -140,12 +142,12 @@ impl<R: Runtime> LeaderChange<R> {
         }
     }
 
-    /// Waits for a change. Returns false when the store stops.
+    /// Waits for a change. Returns false if the store is stopping.
     pub(super) async fn next(&mut self) -> bool {
         tokio::select! {
             biased;
             _ = self.stopping.wait_for(|stopping| *stopping) => false,
-            // An error means that raft has ended, so no change will come.
+            // An error means that Raft has stopped, so no change can follow.
             Ok(()) = self.receiver.changed() => true,
         }
     }

@@ -1,4 +1,4 @@
-//! Wakes a follower when the lease of its leader ends, and lets it sleep while the leader renews it.
+//! Wakes a follower when its leader's lease expires, and lets it sleep while the leader renews the lease.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -8,7 +8,7 @@ use std::task::Poll;
 use jaco_types::NodeId;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// One task waits for it, and others postpone it without waking that task.
+/// A timer that one task waits for, and that other tasks postpone without waking that task.
 #[derive(Default)]
 pub(super) struct LeaseAlarm(Mutex<Option<Lease>>);
 
@@ -18,13 +18,14 @@ struct Lease {
 }
 
 impl LeaseAlarm {
-    /// Resolves at `end`, or at the end of this leader's last renewal.
+    /// Resolves at `end`, or when this leader's last renewal expires.
     pub(super) async fn ended(&self, leader: NodeId, end: Instant) {
         *self.lock() = Some(Lease { leader, end: Box::pin(sleep_until(end)) });
         poll_fn(|context| self.lock().as_mut().map_or(Poll::Ready(()), |lease| lease.end.as_mut().poll(context))).await;
     }
 
-    /// Does nothing for another node than the awaited one: a deposed leader must not keep this node from an election.
+    /// Postpones the timer. Ignores any node other than the awaited leader, because a deposed leader must not prevent
+    /// this node from starting an election.
     pub(super) fn renew(&self, leader: NodeId, end: Instant) {
         if let Some(lease) = self.lock().as_mut()
             && lease.leader == leader

@@ -1,4 +1,4 @@
-//! Measures how long ago this node was in contact with a majority.
+//! Tracks how long ago this node was last in contact with a quorum.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -7,11 +7,12 @@ use jaco_state::Leadership;
 use jaco_types::NodeId;
 use tokio::time::Instant;
 
-/// This node's last contact with a majority.
+/// This node's last contact with a quorum.
 ///
-/// Three events prove such a contact: this node leads, because a majority confirms that; an answer to a heartbeat, because a leader
-/// answers only after a majority has confirmed it; and a new leader, because a majority has elected it. A known leader proves nothing: it
-/// may be cut off as well, and a node that is cut off still names the leader that it last followed.
+/// Three events prove such contact: this node is the leader, because a quorum confirms that; a heartbeat response
+/// arrives, because a leader responds only after a quorum has confirmed it; and a new leader appears, because a quorum
+/// has elected it. A known leader proves nothing: it may be partitioned as well, and a partitioned node still reports
+/// the leader that it last followed.
 #[derive(Debug)]
 pub(super) struct MajorityContact(Mutex<LastContact>);
 
@@ -22,20 +23,20 @@ struct LastContact {
 }
 
 impl Default for MajorityContact {
-    /// The start counts as a contact, so that the node has time to find the others.
+    /// Startup counts as contact, so that the node has time to find the others.
     fn default() -> Self {
         MajorityContact(Mutex::new(LastContact { at: Instant::now(), leader: None }))
     }
 }
 
 impl MajorityContact {
-    /// Time since the last contact, by the present leadership.
+    /// Returns the time since the last contact, given the current leadership.
     pub(super) fn age(&self, leadership: Leadership) -> Duration {
         self.observe(leadership);
         self.0.lock().unwrap_or_else(PoisonError::into_inner).at.elapsed()
     }
 
-    /// Notes the contact that this leadership proves. A new leader counts from the moment at which it is first observed.
+    /// Records the contact that this leadership proves. A new leader counts from the moment it is first observed.
     pub(super) fn observe(&self, leadership: Leadership) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match leadership {
@@ -47,7 +48,8 @@ impl MajorityContact {
         }
     }
 
-    /// Notes a contact at this moment. The present leader is not new after it, even if [`MajorityContact::observe`] has never seen it.
+    /// Records a contact now. The current leader no longer counts as new afterward, even if
+    /// [`MajorityContact::observe`] has never seen it.
     pub(super) fn note(&self, leadership: Leadership) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.at = Instant::now();

@@ -1,4 +1,5 @@
-//! Checks this node's disk at its start and while it has no leader, lets a node catch up that was put back, and makes new marks.
+//! Runs the self-check at startup and while there is no leader, lets a restored node catch up, and writes new sequence
+//! numbers.
 
 use std::io;
 use std::sync::Arc;
@@ -16,18 +17,20 @@ use crate::marks::{Floor, MarkFile, SelfCheck, StoredMark, rules};
 use crate::options::Randomness;
 use crate::runtime::Runtime;
 
-/// Time between two passes while there is something to ask or to mark.
+/// The time between two passes while there are nodes to query or a sequence number to write.
 const TICK: Duration = Duration::from_millis(500);
-/// A node that only waits for its next mark looks this often within the interval of marks.
+/// How often a node that is only waiting for its next sequence number checks within each sequence number interval.
 const LOOKS_PER_MARK: u32 = 60;
-/// A node asks the others again when no leader has called for this long: another machine may have taken its place.
+/// A node queries the others again if no leader has contacted it for this long, because another machine may have
+/// replaced it.
 const LEADERLESS: Duration = Duration::from_secs(2);
-/// The only voter waits this long for any answer at a new address, as the network of a copy may come up late. Other nodes go on waiting.
+/// How long the only voter waits for any response at a new address, because a clone's network may come up late. Other
+/// nodes keep waiting.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often a copy tells the nodes that it still runs.
+/// How often a clone reports to the nodes that it is still running.
 const REMINDER: Duration = Duration::from_secs(10);
 
-/// Why a pass has not reached its end. The next one tries again.
+/// Why a pass did not complete. The next pass retries.
 #[derive(Debug, thiserror::Error)]
 enum PassError {
     #[error("the mark of this node's disk cannot be written: {0}")]
@@ -36,7 +39,7 @@ enum PassError {
     Store(#[from] ProposeError),
 }
 
-/// The state of the loop.
+/// The state of the self-check loop.
 pub(super) struct Marking<R: Runtime> {
     store: ReplicatedStore<R>,
     file: MarkFile,
@@ -44,16 +47,16 @@ pub(super) struct Marking<R: Runtime> {
     stored: StoredMark,
     randomness: Arc<dyn Randomness>,
     opened: Instant,
-    /// The address at which the node was known when the store was opened, if that is not this machine's.
+    /// The node's known address when the store was opened, if it differs from this machine's address.
     former_address: Option<String>,
     testimony: Testimony,
     rota: Rota,
-    /// When this process last made a mark, and the view then.
+    /// When this process last wrote a sequence number, and the view at that time.
     marked: Option<(Instant, View)>,
 }
 
 impl<R: Runtime> Marking<R> {
-    /// Opens the gate at once if there is nothing to ask.
+    /// Creates the loop. Opens the gate immediately if there is no node to query.
     pub(super) async fn begin(
         store: ReplicatedStore<R>,
         file: MarkFile,
@@ -70,7 +73,7 @@ impl<R: Runtime> Marking<R> {
         let view = marking.store.view();
         let original = &marking.stored.original;
         let has_witness = has_marks(&view, inner.node_id) && (view.count::<Node>() > 1 || inner.has_moved(&view));
-        // A copy that was given the address of its original is meant to replace it.
+        // A clone that was given its original's address is meant to replace it.
         if !original.is_empty() && *original != inner.address {
             marking.conclude(SelfCheck::Copy { original: original.clone() }).await;
         } else if !has_witness {
@@ -81,7 +84,7 @@ impl<R: Runtime> Marking<R> {
 
     /// Runs until the store stops.
     pub(super) async fn run(mut self) {
-        // Until raft's task has run, its metrics have no voters, and every node would take itself for the only one.
+        // Until the Raft task has run, its metrics list no voters, and every node would consider itself the only one.
         self.store.answers().await;
         let mut checks = self.store.inner.gate.subscribe();
         let mut last_error = String::new();
@@ -114,7 +117,7 @@ impl<R: Runtime> Marking<R> {
     async fn pause(&self, check: &SelfCheck) {
         let inner = &self.store.inner;
         let is_checked = matches!(check, SelfCheck::Passed | SelfCheck::CaughtUp) && !inner.gate.is_unconfirmed();
-        // The rota counts passes, so it must have finished before they become rare.
+        // The rotation counts passes, so its countdown must finish before passes become infrequent.
         if let Some((marked_at, _)) = &self.marked
             && is_checked
             && self.rota.is_due()
@@ -127,7 +130,8 @@ impl<R: Runtime> Marking<R> {
         }
     }
 
-    /// Only waits go through here. A write of the file must end before the store does, or it could overtake one of the next store.
+    /// Cancels a wait when the store stops. Not for file writes, which must finish before the store stops, or they
+    /// could overwrite a write by the next store.
     async fn unless_stopped<T>(&self, wait: impl Future<Output = T>) -> Result<T, ProposeError> {
         let mut stopping = self.store.inner.stopping.subscribe();
         tokio::select! {
@@ -156,14 +160,15 @@ impl<R: Runtime> Marking<R> {
                 let Some(circle) = self.rota.next_round(view.count::<Node>()) else { return Ok(()) };
                 self.ask(circle).await
             }
-            // A mark would go with the question, and make the original take itself for put back. So it waits.
+            // A new sequence number would be sent with the query and make the original consider itself restored, so it
+            // is deferred.
             SelfCheck::Passed if self.has_just_moved_alone(&view) => self.ask_former_address().await,
             SelfCheck::Passed | SelfCheck::CaughtUp if self.is_due(&view) => self.mark().await.map(drop),
             SelfCheck::Passed | SelfCheck::CaughtUp => Ok(()),
         }
     }
 
-    /// Asks the other nodes, and concludes from their answers.
+    /// Queries the other nodes, and derives the result from their responses.
     async fn ask(&mut self, circle: Circle) -> Result<(), PassError> {
         let inner = self.store.inner.clone();
         self.testimony = self.unless_stopped(inner.ask_witnesses(&self.testimony, circle)).await?;
@@ -185,7 +190,7 @@ impl<R: Runtime> Marking<R> {
             }
             SelfCheck::Pending if self.opened.elapsed() >= PATIENCE => {
                 inner.gate.set_unconfirmed(true);
-                // The only voter needs no other node to work, and its learners may be off for good.
+                // The only voter needs no other node to operate, and its learners may be permanently offline.
                 self.conclude(if inner.is_alone() { SelfCheck::Passed } else { SelfCheck::Unanswered }).await;
             }
             SelfCheck::Pending
@@ -202,7 +207,8 @@ impl<R: Runtime> Marking<R> {
         self.former_address.is_some() && view.count::<Node>() == 1 && self.opened.elapsed() < PATIENCE
     }
 
-    /// A single node has no witness to wait for, so it starts at once. Its original may answer when the network has come up.
+    /// Probes the node's previous address. A single node has no peer to wait for, so it starts immediately, but its
+    /// original may respond once the network is up.
     async fn ask_former_address(&mut self) -> Result<(), PassError> {
         let Some(address) = self.former_address.clone() else { return Ok(()) };
         let inner = self.store.inner.clone();
@@ -213,7 +219,7 @@ impl<R: Runtime> Marking<R> {
         Ok(())
     }
 
-    /// The gate closes even if the disk fails.
+    /// Records that this machine is a clone. The gate closes even if the disk write fails.
     async fn become_copy(&mut self, original: String) -> Result<(), PassError> {
         let saved = self.save(StoredMark { original: original.clone(), ..self.stored.clone() }).await;
         self.conclude(SelfCheck::Copy { original }).await;
@@ -228,7 +234,7 @@ impl<R: Runtime> Marking<R> {
         }
     }
 
-    /// Finds the floor, follows the leader from there, and records that this node was put back.
+    /// Computes the floor, follows the leader from there, and records that this node was restored from a snapshot.
     async fn catch_up(&mut self) -> Result<(), PassError> {
         let inner = self.store.inner.clone();
         self.save(StoredMark { is_put_back: true, ..self.stored.clone() }).await?;
@@ -242,14 +248,15 @@ impl<R: Runtime> Marking<R> {
         let Some(floor) = floor else { return Ok(()) };
         let may_lead = rules::rank(own.last) >= rules::rank(floor.last);
         inner.gate.set_floor(floor);
-        // Otherwise its old membership may make it the only voter.
+        // Otherwise its outdated membership could make it the only voter.
         if may_lead {
             inner.allow_elections().await;
         }
         if !self.mark().await? {
             return Ok(());
         }
-        // The mark follows every entry that this node has forgotten. They are applied now, but a crash could still lose them.
+        // The sequence number comes after every entry that this node had lost. Those entries are applied now, but a
+        // crash could still lose them.
         let (sender, flushed) = tokio::sync::oneshot::channel();
         inner.log.submit(LogWrite::Append(Vec::new()), Box::new(move |result| drop(sender.send(result))));
         self.unless_stopped(flushed).await?.map_err(io::Error::other)??;
@@ -259,7 +266,8 @@ impl<R: Runtime> Marking<R> {
         Ok(())
     }
 
-    /// Whether a new mark is due: once after each start, and then at intervals while the disk has something to lose.
+    /// Returns whether a new sequence number is due: once after each startup, and then periodically while the disk has
+    /// something to lose.
     fn is_due(&self, view: &View) -> bool {
         let inner = &self.store.inner;
         let has_changed =
@@ -267,12 +275,13 @@ impl<R: Runtime> Marking<R> {
         let is_old = |(at, then): &(Instant, View)| {
             at.elapsed() >= inner.limits.mark_interval && (rules::has_data(view, inner.node_id) || has_changed(then))
         };
-        // The store of a single node goes back with its disk, so marks would show nothing. Only an address in them must not get old.
+        // In a single-node cluster, the store is reverted together with the disk, so sequence numbers would detect
+        // nothing. They are written only to keep a recorded address current.
         let is_of_use = view.count::<Node>() > 1 || inner.has_moved(view) && view.count::<NodeMark>() > 0;
         is_of_use && self.marked.as_ref().is_none_or(is_old)
     }
 
-    /// Writes a new mark to the disk, and then to the store. Returns whether this node's view has it.
+    /// Writes a new sequence number to disk and then to the store. Returns whether this node's view contains it.
     async fn mark(&mut self) -> Result<bool, PassError> {
         let inner = self.store.inner.clone();
         let view = self.unless_stopped(self.store.linearizable_view()).await??;
@@ -283,7 +292,7 @@ impl<R: Runtime> Marking<R> {
             return Ok(false);
         }
         let known = rules::known_mark(&view, inner.node_id);
-        // A mark that is not committed yet is proposed again. Counting on from it would let two machines pass each other.
+        // An uncommitted sequence number is proposed again. Incrementing it would let two machines overtake each other.
         if self.stored.mark.count <= known.count {
             let mark = Mark { count: known.count.saturating_add(1), id: self.randomness.next_u64() };
             self.save(StoredMark { mark: mark.into(), ..self.stored.clone() }).await?;
@@ -307,8 +316,8 @@ impl<R: Runtime> Marking<R> {
 }
 
 impl<R: Runtime> Inner<R> {
-    /// Holds the mark in this node's own view against its disk. The only voter leaves that to its learners: without their answers it
-    /// could not catch up.
+    /// Compares the sequence number in this node's own view with its disk. The only voter leaves that to its learners,
+    /// because it could not catch up without their responses.
     fn compare_with_own_view(&self, view: &View) {
         if !self.is_alone() {
             self.gate.examine(self.gate.evidence(view, self.node_id), &self.log.state());
@@ -323,7 +332,7 @@ impl<R: Runtime> Inner<R> {
         self.former_address(view).is_some()
     }
 
-    /// Whether this node leads, or its leader has called lately.
+    /// Returns whether this node is the leader, or has recently heard from its leader.
     fn has_leader(&self) -> bool {
         match self.leadership() {
             Leadership::Leader { .. } => true,
@@ -333,29 +342,31 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Raft starts without elections, since the only voter would win one without a single request that the gate could refuse.
+    /// Enables elections. Raft starts with them disabled, because the only voter would win one without a single request
+    /// that the gate could reject.
     async fn allow_elections(&self) {
         self.raft.runtime_config().elect(true);
         // A single voter need not wait for an election timeout.
         if self.raft.voter_ids().eq([self.node_id.0]) && !matches!(self.leadership(), Leadership::Leader { .. }) {
-            // This fails only when raft has ended, which the store reports by itself.
+            // This fails only if Raft has stopped, which the store reports separately.
             let _ended = self.raft.trigger().elect(false).await;
         }
     }
 }
 
-/// The pause of a node that only waits for its next mark. After the interval, that mark waits for a change of the store.
+/// Returns how long a node sleeps while it is only waiting for its next sequence number. Once the interval has passed,
+/// that sequence number waits for a change in the store.
 fn rest(interval: Duration, since_mark: Duration) -> Duration {
     let until_due = interval.checked_sub(since_mark).unwrap_or(Duration::MAX);
     until_due.min(interval / LOOKS_PER_MARK).max(TICK)
 }
 
-/// Whether the cluster has marks, and the node belongs to it.
+/// Returns whether the cluster uses sequence numbers and the node belongs to it.
 fn has_marks(view: &View, node: NodeId) -> bool {
     view.cluster().is_some_and(ClusterMeta::has_marks) && view.get::<Node>(&node.to_string()).is_some()
 }
 
-/// The transaction that records a mark. A node with a floor was put back.
+/// Builds the transaction that records a sequence number. A node with a floor was restored from a snapshot.
 fn record(view: &View, node: NodeId, mark: Mark, address: &str, floor: Option<&Floor>) -> Transaction {
     let mut transaction = Transaction::new(Actor::Runtime);
     transaction.check_absent::<Tombstone>(node.to_string());

@@ -1,6 +1,7 @@
-//! Changes the raft group in single steps: adds and removes nodes, changes voters, transfers leadership.
+//! Changes the Raft membership one step at a time: adds and removes nodes, changes voters, and transfers leadership.
 //!
-//! A change is committed when its function returns. Which step is due is decided by the caller, the membership loop of the leader.
+//! A change is committed when its function returns. The caller, the leader's membership control loop, decides which
+//! step is due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,19 +19,19 @@ use crate::raft::{RaftMembershipError, RaftNode, Types};
 use crate::runtime::Runtime;
 use crate::transport::RaftTarget;
 
-/// Why a step was not made.
+/// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    /// Only a leader with its majority changes the membership; nothing was changed.
+    /// Only a leader with a quorum can change the membership. Nothing was changed.
     #[error("this node does not lead")]
     NotLeader {
-        /// The leader, where it is known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// An earlier change is still under way; nothing was changed. Try again when it is committed.
+    /// An earlier change is still in progress. Nothing was changed. Retry when it is committed.
     #[error("another change of the membership is under way")]
     InProgress,
-    /// The node is not in the raft group; nothing was changed.
+    /// The node is not in the Raft group. Nothing was changed.
     #[error("node {node} is no member of the raft group")]
     NotAMember {
         /// The node.
@@ -42,13 +43,13 @@ pub enum MembershipError {
         /// The node.
         node: NodeId,
     },
-    /// Only a voter can lead. Nothing was changed.
+    /// Only a voter can be the leader. Nothing was changed.
     #[error("node {node} is not a voter")]
     NotAVoter {
         /// The node.
         node: NodeId,
     },
-    /// Raft does not allow the change; nothing was changed.
+    /// Raft does not allow the change. Nothing was changed.
     #[error("raft refuses the change: {reason}")]
     Rejected {
         /// Raft's error.
@@ -57,7 +58,7 @@ pub enum MembershipError {
     /// The deadline passed before the change was committed. It may still be committed.
     #[error("the change was not committed in time")]
     OutcomeUnknown,
-    /// The store of this node has stopped.
+    /// This node's store has stopped.
     #[error("the store of this node has stopped")]
     Stopped,
 }
@@ -65,22 +66,23 @@ pub enum MembershipError {
 type Written<R> = Result<ClientWriteResponse<Types<R>>, RaftError<Types<R>, ClientWriteError<Types<R>>>>;
 
 impl<R: Runtime> ReplicatedStore<R> {
-    /// Adds a node as a learner, or changes the address of a node in the raft group. Does not wait until the node has caught up:
-    /// [`ReplicatedStore::status`] says how far it is. Returns the log index of the change.
+    /// Adds a node as a learner, or changes the address of a node in the Raft group. Does not wait for the node to
+    /// catch up; [`ReplicatedStore::status`] reports its progress. Returns the log index of the change.
     ///
     /// # Errors
-    /// See [`MembershipError`]. Gives up after the deadline of [`Limits`](crate::Limits). May be repeated.
+    /// See [`MembershipError`]. Fails after the request timeout in [`Limits`](crate::Limits). Safe to retry.
     pub async fn add_learner(&self, target: RaftTarget) -> Result<u64, MembershipError> {
-        // Before the commit, since the node that has moved may be needed for the majority.
+        // Update the address before the commit, because the node that moved may be needed for the quorum.
         self.inner.network.address_from_membership(&target);
         let nodes = BTreeMap::from([(target.node_id.0, RaftNode { address: target.address })]);
         self.inner.change(ChangeMembers::SetNodes(nodes)).await
     }
 
-    /// Makes exactly these nodes of the raft group voters; all other voters become learners. Returns the log index of the change.
+    /// Makes exactly these members of the Raft group voters. All other voters become learners. Returns the log index of
+    /// the change.
     ///
     /// # Errors
-    /// See [`MembershipError`]. Gives up after the deadline of [`Limits`](crate::Limits). May be repeated.
+    /// See [`MembershipError`]. Fails after the request timeout in [`Limits`](crate::Limits). Safe to retry.
     pub async fn change_voters(&self, voters: BTreeSet<NodeId>) -> Result<u64, MembershipError> {
         let known = self.inner.members();
         if let Some(node) = voters.iter().find(|voter| !known.contains_key(voter)) {
@@ -89,10 +91,11 @@ impl<R: Runtime> ReplicatedStore<R> {
         self.inner.change(ChangeMembers::ReplaceAllVoters(voters.into_iter().map(|voter| voter.0).collect())).await
     }
 
-    /// Removes a learner from the raft group. Returns the log index of the change. A node that is not in the group counts as removed.
+    /// Removes a learner from the Raft group. Returns the log index of the change. A node that is not in the group
+    /// counts as removed.
     ///
     /// # Errors
-    /// See [`MembershipError`]. Gives up after the deadline of [`Limits`](crate::Limits). May be repeated.
+    /// See [`MembershipError`]. Fails after the request timeout in [`Limits`](crate::Limits). Safe to retry.
     pub async fn remove_member(&self, node: NodeId) -> Result<u64, MembershipError> {
         if self.inner.members().get(&node) == Some(&true) {
             return Err(MembershipError::Voter { node });
@@ -100,10 +103,11 @@ impl<R: Runtime> ReplicatedStore<R> {
         self.inner.change(ChangeMembers::RemoveNodes(BTreeSet::from([node.0]))).await
     }
 
-    /// Transfers leadership to another voter. Returns when this node no longer leads.
+    /// Transfers leadership to another voter. Returns when this node is no longer the leader.
     ///
     /// # Errors
-    /// See [`MembershipError`]. [`MembershipError::OutcomeUnknown`] when this node still leads after twice the longest election.
+    /// See [`MembershipError`]. Returns [`MembershipError::OutcomeUnknown`] if this node is still the leader after
+    /// twice the maximum election timeout.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), MembershipError> {
         self.inner.leading()?;
         match self.inner.members().get(&to) {
@@ -115,7 +119,7 @@ impl<R: Runtime> ReplicatedStore<R> {
 }
 
 impl<R: Runtime> Inner<R> {
-    /// The nodes of the raft group, and whether they vote.
+    /// Returns the members of the Raft group, and whether each is a voter.
     fn members(&self) -> BTreeMap<NodeId, bool> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -133,8 +137,8 @@ impl<R: Runtime> Inner<R> {
 
     async fn change(self: &Arc<Self>, change: ChangeMembers<u64, RaftNode>) -> Result<u64, MembershipError> {
         self.leading()?;
-        // A leader that has removed itself from the group steps down only a moment later. Until then openraft accepts
-        // another change from it, and trips over its own assertion that only a leader appends one.
+        // A leader that has removed itself from the group steps down only a moment later. Until then, openraft accepts
+        // another change from it, and then fails its own assertion that only a leader appends one.
         if !self.members().contains_key(&self.node_id) {
             return Err(MembershipError::NotLeader { leader: None });
         }
@@ -157,7 +161,7 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Transfers leadership to the voter with the most log entries, among those that have answered within the lease.
+    /// Transfers leadership to the voter with the most log entries, among those that have responded within the lease.
     pub(super) async fn hand_over(&self) {
         if self.has_failed() || self.leading().is_err() {
             return;
@@ -165,7 +169,7 @@ impl<R: Runtime> Inner<R> {
         let Some(to) = self.successor() else { return };
         match self.transfer(to).await {
             Ok(()) => tracing::info!(%to, "leadership was handed over"),
-            // The other voters elect a leader when the heartbeats end.
+            // The other voters elect a leader when the heartbeats stop.
             Err(error) => tracing::warn!(%to, %error, "leadership could not be handed over"),
         }
     }

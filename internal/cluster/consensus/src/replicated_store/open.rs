@@ -1,4 +1,4 @@
-//! Loads log and snapshot from the data directory, and starts raft.
+//! Loads the log and snapshot from the data directory, and starts Raft.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ use crate::runtime::Runtime;
 use crate::snapshot::{SnapshotStorage, SnapshotStore, StoredSnapshot};
 use crate::time::ClusterTime;
 
-/// Generous bound of the bytes that frame and entry id add to the largest transaction.
+/// A generous upper bound on the bytes that the frame and entry ID add to the largest transaction.
 const RECORD_MARGIN: u64 = 64 * 1024;
 
 /// Everything that was read from disk.
@@ -180,23 +180,25 @@ fn config(timing: &Timing) -> Config {
         heartbeat_interval: milliseconds(timing.heartbeat),
         election_timeout_min: milliseconds(timing.election_min),
         election_timeout_max: milliseconds(timing.election_max),
-        // The compaction loop writes the snapshots, so that raft never meets a full disk.
+        // The compaction loop writes the snapshots, so that Raft never encounters a full disk.
         snapshot_policy: SnapshotPolicy::Never,
-        // That loop also purges the log, which must reach back to the second newest snapshot.
+        // That loop also purges the log, which must go back to the second newest snapshot.
         max_in_snapshot_log_to_keep: u64::MAX,
         // A returning node must not depose a healthy leader.
         enable_pre_vote: Some(true),
-        // A leader without its majority stops its heartbeats, so that the other voters can elect. openraft requires at least the lease
-        // plus the longest election timeout.
+        // A leader without a quorum stops its heartbeats, so that the other voters can hold an election. openraft
+        // requires at least the lease plus the maximum election timeout.
         quorum_loss_probe_interval: Some(2 * milliseconds(timing.election_max)),
-        // The committed index on disk may lag behind, so a leader that restarts must be elected again.
+        // The committed index on disk may lag behind, so a restarted leader must be reelected.
         enable_leader_restore: Some(false),
-        // By default the pause grows to a second, for which a node that is back would go without the entries that it has missed.
+        // By default, the backoff grows to a second, and a returning node would wait that long for the entries that it
+        // missed.
         backoff: "250ms 250ms 250ms".to_owned(),
-        // The check of this node's disk allows them.
+        // The self-check enables elections.
         enable_elect: false,
-        // A leader must send a follower that was put back its entries again, or that follower never catches up. From feature level 7
-        // on, the gate keeps it out of majorities until then. Below that level it counts at once.
+        // The leader must resend entries to a follower that was restored from a snapshot, or that follower never
+        // catches up. From feature level 7, the gate excludes it from quorums until then. Below that level, it counts
+        // immediately.
         allow_log_reversion: Some(true),
         ..Config::default()
     }
@@ -215,7 +217,7 @@ async fn start<R: Runtime>(
     raft.map_err(|error| failed(error.to_string()))
 }
 
-/// Makes the store fail when the log or raft has ended by itself.
+/// Fails the store if the log or Raft stops on its own.
 async fn watch_raft<R: Runtime>(inner: Arc<Inner<R>>) {
     let mut metrics = inner.raft.server_metrics();
     let mut stopping = inner.stopping.subscribe();

@@ -8,12 +8,13 @@ use crate::offline::read_state;
 use crate::options::Options;
 use crate::owner::OwnerError;
 
-/// Opens the store in the incarnation that the join record names. A daemon creates an empty store at its first start, with a random
-/// incarnation. When the node has joined a cluster since, that store is removed.
+/// Opens the store with the incarnation ID from the join record. On its first start, a daemon creates an empty store
+/// with a random incarnation ID. If the node has joined a cluster since, that store is removed.
 pub(super) async fn open_joined(options: Options, record: &JoinRecord) -> Result<ReplicatedStore, OpenError> {
     let options = Options { incarnation: Some(record.incarnation), ..options };
     match ReplicatedStore::open(options.clone()).await {
-        // A record without peers means that the node has founded or restored its cluster. Its store must have that incarnation then.
+        // A record without peers means that the node created or restored its cluster, so its store must already have
+        // that incarnation ID.
         Err(OpenError::Owner(OwnerError::OtherIncarnation { .. })) if !record.peers.is_empty() => {}
         opened => return opened,
     }
@@ -63,7 +64,7 @@ mod tests {
         Options { address: "n7:7001".to_owned(), ..Options::new(folder.path(), OWN) }
     }
 
-    /// Starts and stops a node that belongs to no cluster. Returns the incarnation of its store.
+    /// Starts and stops a node that belongs to no cluster. Returns its store's incarnation ID.
     async fn started(folder: &tempfile::TempDir) -> u64 {
         let store = ReplicatedStore::open(options(folder)).await.unwrap();
         let incarnation = store.incarnation();
@@ -120,7 +121,7 @@ mod tests {
         let fatal = store.fatal();
         let mut raise = Transaction::new("system");
         raise.put(jaco_types::ClusterMeta { feature_level: store.feature_level() + 1, ..meta });
-        // The answer may come before the store ends, or not.
+        // The response may or may not arrive before the store stops.
         let _ = store.propose(raise).await;
         let failure = tokio::time::timeout(std::time::Duration::from_secs(20), fatal).await.unwrap();
         assert!(failure.reason.contains("install a newer jacod"), "{}", failure.reason);

@@ -1,4 +1,4 @@
-//! Remembers the leader before this node, and how long that leader has been silent.
+//! Tracks the previous leader, and how long it has been unresponsive.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use super::{Inner, ReplicatedStore};
 use crate::runtime::Runtime;
 
-/// Knows the leader before this one.
+/// Provides information about the previous leader.
 pub trait Predecessor: Send + Sync + 'static {
-    /// The previous leader, and the time since it last sent anything: a request as the leader, or an answer to this node. `None` while this
-    /// node does not lead, and when it has never followed another node.
+    /// Returns the previous leader, and the time since it last sent anything: a request as the leader, or a response to
+    /// this node. Returns `None` if this node is not the leader, or has never followed another node.
     fn silence(&self) -> Option<(NodeId, Duration)>;
 }
 
-/// Knows no previous leader.
+/// Reports no previous leader.
 impl Predecessor for () {
     fn silence(&self) -> Option<(NodeId, Duration)> {
         None
@@ -34,7 +34,7 @@ impl LastLeader {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((leader, Instant::now()));
     }
 
-    /// The time since the last request of this leader; `None` when the last leader was another node.
+    /// Returns the time since this leader's last request, or `None` if the last leader was another node.
     pub(super) fn silence(&self, leader: NodeId) -> Option<Duration> {
         let (last, requested_at) = self.last()?;
         (last == leader).then(|| requested_at.elapsed())

@@ -1,4 +1,4 @@
-//! Proposes transactions: on this node when it leads, otherwise through the leader.
+//! Proposes transactions: locally if this node is the leader, otherwise through the leader.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) async fn propose<R: Runtime>(
     };
     let commit = match written {
         Ok(written) => outcome(&command, written)?,
-        // Boxed, since the future of every proposal would otherwise include its size.
+        // Boxed because it would otherwise enlarge every proposal's future.
         Err(ProposeError::NoLeader) => Box::pin(forward::forward(inner, command, deadline)).await?,
         Err(error) => return Err(error),
     };

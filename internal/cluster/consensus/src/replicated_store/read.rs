@@ -13,17 +13,20 @@ use crate::raft::Types;
 use crate::runtime::Runtime;
 use crate::transport::{PeerAnswer, PeerCall, ReadIndex, RefusalCode, TransportError};
 
-/// A view that holds everything that was acknowledged before the call. Tries until the deadline, for callers that need the view to go on.
+/// Returns a view that contains everything that was acknowledged before the call. Retries until the request timeout,
+/// for callers that cannot continue without the view.
 pub(super) async fn linearizable<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError> {
     retry_for(inner, inner.limits.deadline).await
 }
 
-/// Like [`linearizable`], for callers that need a quick answer: waits out an ordinary election, and fails soon without a majority.
+/// Like [`linearizable`], for callers that need a quick response: waits for an ordinary election to finish, but fails
+/// fast without a quorum.
 pub(super) async fn prompt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError> {
     retry_for(inner, inner.timing.wait_for_leader()).await
 }
 
-/// Starts new attempts for this long. A running attempt may take the whole deadline: a node that is far behind needs it to catch up.
+/// Starts new attempts for this long. A running attempt may use the whole request timeout, because a node that is far
+/// behind needs it to catch up.
 async fn retry_for<R: Runtime>(inner: &Arc<Inner<R>>, patience: Duration) -> Result<View, ProposeError> {
     let deadline = Instant::now() + inner.limits.deadline;
     let patience = deadline.min(Instant::now() + patience);
@@ -35,7 +38,7 @@ async fn retry_for<R: Runtime>(inner: &Arc<Inner<R>>, patience: Duration) -> Res
         let mut change = inner.leader_change();
         let attempted = tokio::select! {
             biased;
-            // An attempt may wait for an answer that nothing in a stopping store needs any more.
+            // An attempt may be waiting for a response that a stopping store no longer needs.
             _ = stopping.wait_for(|stopping| *stopping) => return Err(ProposeError::Stopped),
             attempted = tokio::time::timeout_at(deadline, attempt(inner)) => attempted,
         };
@@ -60,13 +63,13 @@ async fn attempt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError
             Ok(inner.machine.hub.view())
         }
         Some(leader) => {
-            // Short, so that a lost request is soon sent again.
+            // Keep the timeout short, so that a lost request is retried soon.
             let deadline = 2 * inner.timing.election_max;
             let leader_id = leader.node_id;
             let answer = tokio::select! {
                 biased;
                 answer = inner.network.call(leader, PeerCall::ReadIndex(ReadIndex {}), deadline) => answer,
-                // A leader that hangs is not waited for once it has a successor.
+                // Stop waiting for an unresponsive leader once it has a successor.
                 () = inner.succession(leader_id, Instant::now() + deadline) => return Err(ProposeError::NoLeader),
             };
             match answer {
@@ -77,7 +80,7 @@ async fn attempt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError
                 Err(TransportError::Refused(refusal)) if refusal.code() == RefusalCode::NotLeader => {
                     Err(ProposeError::NoLeader)
                 }
-                // The known leader is unreachable, or has no majority itself.
+                // The known leader is unreachable, or has no quorum itself.
                 Err(TransportError::Refused(_) | TransportError::Unreachable { .. } | TransportError::TimedOut) => {
                     Err(ProposeError::QuorumLost)
                 }
@@ -86,7 +89,8 @@ async fn attempt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError
     }
 }
 
-/// The log index that a view on another node must reach for a linearizable read. Only a leader with a majority gives it.
+/// Returns the log index that another node's view must reach for a linearizable read. Succeeds only on a leader with a
+/// quorum.
 pub(super) async fn read_index<R: Runtime>(inner: &Inner<R>) -> Result<u64, ProposeError> {
     let begun = Instant::now();
     let (read, _applied) =

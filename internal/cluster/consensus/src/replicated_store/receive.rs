@@ -1,4 +1,4 @@
-//! Answers the requests of other nodes: raft's messages, snapshots, proposals and reads.
+//! Handles requests from other nodes: Raft messages, snapshots, proposals and reads.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,10 +28,10 @@ use crate::transport::{
     ProposalsAnswer, ReadIndexAnswer, Refusal, RefusalCode, SnapshotChunk,
 };
 
-/// Several chunks of a snapshot are under way at once, and may arrive out of order. A chunk that is at most this many bytes early waits for
-/// the missing ones.
+/// Several snapshot chunks are in flight at once, and may arrive out of order. A chunk that is at most this many bytes
+/// early waits for the missing ones.
 const EARLY_BYTES: u64 = 4 << 20;
-/// Maximum number of messages of proposals from one node that are handled at the same time.
+/// The maximum number of proposal messages from one node that are handled concurrently.
 const CONCURRENT_MESSAGES: usize = 8;
 
 impl<R: Runtime> PeerService for ReplicatedStore<R> {
@@ -61,7 +61,7 @@ impl<R: Runtime> PeerService for ReplicatedStore<R> {
     }
 
     fn receive_stream_encoded(&self, from: NodeId, requests: BoxStream<Bytes>) -> BoxStream<Bytes> {
-        // The first message that cannot be read ends the stream; the last answer says why.
+        // The first undecodable message ends the stream, and the last response gives the reason.
         let requests = requests.map(PeerRequest::decode);
         let answers = stream_of(self.inner.clone(), from, requests.map(|read| read.map_err(|e| unreadable(&e))));
         Box::pin(answers.map(|response| response.encode()))
@@ -89,8 +89,8 @@ impl<R: Runtime> Inner<R> {
         PeerResponse { incarnation: self.incarnation, from: self.node_id, now_ms: self.time.own(), answer }
     }
 
-    /// Checks that a request comes from the node that it names, is meant for this node, and is of this cluster's incarnation. Then the
-    /// gate must let it in.
+    /// Checks that a request comes from the node that it claims, is addressed to this node, and has this cluster's
+    /// incarnation ID. The gate must then admit it.
     async fn check(&self, from: NodeId, request: &PeerRequest) -> Result<(), Refusal> {
         let refused = |code, message| Err(Refusal::new(code, message));
         if request.incarnation != self.incarnation {
@@ -121,7 +121,7 @@ impl<R: Runtime> Inner<R> {
 }
 
 impl PeerCall {
-    /// The leader or candidate that a request names. Only that node itself may send it.
+    /// Returns the leader or candidate that a request names. Only that node itself may send the request.
     fn voter(&self) -> Option<u64> {
         match self {
             PeerCall::Append(request) => Some(request.vote.node_id),
@@ -165,7 +165,7 @@ async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerReq
         PeerCall::Proposals(request) => Ok(PeerAnswer::Proposals(forward::receive_all(inner, from, request).await)),
         PeerCall::Check(check) => {
             let asking = request.preface.as_ref().map(|preface| &preface.sender);
-            // Boxed, since the future of every request would otherwise include its size.
+            // Boxed because it would otherwise enlarge every request's future.
             Ok(PeerAnswer::Check(Box::pin(inner.answer_check(from, asking, check)).await))
         }
         PeerCall::ReadIndex(_) => match read::read_index(inner).await {
@@ -175,11 +175,12 @@ async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerReq
     }
 }
 
-/// Stores a chunk of a snapshot, and has raft install the snapshot when it is complete.
+/// Stores a snapshot chunk, and has Raft install the snapshot once it is complete.
 async fn receive_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: SnapshotChunk) -> Result<ChunkAnswer, Refusal> {
     let patience = Instant::now() + inner.timing.election_max;
     loop {
-        // Enabled before the attempt, so that no other chunk between attempt and wait is missed.
+        // Enable the notification before the attempt, so that no chunk stored between the attempt and the wait is
+        // missed.
         let mut other_stored = std::pin::pin!(inner.chunk_stored.notified());
         other_stored.as_mut().enable();
         let answer = store_chunk(inner, &chunk).await?;
@@ -216,7 +217,7 @@ async fn store_chunk<R: Runtime>(inner: &Arc<Inner<R>>, chunk: &SnapshotChunk) -
     let installed = installed.map_err(|_fatal| stopped())?;
     let machine = inner.machine.clone();
     let forgotten = blocking(machine.snapshots.blocks(), move || machine.snapshots.forget(&snapshot)).await;
-    // The remains are removed with the next snapshot, too.
+    // The next snapshot also removes the leftover files.
     if let Err(error) = forgotten {
         tracing::warn!(%error, "the remains of a received snapshot cannot be removed");
     }
@@ -228,7 +229,7 @@ fn storage_refusal(error: &io::Error) -> Refusal {
     Refusal::new(code, format!("the snapshot cannot be kept: {error}"))
 }
 
-/// Answers a stream of proposals or of raft's entries. Its first message says which.
+/// Serves a stream of either proposals or Raft entries. The first message determines which.
 fn stream_of<R: Runtime>(
     inner: Arc<Inner<R>>,
     from: NodeId,
@@ -244,8 +245,8 @@ fn stream_of<R: Runtime>(
     Box::pin(stream::once(begun).flatten())
 }
 
-/// Carries out proposals as they arrive, several messages at a time. A message that fails the checks is answered like any other, so that
-/// the outcome of the later ones stays known. A message that cannot be read ends the stream.
+/// Executes proposals as they arrive, several messages at a time. A message that fails the checks receives a response
+/// like any other, so that the outcome of later messages stays known. An undecodable message ends the stream.
 fn proposal_stream<R: Runtime>(
     inner: Arc<Inner<R>>,
     from: NodeId,
@@ -262,7 +263,7 @@ fn proposal_stream<R: Runtime>(
             (inner.response(answer.map_or_else(PeerAnswer::Refused, PeerAnswer::Proposals)), goes_on)
         }
     });
-    // The refusal is the last answer.
+    // The rejection is the last response.
     let answers = answers.buffered(CONCURRENT_MESSAGES).scan(true, |goes_on, (response, next)| {
         std::future::ready(std::mem::replace(goes_on, next).then_some(response))
     });
@@ -284,8 +285,9 @@ async fn proposals<R: Runtime>(
     }
 }
 
-/// Reserves room in the log for the entries of a leader, so that raft never meets a full disk. Without room the request is refused, and
-/// the leader tries again later. Entries may use the reserve for deletes, since the leader has checked them against its own reserve.
+/// Reserves log space for a leader's entries, so that Raft never encounters a full disk. Without space, the request is
+/// rejected and the leader retries later. Entries may use the reserve for deletes, because the leader has checked them
+/// against its own reserve.
 async fn reserve_room<R: Runtime>(inner: &Inner<R>, request: &AppendRequest) -> Result<Option<Reservation>, Refusal> {
     if request.entries.is_empty() {
         return Ok(None);
@@ -296,7 +298,7 @@ async fn reserve_room<R: Runtime>(inner: &Inner<R>, request: &AppendRequest) -> 
     reserved.map(Some).map_err(|error| inner.refusal(&error))
 }
 
-/// Checks a request with entries, and reserves room for them.
+/// Checks an append request, and reserves log space for its entries.
 async fn accept<R: Runtime>(
     inner: &Inner<R>,
     from: NodeId,
@@ -311,16 +313,17 @@ async fn accept<R: Runtime>(
     Ok((append_to_raft::<R>(append).map_err(|error| malformed(&error))?, reserved))
 }
 
-/// The requests of one stream of entries that are under way.
+/// The in-flight requests of one append stream.
 #[derive(Default)]
 struct UnderWay {
-    /// The room that each of them has reserved, in order.
+    /// The log space that each request has reserved, in order.
     reserved: VecDeque<Option<Reservation>>,
     /// Why the stream has ended.
     refused: Option<Refusal>,
 }
 
-/// Passes the entries that arrive to raft. A refused request ends the stream; its refusal follows the answers to the earlier requests.
+/// Passes incoming entries to Raft. A rejected request ends the stream, and its rejection follows the responses to the
+/// earlier requests.
 fn append_stream<R: Runtime>(
     inner: Arc<Inner<R>>,
     from: NodeId,

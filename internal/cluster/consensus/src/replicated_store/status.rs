@@ -1,4 +1,4 @@
-//! Reports the state of store and raft group, for `cluster status`, metrics and the membership loop.
+//! Reports the state of the store and its Raft group, for `cluster status`, metrics and the membership control loop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,60 +11,63 @@ use super::Inner;
 use crate::log::LogUsage;
 use crate::runtime::Runtime;
 
-/// The state of the store and its raft group.
+/// The state of the store and its Raft group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     /// Index of the last applied entry.
     pub applied_index: u64,
-    /// Index of the last entry of the log.
+    /// Index of the last log entry.
     pub last_index: u64,
-    /// Raft's term.
+    /// The current Raft term.
     pub term: u64,
-    /// The leader, where one is known.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// Whether raft counts this node as the leader. [`jaco_state::Store::leadership`] says whether it may act as such.
+    /// Whether Raft considers this node the leader. [`jaco_state::Store::leadership`] reports whether it may act as the
+    /// leader.
     pub is_leader: bool,
-    /// How long ago a majority last confirmed that this node leads; `None` when it does not lead, or is not confirmed yet.
+    /// How long ago a quorum last confirmed this node as the leader. `None` if it is not the leader, or is not
+    /// confirmed yet.
     pub quorum_acked: Option<Duration>,
     /// Voters.
     pub voters: Vec<NodeId>,
     /// Learners.
     pub learners: Vec<NodeId>,
-    /// All voters and learners, by node id.
+    /// All voters and learners, sorted by node ID.
     pub members: Vec<MemberStatus>,
-    /// Whether a change of the membership is under way: it is not committed, or its second half is still to come.
+    /// Whether a membership change is in progress: it is not committed, or its second phase is still pending.
     pub changing: bool,
-    /// The voters after a change of which only the first half is committed. When the leader that began the change is gone, another change
-    /// to these voters completes it.
+    /// The target voters of a change of which only the first phase is committed. If the leader that started the change
+    /// is gone, another change to these voters completes it.
     pub pending_voters: Option<Vec<NodeId>>,
-    /// Index that the newest snapshot ends at.
+    /// The index at which the newest snapshot ends.
     pub snapshot_index: Option<u64>,
-    /// The log's own numbers.
+    /// Log statistics.
     pub log: LogUsage,
-    /// How full the store is.
+    /// The store's size and quota.
     pub store: StoreUsage,
 }
 
 /// A voter or learner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Id of the node.
+    /// The node ID.
     pub node_id: NodeId,
-    /// Its address, as the membership has it.
+    /// The node's address in the Raft membership.
     pub address: String,
-    /// Whether it votes.
+    /// Whether the node is a voter.
     pub voter: bool,
-    /// Index up to which it is known to hold the leader's log; on the leader only, and `None` before its first answer.
+    /// The index up to which the node is known to have replicated the leader's log. Set only on the leader, after the
+    /// node's first response.
     pub matched: Option<u64>,
-    /// Entries that it lacks; on the leader only.
+    /// The number of entries that the node is missing. Set only on the leader.
     pub lag: Option<u64>,
-    /// How long ago it last answered; on the leader only.
+    /// How long ago the node last responded. Set only on the leader.
     pub heard: Option<Duration>,
 }
 
 pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
-    // Everything that takes a lock comes before the metrics are borrowed. Otherwise there would be a deadlock when raft waits to write
-    // new metrics in between.
+    // Do everything that takes a lock before borrowing the metrics. Otherwise there would be a deadlock if Raft waits
+    // to write new metrics in between.
     let view = inner.machine.hub.view();
     let applied_index = view.index();
     let store = inner.machine.fullness.usage(&view);

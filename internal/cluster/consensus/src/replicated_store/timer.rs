@@ -1,6 +1,7 @@
-//! Sends a leader's heartbeats, announces its lead, and runs raft's own timer only while an election may be due.
+//! Sends the leader's heartbeats, signals when this node becomes the leader, and runs Raft's own timer only while an
+//! election may be due.
 //!
-//! That timer fires five times per heartbeat on every node, and an idle node spends its processor time on waking up.
+//! That timer fires five times per heartbeat on every node, and wake-ups dominate an idle node's CPU usage.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,10 +15,10 @@ use super::Inner;
 use crate::options::Timing;
 use crate::runtime::Runtime;
 
-/// A change of the membership or of the leader ends this pause, as it ends every other.
+/// Like every other delay here, this one is cut short by a membership or leadership change.
 const PAUSE_WHEN_ALONE: Duration = Duration::from_secs(3600);
 
-/// When the last confirmed read of this leader began. A read sends a heartbeat to every node.
+/// When this leader's last confirmed read started. A read sends a heartbeat to every node.
 #[derive(Default)]
 pub(super) struct LastRead(Mutex<Option<Instant>>);
 
@@ -32,20 +33,20 @@ impl LastRead {
     }
 }
 
-/// What this node is in raft.
+/// This node's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It leads, and there is no other voter or learner.
+    /// The leader, with no other voter or learner.
     Alone,
-    /// It leads, and its last read sent heartbeats this long ago.
+    /// The leader, whose last read sent heartbeats this long ago.
     Leader(Option<Duration>),
-    /// It follows this leader, whose last request came this long ago.
+    /// A follower of this leader, whose last request arrived this long ago.
     Follower(NodeId, Duration),
-    /// It knows no leader that has called it.
+    /// No known leader has contacted this node.
     Leaderless,
 }
 
-/// What to do now, and when to look again.
+/// What to do now, and when to check again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Duty {
     sends_heartbeat: bool,
@@ -62,7 +63,7 @@ impl Role {
                 rest(timing.heartbeat.saturating_sub(since_read))
             }
             Role::Leader(_) => Duty { sends_heartbeat: true, ..rest(timing.heartbeat) },
-            // The leader has its lease for this long. One that gives it up names a successor, who needs no timer.
+            // The leader's lease lasts this long. A leader that steps down names a successor, which needs no timer.
             Role::Follower(_, silence) if silence < timing.election_max => {
                 rest(timing.election_max.saturating_sub(silence))
             }
@@ -71,29 +72,30 @@ impl Role {
     }
 }
 
-/// The lead of this node, as one look finds it.
+/// This node's leadership, as seen by one check.
 #[derive(Debug, Clone, Copy)]
 struct Lead {
     term: u64,
-    /// It lasts at least until then; `None` for the only voter, which needs no confirmation.
+    /// The leadership lasts at least until this time. `None` for the only voter, which needs no confirmation.
     until: Option<Instant>,
 }
 
 impl Lead {
-    /// Whether the node has certainly led at every moment since an earlier look. No event tells of a lease that ends and is renewed.
+    /// Returns whether the node has definitely been the leader at every moment since an earlier check. No event signals
+    /// a lease that expires and is renewed.
     fn continues(self, earlier: Lead, now: Instant) -> bool {
         self.term == earlier.term && earlier.until.map_or(self.until.is_none(), |until| now < until)
     }
 }
 
 impl<R: Runtime> Inner<R> {
-    /// Notes entries or a heartbeat from a node that takes itself for the leader.
+    /// Records entries or a heartbeat from a node that considers itself the leader.
     pub(super) fn note_request_of_leader(&self, leader: NodeId) {
         self.last_leader.record_request(leader);
         self.lease_alarm.renew(leader, Instant::now() + self.timing.election_max);
     }
 
-    /// Notes a read that this node has confirmed as the leader.
+    /// Records a read that this node has confirmed as the leader.
     pub(super) fn note_read(&self, begun: Instant) {
         // The only voter reads without a heartbeat, so its learners still need theirs.
         if !self.is_alone() {
@@ -101,7 +103,7 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Waits for the pause of a duty. That of a follower lasts for as long as its leader renews the lease.
+    /// Waits for an action's delay. A follower keeps waiting for as long as its leader renews the lease.
     async fn pause(&self, role: Role, duty: Duty) {
         let end = Instant::now() + duty.pause;
         if let Role::Follower(leader, _) = role
@@ -114,13 +116,14 @@ impl<R: Runtime> Inner<R> {
     }
 
     fn lead(&self) -> Option<Lead> {
-        // Read first: the lease may lapse and be renewed while this runs.
+        // Read this first, because the lease may expire and be renewed while this function runs.
         let until = if self.is_alone() { None } else { Some(self.lease_end()) };
         let Leadership::Leader { term } = self.leadership() else { return None };
         Some(Lead { term, until })
     }
 
-    /// From the same metrics that [`Inner::leader_change`] watches, so that no change falls between the two.
+    /// Returns the role, from the same metrics that [`Inner::leader_change`] watches, so that no change is missed
+    /// between the two.
     fn role(&self) -> Role {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -129,7 +132,7 @@ impl<R: Runtime> Inner<R> {
             return if is_alone { Role::Alone } else { Role::Leader(self.last_read.age()) };
         }
         let Some(leader) = metrics.current_leader.map(NodeId) else { return Role::Leaderless };
-        // The requests of a deposed leader do not keep this node from an election.
+        // Requests from a deposed leader do not prevent this node from starting an election.
         self.last_leader.silence(leader).map_or(Role::Leaderless, |silence| Role::Follower(leader, silence))
     }
 }
@@ -147,7 +150,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>) {
         }
         earlier = lead;
         let role = inner.role();
-        // Raft publishes the metrics of the role first, and a follower does not look again while its leader calls.
+        // Raft publishes the role metrics first, and a follower does not check again while it hears from its leader.
         inner.majority.observe(match role {
             Role::Follower(leader, _) => Leadership::Follower { leader: Some(leader) },
             Role::Alone | Role::Leader(_) | Role::Leaderless => inner.leadership(),

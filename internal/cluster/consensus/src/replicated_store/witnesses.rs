@@ -1,4 +1,4 @@
-//! Asks the other nodes what they know of this one, and answers the same question for them.
+//! Queries the other nodes for what they know about this node, and responds to the same query from them.
 
 pub(super) mod rota;
 
@@ -19,23 +19,24 @@ use crate::runtime::{Runtime, blocking};
 use crate::transport::{CheckAnswer, CheckRequest, Machine, PeerAnswer, PeerCall, RaftTarget};
 use rota::Circle;
 
-/// A machine that does not answer at a node's known address within this time is taken to be gone.
+/// A machine that does not respond at a node's known address within this time is considered gone.
 const PROBE: Duration = Duration::from_millis(1200);
-/// Time for an answer, which may need a probe. A node that hangs delays the start of another one by as much, which a lease must outlast.
+/// The timeout for a query, which may include a probe. An unresponsive node delays another node's startup by this much,
+/// so a lease must last longer.
 const QUESTION: Duration = Duration::from_secs(2);
 
-/// What the nodes have answered when each was asked once.
+/// The results of querying each node once.
 #[derive(Default)]
 pub(super) struct Testimony {
     pub answers: BTreeMap<NodeId, CheckAnswer>,
-    /// The nodes that have applied an entry which this node must have, and lacks.
+    /// The nodes that have applied an entry that this node should have but lacks.
     pub knowing_more: BTreeSet<NodeId>,
-    /// The address of another machine that answers as this node.
+    /// The address of another machine that responds as this node.
     pub original: Option<String>,
 }
 
 impl<R: Runtime> Inner<R> {
-    /// This node's state, and what it knows of the node `of`.
+    /// Returns this node's state, and what it knows about the node `of`.
     pub(super) fn testify(&self, of: NodeId) -> CheckAnswer {
         let view = self.machine.hub.view();
         let log = self.log.state();
@@ -53,7 +54,7 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// Answers the question of the machine `asking`, which has the identity of `node`.
+    /// Responds to a query from the machine `asking`, which has the identity of `node`.
     pub(super) async fn answer_check(
         &self,
         node: NodeId,
@@ -67,14 +68,14 @@ impl<R: Runtime> Inner<R> {
         CheckAnswer { original: original.unwrap_or_default(), ..self.testify(node) }
     }
 
-    /// The address at which a node is known, if `asking` is elsewhere and a copy of the machine there.
+    /// Returns a node's known address, if `asking` is at another address and is a clone of the machine there.
     async fn find_original(&self, node: NodeId, asking: &Machine) -> Option<String> {
         let view = self.machine.hub.view();
         let address = rules::known_address(&view, node).filter(|address| *address != asking.address)?;
         self.is_copy_of(address, node, asking).await.then(|| address.to_owned())
     }
 
-    /// Whether `asking` is a copy of a machine that answers as `node` at this address.
+    /// Returns whether `asking` is a clone of a machine that responds as `node` at this address.
     pub(super) async fn is_copy_of(&self, address: &str, node: NodeId, asking: &Machine) -> bool {
         let answer = self.ask(node, address.to_owned(), CheckRequest { is_probe: true }).await;
         let known = rules::known_mark(&self.machine.hub.view(), node);
@@ -89,7 +90,8 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    /// The other nodes, each with every address that it may have now. `earlier` may name some that this disk does not know.
+    /// Returns the other nodes, each with every address that it may currently have. `earlier` may contain some that
+    /// this disk does not know.
     fn witnesses(&self, earlier: &Testimony) -> BTreeSet<(NodeId, String)> {
         let view = self.machine.hub.view();
         let own = self.testify(self.node_id);
@@ -99,14 +101,15 @@ impl<R: Runtime> Inner<R> {
         let records = view.list::<Node>().map(|node| (node.id, node.cluster_address.clone()));
         let all = members.chain(records).chain(self.gate.callers());
         let mut all: BTreeSet<_> = all.filter(|(node, address)| *node != self.node_id && !address.is_empty()).collect();
-        // The original shows its copy in the status, as the other nodes do.
+        // Include the original, so that it shows its clone in the status like the other nodes do.
         if let SelfCheck::Copy { original } = self.gate.check() {
             all.insert((self.node_id, original));
         }
         all
     }
 
-    /// Whether the log ends before this entry, or has another in its place. An entry that is compacted or unreadable proves nothing.
+    /// Returns whether the log ends before this entry, or has a different entry at its index. A compacted or unreadable
+    /// entry proves nothing.
     async fn lacks_entry(&self, entry: Option<LogId>) -> bool {
         let Some(entry) = entry else { return false };
         let end = self.log.state().last.map_or(0, |last| last.index).max(self.machine.hub.view().index());
@@ -118,7 +121,7 @@ impl<R: Runtime> Inner<R> {
         found.is_ok_and(|found| found.first().is_some_and(|own| own.id != entry))
     }
 
-    /// Asks the nodes of the circle at once, and the address at which this node is known. The gate examines each answer.
+    /// Concurrently queries the selected nodes and probes this node's known address. The gate examines each response.
     pub(super) async fn ask_witnesses(&self, earlier: &Testimony, circle: Circle) -> Testimony {
         let own = self.gate.machine();
         let ask = |(node, address)| self.ask(node, address, CheckRequest::default()).map(move |answer| (node, answer));
@@ -141,7 +144,8 @@ impl<R: Runtime> Inner<R> {
                     }
                     testimony.original = Some(answer.original.clone()).filter(|original| !original.is_empty());
                     let own = self.gate.machine();
-                    // A restart must not wait for a node that is off. A floor needs all answers, and all nodes are to hear of a copy.
+                    // A restart must not wait for an offline node. However, a floor needs all responses, and all nodes
+                    // should learn of a clone.
                     if answer.leads && !own.is_put_back && !own.is_copy {
                         questions.clear();
                     }

@@ -1,7 +1,8 @@
 //! Receives a snapshot from another node in chunks.
 //!
-//! The chunks are collected in a file whose name identifies the snapshot exactly. So an interrupted transfer continues where it stopped,
-//! even after a restart or from another leader: the same state has the same bytes on every node.
+//! The chunks are collected in a file whose name identifies the snapshot exactly. An interrupted transfer therefore
+//! resumes where it stopped, even after a restart or from another leader, because the same state has the same bytes on
+//! every node.
 
 use std::io::{self, Read};
 use std::sync::PoisonError;
@@ -9,15 +10,16 @@ use std::sync::PoisonError;
 use super::{PART_EXTENSION, SnapshotOpenError, SnapshotStore, StoredSnapshot, with_causes};
 use crate::transport::{SnapshotChunk, SnapshotId};
 
-/// Bytes between two syncs. A crash may lose the bytes since the last sync; the transfer then continues from there.
+/// The number of bytes between two syncs. A crash may lose the bytes since the last sync, and the transfer then resumes
+/// from there.
 const SYNC_BYTES: u64 = 8 << 20;
 
 /// The progress of a transfer after a chunk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Received {
-    /// This many bytes have arrived. The chunk is not among them when it was not the next one.
+    /// This many bytes have arrived. They exclude the chunk if it was out of order.
     Partly(u64),
-    /// The whole snapshot is on disk, has the right checksum, and can be read by this node.
+    /// The complete snapshot is on disk, has the right checksum, and is readable by this node.
     Whole(StoredSnapshot),
 }
 
@@ -33,7 +35,7 @@ pub(crate) enum ReceiveError {
 }
 
 impl SnapshotId {
-    /// The name of the file that collects the chunks.
+    /// Returns the name of the file that collects the chunks.
     fn part_name(&self) -> String {
         let SnapshotId { index, term, total, crc } = self;
         format!("{index:016x}-{term:016x}-{total:016x}-{crc:08x}.{PART_EXTENSION}")
@@ -43,7 +45,7 @@ impl SnapshotId {
 impl SnapshotStore {
     /// Stores a chunk. Blocks, sometimes for a sync.
     pub(crate) fn receive(&self, chunk: &SnapshotChunk) -> Result<Received, ReceiveError> {
-        // The same chunk may arrive twice: the second must not be stored while the first one is.
+        // The same chunk may arrive twice, and the two must not be stored concurrently.
         let _one_at_a_time = self.receiving.lock().unwrap_or_else(PoisonError::into_inner);
         let name = chunk.id.part_name();
         let mut have = self.storage.size(&name)?.unwrap_or(0);
@@ -68,24 +70,24 @@ impl SnapshotStore {
             self.storage.remove(&name)?;
             return Err(ReceiveError::Damaged);
         }
-        // A snapshot that cannot be read stays on disk, so that it can be refused again without another transfer.
+        // An unreadable snapshot stays on disk, so that it can be rejected again without another transfer.
         let (machine, snapshot) = self.read(&name).map_err(ReceiveError::Unreadable)?;
         *self.verified() = Some((machine, snapshot.clone()));
         Ok(Received::Whole(snapshot))
     }
 
-    /// Syncs the chunks that have arrived. Removes them when that fails: the kernel would present them as if they were on disk, and the
-    /// next sync would succeed.
+    /// Syncs the chunks that have arrived. Removes them if that fails, because the kernel would present them as if they
+    /// were on disk, and the next sync would succeed.
     fn sync_part(&self, name: &str) -> io::Result<()> {
         let synced = self.storage.sync(name);
         if synced.is_err() {
-            // The error of the sync is the one to report.
+            // The sync error is the one to report.
             let _ = self.storage.remove(name);
         }
         synced
     }
 
-    /// Removes the remains of a received snapshot that raft has installed.
+    /// Cleans up after a received snapshot that Raft has installed.
     pub(crate) fn forget(&self, snapshot: &StoredSnapshot) -> io::Result<()> {
         self.verified().take();
         let part = snapshot.name.ends_with(PART_EXTENSION);
@@ -98,19 +100,19 @@ impl SnapshotStore {
 }
 
 impl StoredSnapshot {
-    /// The identity of this snapshot, down to its bytes. Reads the whole file for the checksum.
+    /// Returns the ID that identifies this snapshot's exact bytes. Reads the whole file for the checksum.
     pub(crate) fn identify(&self) -> io::Result<SnapshotId> {
         let (index, term) = self.meta.place();
         let total = self.storage.size(&self.name)?.unwrap_or(0);
         Ok(SnapshotId { index, term, total, crc: checksum(self.storage.open(&self.name)?)? })
     }
 
-    /// Up to `length` bytes of the snapshot, from `offset` on.
+    /// Reads up to `length` bytes of the snapshot, starting at `offset`.
     pub(crate) fn read_at(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         self.storage.read_at(&self.name, offset, length)
     }
 
-    /// Whether reading blocks.
+    /// Returns whether reading blocks.
     pub(crate) fn blocks(&self) -> bool {
         self.storage.blocks()
     }

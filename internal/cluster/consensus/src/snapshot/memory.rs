@@ -27,7 +27,7 @@ struct Contents {
 }
 
 impl MemorySnapshots {
-    /// Simulates a power cut: bytes that were not synced are lost.
+    /// Simulates a power failure: bytes that were not synced are lost.
     pub fn crash(&self) {
         for contents in self.files().values_mut() {
             let synced = contents.synced;

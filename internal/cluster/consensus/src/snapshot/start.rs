@@ -1,8 +1,9 @@
-//! Chooses the snapshot from which a node starts, and removes the remains of crashes.
+//! Selects the snapshot that a node starts from, and removes files left by crashes.
 //!
-//! The log is kept from the end of the second newest snapshot on (`replicated_store/compaction.rs`). So when the newest one cannot be read,
-//! the second newest and the log after it give the same state. A snapshot that another node has sent is an exception until the next one is
-//! written: the log has no entries between it and the older ones.
+//! The log is retained from the end of the second newest snapshot (`replicated_store/compaction.rs`). If the newest
+//! snapshot is unreadable, the second newest and the log after it therefore yield the same state. A snapshot received
+//! from another node is an exception until the next one is written, because the log has no entries between it and the
+//! older ones.
 
 use std::io;
 
@@ -14,8 +15,8 @@ use super::{
 };
 
 impl SnapshotOpenError {
-    /// Whether the file is damaged, so that an older one may replace it. A file of another version or incarnation is intact: it must not
-    /// be passed over.
+    /// Returns whether the file is corrupt, so that an older snapshot may replace it. A file from another version or
+    /// incarnation is intact, and must not be skipped.
     fn is_damage(&self) -> bool {
         match self {
             SnapshotOpenError::Io { .. } | SnapshotOpenError::Damaged { .. } => true,
@@ -34,11 +35,11 @@ impl SnapshotOpenError {
 }
 
 impl SnapshotStore {
-    /// The snapshot from which to start, and the state in it; `None` when no snapshot can be used. `purged` is the index up to which the
-    /// log was dropped.
+    /// Loads the snapshot to start from, and its state. Returns `None` if no snapshot can be used. `purged` is the
+    /// index up to which the log was purged.
     ///
-    /// This is the newest snapshot. When it is damaged, an older one replaces it (or the log alone does), if the log still has all entries
-    /// after that. The damaged file then gets another name.
+    /// This is normally the newest snapshot. If that is corrupt, an older one (or the log alone) is used instead,
+    /// provided that the log still has all later entries. The corrupt file is then renamed.
     pub(crate) fn load(
         &self,
         purged: Option<u64>,
@@ -80,8 +81,8 @@ impl SnapshotStore {
         self.storage.rename(name, &format!("{stem}{UNREADABLE_EXTENSION}"))
     }
 
-    /// Removes partly received snapshots that are no longer useful. The newest one stays while it is ahead of this node's own snapshot, so
-    /// that its transfer can continue.
+    /// Removes partially received snapshots that are no longer useful. The newest one is kept while it is ahead of this
+    /// node's own snapshot, so that its transfer can resume.
     fn remove_remains(&self, own: Option<&StoredSnapshot>) -> io::Result<()> {
         let own = own.map(|snapshot| name_of(&snapshot.meta)).unwrap_or_default();
         let newest = self.list(PART_EXTENSION)?.pop().unwrap_or_default();

@@ -9,55 +9,56 @@ use jaco_fs::{create_directory, if_present, sync_directory};
 
 use crate::data_dir::{remove_temporary_files, replace_file};
 
-/// Storage of snapshots: named files, complete ones and those that are still being received.
+/// Snapshot storage: named files, both complete ones and those that are still being received.
 ///
-/// All calls come from one process. An error of kind [`io::ErrorKind::NotFound`] means that there is no file with this name.
+/// All calls come from one process. An error of kind [`io::ErrorKind::NotFound`] means that there is no file with this
+/// name.
 pub trait SnapshotStorage: Send + Sync + 'static {
-    /// The names of all files, in no order.
+    /// Returns the names of all files, in arbitrary order.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Reads a file from its beginning.
+    /// Opens a file for reading.
     fn open(&self, name: &str) -> io::Result<Box<dyn Read + Send>>;
 
-    /// Size of a file, bytes; `None` when there is none.
+    /// Returns a file's size in bytes, or `None` if it does not exist.
     fn size(&self, name: &str) -> io::Result<Option<u64>>;
 
-    /// Up to `length` bytes of a file from `offset` on; fewer only at its end.
+    /// Reads up to `length` bytes of a file, starting at `offset`. Returns fewer only at the end of the file.
     fn read_at(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
 
     /// Replaces a file with the bytes that `fill` writes. On success the new file is complete and durable; after an error the old file is
     /// unchanged.
     fn write(&self, name: &str, fill: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>) -> io::Result<()>;
 
-    /// Adds to the end of a file, making it when there is none. Durable only after [`SnapshotStorage::sync`].
+    /// Appends to a file, and creates it if it does not exist. Durable only after [`SnapshotStorage::sync`].
     fn append(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
 
     /// Makes what was appended durable.
     fn sync(&self, name: &str) -> io::Result<()>;
 
-    /// Renames a file. A file that had the new name before is replaced. Durable on return.
+    /// Renames a file, replacing any file with the new name. Durable on return.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// The path of a file, for messages to an operator.
+    /// Returns the path of a file, for use in messages.
     fn location(&self, name: &str) -> PathBuf;
 
-    /// Whether the calls block, and so must not run on the runtime's threads.
+    /// Returns whether the calls block, and therefore must not run on the async runtime's threads.
     fn blocks(&self) -> bool {
         true
     }
 }
 
-/// Files of a directory.
+/// Snapshot files in a directory.
 #[derive(Debug)]
 pub(crate) struct FileSnapshots {
     directory: PathBuf,
 }
 
 impl FileSnapshots {
-    /// Opens the directory, or creates it (mode 0700). Removes the remains of snapshots that a crash interrupted.
+    /// Opens the directory, or creates it (mode 0700). Removes incomplete snapshots left by a crash.
     pub(crate) fn open(directory: PathBuf) -> io::Result<Self> {
         create_directory(&directory, 0o700)?;
         remove_temporary_files(&directory)?;
@@ -73,7 +74,7 @@ impl SnapshotStorage for FileSnapshots {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for file in fs::read_dir(&self.directory)? {
-            // A name that is not UTF-8 is not that of a snapshot.
+            // A name that is not UTF-8 cannot belong to a snapshot.
             names.extend(file?.file_name().into_string().ok());
         }
         Ok(names)

@@ -1,7 +1,9 @@
-//! Compares a stored snapshot of format 2 with today's code: it must open, and the code must write the same envelope.
+//! Tests the current code against a stored format 2 snapshot: the snapshot must open, and the code must write the same
+//! envelope.
 //!
-//! The state after the envelope has fixtures of its own in `jaco_state`. `JACO_BLESS=1 cargo test` writes the fixture anew. Unless the
-//! format version grows with it, the new code cannot read the snapshots of existing nodes.
+//! The state after the envelope has its own fixtures in `jaco_state`. `JACO_BLESS=1 cargo test` regenerates the
+//! fixture. Unless the format version is increased along with it, the new code cannot read the snapshots of existing
+//! nodes.
 
 use jaco_state::{Command, EntryMeta, Transaction};
 use jaco_types::{Claim, ClaimKind, DeploymentName};
@@ -52,7 +54,7 @@ fn store(directory: &Path) -> SnapshotStore {
     SnapshotStore::new(SnapshotStore::directory(directory.to_owned()).unwrap(), INCARNATION)
 }
 
-/// A directory with the fixture as its only snapshot.
+/// Creates a directory with the fixture as its only snapshot.
 fn with_fixture() -> (tempfile::TempDir, PathBuf) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(name_of(&meta()));
@@ -93,7 +95,7 @@ fn todays_envelope_has_the_bytes_of_the_fixture() {
     assert_eq!(content[..envelope.len()], envelope);
 }
 
-/// A directory with the fixture and a newer snapshot with this content, and the paths of both.
+/// Creates a directory with the fixture and a newer snapshot with this content. Also returns the paths of both.
 fn with_newer(content: &[u8]) -> (tempfile::TempDir, PathBuf, PathBuf) {
     let (directory, older) = with_fixture();
     let newer = directory.path().join(format!("{:016x}-{:016x}.snap", 43, 3));
@@ -152,7 +154,7 @@ fn a_received_snapshot_gets_its_name_only_when_it_was_read() {
     };
     let directory = tempfile::tempdir().unwrap();
     let snapshots = store(directory.path());
-    // The bytes arrive as they were sent, but the snapshot was damaged before.
+    // The bytes arrive intact, but the snapshot was already corrupt.
     let unreadable = &whole[..whole.len() - 5];
     let refused = snapshots.receive(&chunk(unreadable)).unwrap_err();
     assert!(matches!(refused, ReceiveError::Unreadable(_)), "{refused}");

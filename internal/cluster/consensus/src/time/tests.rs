@@ -53,7 +53,7 @@ fn a_single_voter_follows_its_wall_clock_only_as_far_as_the_monotonic_clock_has_
 
 const DAY: u64 = 24 * 3_600_000;
 
-/// The wall clock of this node, and those of the other voters.
+/// This node's wall clock, and those of the other voters.
 type WallClocks<'a> = (u64, &'a [Option<u64>]);
 
 #[test]

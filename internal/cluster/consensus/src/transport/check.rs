@@ -1,4 +1,5 @@
-//! Defines the messages by which a node finds out whether it was put back or copied. Never reuse or change a field number.
+//! Defines the messages with which a node detects that it is a clone or was restored from a snapshot. Never reuse or
+//! change a field number.
 
 use jaco_types::Mark;
 use prost::Message;
@@ -26,64 +27,65 @@ impl From<EncodedMark> for Mark {
     }
 }
 
-/// What one node knows that the disk of another one has held.
+/// What one node knows to have been on another node's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Evidence {
-    /// The other node's mark in this node's view.
+    /// The other node's sequence number in this node's view.
     #[prost(message, required, tag = "1")]
     pub mark: EncodedMark,
-    /// The last entry that the other node has acknowledged to this one, as the leader of the entry's term.
+    /// The last entry that the other node acknowledged to this node, as the leader of the entry's term.
     #[prost(message, optional, tag = "2")]
     pub acknowledged: Option<LogId>,
 }
 
-/// How a machine describes itself.
+/// A machine's description of itself.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Machine {
-    /// Where other nodes reach it, `host:port`.
+    /// The `host:port` address at which other nodes reach it.
     #[prost(string, tag = "1")]
     pub address: String,
-    /// The mark on its disk.
+    /// The sequence number on its disk.
     #[prost(message, required, tag = "2")]
     pub mark: EncodedMark,
-    /// It knows that it was put back, and has not caught up yet.
+    /// Whether it knows that it was restored from a snapshot and has not caught up yet.
     #[prost(bool, tag = "3")]
     pub is_put_back: bool,
-    /// It knows that it is a copy.
+    /// Whether it knows that it is a clone.
     #[prost(bool, tag = "4")]
     pub is_copy: bool,
 }
 
-/// Goes with every request in a cluster with marks, so that no vote and no entry passes between two nodes before they have compared.
+/// Accompanies every request in a cluster with sequence numbers, so that two nodes compare their evidence before any
+/// vote or entry passes between them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Preface {
     #[prost(message, required, tag = "1")]
     pub sender: Machine,
-    /// About the receiver.
+    /// The evidence about the receiver.
     #[prost(message, required, tag = "2")]
     pub evidence: Evidence,
 }
 
-/// Asks what the receiver knows of the sender, which the [`Preface`] describes.
+/// Queries what the receiver knows about the sender, which the [`Preface`] describes.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct CheckRequest {
-    /// The sender only wants to know which machine answers. The receiver asks no other machine for it.
+    /// Whether the sender only wants to know which machine responds. The receiver then queries no other machine.
     #[prost(bool, tag = "1")]
     pub is_probe: bool,
 }
 
-/// The answer to a [`CheckRequest`].
+/// The response to a [`CheckRequest`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CheckAnswer {
     #[prost(message, required, tag = "1")]
     pub machine: Machine,
-    /// About the asking node.
+    /// The evidence about the requesting node.
     #[prost(message, required, tag = "2")]
     pub evidence: Evidence,
-    /// The address of another machine that answers as the asking node; empty when there is none.
+    /// The address of another machine that responds as the requesting node, or empty if there is none.
     #[prost(string, tag = "3")]
     pub original: String,
-    /// The answering node leads with a majority, so no other node knows more.
+    /// Whether the responding node is a leader with a quorum, in which case no other node knows more.
     #[prost(bool, tag = "4")]
     pub leads: bool,
     /// The term of its vote.
@@ -95,7 +97,8 @@ pub(crate) struct CheckAnswer {
     /// The newest membership in its log.
     #[prost(message, required, tag = "7")]
     pub membership: Membership,
-    /// The last entry that it has applied, if the asking node is the only voter. That one has every committed entry on its disk.
+    /// The last entry that it has applied, if the requesting node is the only voter. That voter must have every
+    /// committed entry on its disk.
     #[prost(message, optional, tag = "8")]
     pub applied: Option<LogId>,
 }

@@ -1,7 +1,8 @@
-//! Defines and encodes the messages between nodes. Never reuse or change a field number: nodes may run different versions.
+//! Defines and encodes the messages between nodes. Never reuse or change a field number, because nodes may run
+//! different versions.
 //!
-//! Layout of both directions: magic (`JPRQ` or `JPRS`), format version (u16), incarnation (u64), then the protobuf message; integers
-//! are little-endian. There is no checksum, since the connection protects the bytes.
+//! Layout in both directions: magic (`JPRQ` or `JPRS`), format version (u16), incarnation ID (u64), then the protobuf
+//! message. Integers are little-endian. There is no checksum, because the connection protects the bytes.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use jaco_state::{Command, Stamp};
@@ -15,14 +16,15 @@ use crate::log::{LogEntry, LogId, Membership, Vote};
 
 const REQUEST_MAGIC: &[u8; 4] = b"JPRQ";
 const RESPONSE_MAGIC: &[u8; 4] = b"JPRS";
-/// Version of the messages that this code sends, and the only one it reads. In version 1, the id of an entry contained the leader's node.
+/// The message format version that this code sends, and the only one that it reads. In version 1, an entry ID contained
+/// the leader's node ID.
 pub const PEER_FORMAT: u16 = 2;
 const PREFIX: usize = 4 + 2 + 8;
 
-/// Why bytes could not be read as a message of another node.
+/// Why a message from another node could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// The bytes do not begin like a message between nodes.
+    /// The bytes do not start with a peer message header.
     #[error("these bytes are not a message between members")]
     NotAMessage,
     /// The message has another format version.
@@ -30,13 +32,13 @@ pub enum MessageError {
         "the message has format {found}, and this version reads {PEER_FORMAT}: run one version of jacod on all members"
     )]
     OtherFormat {
-        /// Its format.
+        /// The message's format version.
         found: u16,
     },
-    /// The bytes are damaged, or of a kind that this version does not know.
+    /// The message is corrupt, or has a type that this version does not support.
     #[error("the message cannot be read: {reason}")]
     Malformed {
-        /// What is wrong with them.
+        /// What is wrong with the message.
         reason: String,
     },
 }
@@ -57,25 +59,25 @@ pub(crate) struct AppendRequest {
 }
 
 impl AppendRequest {
-    /// The last entry that the follower holds once it has all entries of this request.
+    /// Returns the last entry that the follower has after it has appended this request's entries.
     pub(crate) fn last(&self) -> Option<LogId> {
         self.entries.last().map(|entry| entry.id).or(self.previous)
     }
 }
 
-/// The request of a candidate for a vote, or the question whether it would get one (pre-vote).
+/// A candidate's vote request, or its query whether it would receive the vote (pre-vote).
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct VoteRequest {
     #[prost(message, required, tag = "1")]
     pub vote: Vote,
     #[prost(message, optional, tag = "2")]
     pub last: Option<LogId>,
-    /// The leader asked for this election, so its lease does not prevent votes.
+    /// Whether the leader requested this election, in which case its lease does not block votes.
     #[prost(bool, tag = "3")]
     pub transfer: bool,
 }
 
-/// A leader asks another voter to take over.
+/// A leader's request that another voter take over.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct TransferRequest {
     #[prost(message, required, tag = "1")]
@@ -87,14 +89,14 @@ pub(crate) struct TransferRequest {
     pub last: Option<LogId>,
 }
 
-/// Identifies a snapshot, down to its bytes.
+/// Identifies a snapshot's exact bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct SnapshotId {
     #[prost(uint64, tag = "1")]
     pub index: u64,
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Its size, bytes.
+    /// The size in bytes.
     #[prost(uint64, tag = "3")]
     pub total: u64,
     /// CRC-32 of all its bytes.
@@ -102,7 +104,7 @@ pub(crate) struct SnapshotId {
     pub crc: u32,
 }
 
-/// A chunk of a snapshot, at most 1 MiB. Without bytes it asks how much the receiver has.
+/// A snapshot chunk of at most 1 MiB. An empty chunk queries how much the receiver has.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SnapshotChunk {
     #[prost(message, required, tag = "1")]
@@ -125,7 +127,7 @@ pub(crate) struct SnapshotChunk {
     pub crc: u32,
 }
 
-/// Asks the leader which log index a view must reach to hold every acknowledged change.
+/// Queries the leader for the log index that a view must reach to contain every acknowledged change.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct ReadIndex {}
 
@@ -166,30 +168,32 @@ struct RequestBody {
     call: Option<PeerCall>,
 }
 
-/// A request of one node to another.
+/// A request from one node to another.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PeerRequest {
-    /// The sender's incarnation.
+    /// The sender's incarnation ID.
     pub incarnation: u64,
     /// The sender.
     pub from: NodeId,
-    /// The node that must answer.
+    /// The intended receiver.
     pub to: NodeId,
-    /// The sender's address in a request for votes, else empty. With it, nodes find a voter that has moved while they were off.
+    /// The sender's address in a vote request, otherwise empty. It lets nodes find a voter that moved while they were
+    /// offline.
     pub address: String,
     pub(crate) preface: Option<Preface>,
     pub(crate) call: PeerCall,
 }
 
 impl PeerRequest {
-    /// A transaction that `from` forwards to `to`. When `to` no longer leads, it forwards the transaction once more.
+    /// Builds a request in which `from` forwards a transaction to `to`. If `to` is no longer the leader, it forwards
+    /// the transaction once more.
     pub fn propose(incarnation: u64, from: NodeId, to: NodeId, command: &Command) -> PeerRequest {
         let entry = command.encode_entry(Stamp { incarnation, time_ms: 0 });
         let call = PeerCall::Propose(ProposalRequest { entry, hops: 1 });
         PeerRequest { incarnation, from, to, address: String::new(), preface: None, call }
     }
 
-    /// The kind of request, for metrics and tests.
+    /// Returns the request type, for metrics and tests.
     pub fn kind(&self) -> &'static str {
         match self.call {
             PeerCall::Append(_) => "append",
@@ -204,17 +208,17 @@ impl PeerRequest {
         }
     }
 
-    /// The bytes on the wire. At most some 1.2 MiB.
+    /// Encodes the request for the wire. The result is at most about 1.2 MiB.
     pub fn encode(&self) -> Bytes {
         let (address, call) = (self.address.clone(), Some(self.call.clone()));
         let body = RequestBody { from: self.from.0, to: self.to.0, address, preface: self.preface.clone(), call };
         encode(REQUEST_MAGIC, self.incarnation, &body)
     }
 
-    /// Reads bytes from the wire.
+    /// Decodes a request from the wire.
     ///
     /// # Errors
-    /// The bytes are no such message, damaged, or of another format version.
+    /// The bytes are not a request, are corrupt, or have another format version.
     pub fn decode(bytes: Bytes) -> Result<PeerRequest, MessageError> {
         let (incarnation, body) = decode::<RequestBody>(REQUEST_MAGIC, bytes)?;
         let call = body.call.ok_or_else(|| unknown("request"))?;
@@ -232,7 +236,7 @@ pub(crate) struct Flushed {
 }
 
 pub(crate) mod append_answer {
-    //! The variants of [`AppendAnswer`](super::AppendAnswer).
+    //! Defines the variants of [`AppendAnswer`](super::AppendAnswer).
     use super::{Flushed, LogId, Vote};
 
     #[derive(Clone, Copy, PartialEq, prost::Oneof)]
@@ -248,14 +252,14 @@ pub(crate) mod append_answer {
     }
 }
 
-/// The answer to entries.
+/// The response to an [`AppendRequest`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct AppendAnswer {
     #[prost(oneof = "append_answer::Outcome", tags = "1, 2, 3")]
     pub outcome: Option<append_answer::Outcome>,
 }
 
-/// The answer to a candidate.
+/// The response to a [`VoteRequest`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct VoteAnswer {
     #[prost(message, required, tag = "1")]
@@ -280,7 +284,7 @@ pub(crate) struct MissingLog {
     pub actual: Option<LogId>,
 }
 
-/// The outcome of a transfer.
+/// The outcome of a leadership transfer.
 #[derive(Clone, Copy, PartialEq, prost::Oneof)]
 pub(crate) enum TransferOutcome {
     #[prost(bool, tag = "1")]
@@ -291,32 +295,33 @@ pub(crate) enum TransferOutcome {
     MissingLog(MissingLog),
 }
 
-/// The answer to a [`TransferRequest`].
+/// The response to a [`TransferRequest`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct TransferAnswer {
     #[prost(oneof = "TransferOutcome", tags = "1, 2, 3")]
     pub outcome: Option<TransferOutcome>,
 }
 
-/// The answer to a chunk of a snapshot.
+/// The response to a [`SnapshotChunk`].
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct ChunkAnswer {
     /// Number of bytes of this snapshot that have arrived. The sender continues from there.
     #[prost(uint64, tag = "1")]
     pub have: u64,
-    /// Set once the whole snapshot has been handed to raft: the receiver's vote.
+    /// The receiver's vote, set once the complete snapshot has been handed to Raft.
     #[prost(message, optional, tag = "2")]
     pub installed: Option<Vote>,
 }
 
-/// A view that has reached this index holds every change that was acknowledged before the request.
+/// The response to a [`ReadIndex`] request. A view that has reached this index contains every change that was
+/// acknowledged before the request.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct ReadIndexAnswer {
     #[prost(uint64, tag = "1")]
     pub index: u64,
 }
 
-/// The content of an answer.
+/// The content of a response.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum PeerAnswer {
     #[prost(message, tag = "3")]
@@ -349,37 +354,37 @@ struct ResponseBody {
     answer: Option<PeerAnswer>,
 }
 
-/// An answer of one node to another.
+/// A response from one node to another.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PeerResponse {
-    /// The answering node's incarnation.
+    /// The responding node's incarnation ID.
     pub incarnation: u64,
-    /// The node that answers.
+    /// The responding node.
     pub from: NodeId,
-    /// The wall clock of that node, milliseconds since the Unix epoch; 0 in the answer of an older version.
+    /// That node's wall clock time, in milliseconds since the Unix epoch. 0 in responses from older versions.
     pub now_ms: u64,
     pub(crate) answer: PeerAnswer,
 }
 
 impl PeerResponse {
-    /// The bytes on the wire.
+    /// Encodes the response for the wire.
     pub fn encode(&self) -> Bytes {
         let body = ResponseBody { from: self.from.0, now_ms: self.now_ms, answer: Some(self.answer.clone()) };
         encode(RESPONSE_MAGIC, self.incarnation, &body)
     }
 
-    /// Reads bytes from the wire.
+    /// Decodes a response from the wire.
     ///
     /// # Errors
-    /// The bytes are no such message, damaged, or of another format version.
+    /// The bytes are not a response, are corrupt, or have another format version.
     pub fn decode(bytes: Bytes) -> Result<PeerResponse, MessageError> {
         let (incarnation, body) = decode::<ResponseBody>(RESPONSE_MAGIC, bytes)?;
         let answer = body.answer.ok_or_else(|| unknown("answer"))?;
         Ok(PeerResponse { incarnation, from: NodeId(body.from), now_ms: body.now_ms, answer })
     }
 
-    /// Log index of the transaction that was proposed; `None` when it was not committed, when its outcome is unknown, and for answers to
-    /// other requests.
+    /// Returns the log index of the proposed transaction. Returns `None` if it was not committed, if its outcome is
+    /// unknown, and for responses to other requests.
     pub fn committed(&self) -> Option<u64> {
         match &self.answer {
             PeerAnswer::Propose(ProposalAnswer { outcome: Some(ProposalOutcome::Committed(committed)) }) => {
@@ -397,7 +402,7 @@ impl PeerResponse {
         }
     }
 
-    /// The refusal, if it is one.
+    /// Returns the rejection, if the request was rejected.
     pub fn refusal(&self) -> Option<&Refusal> {
         match &self.answer {
             PeerAnswer::Refused(refusal) => Some(refusal),

@@ -1,4 +1,4 @@
-//! Carries messages to other nodes over the network, through the daemon's client for nodes.
+//! Sends messages to other nodes over the network, through the daemon's node client.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use jaco_types::ErrorCode;
 
 use super::{BoxStream, PeerRequest, PeerResponse, RaftTarget, Refusal, RefusalCode, Transport, TransportError};
 
-/// Carries raft's messages to other nodes.
+/// Sends Raft messages to other nodes.
 #[derive(Clone)]
 pub struct PeerTransport(pub NodeClient);
 
@@ -43,7 +43,7 @@ impl Transport for PeerTransport {
     }
 }
 
-#[allow(clippy::needless_pass_by_value)] // The `map` of a stream passes values.
+#[allow(clippy::needless_pass_by_value)] // `Stream::map` passes items by value.
 fn encoded(request: PeerRequest) -> Bytes {
     request.encode()
 }
@@ -64,7 +64,7 @@ fn transport_error(error: NodeCallError) -> TransportError {
         }
         NodeCallError::Lost { .. } => TransportError::TimedOut,
         NodeCallError::Answered(error) => {
-            // The receiving node refuses a connection for one of three reasons.
+            // The receiving node rejects a connection for one of three reasons.
             let code = if error.code == ErrorCode::ClusterIncarnationMismatch {
                 RefusalCode::OtherIncarnation
             } else if error.code == ErrorCode::NodeRemoved {

@@ -1,17 +1,17 @@
-//! Defines the messages that forward proposals to the leader, and those with their results.
+//! Defines the messages that forward proposals to the leader and return their results.
 
 use bytes::Bytes;
 use prost::Message;
 
 use super::refusal::Refusal;
 
-/// A transaction that the sender forwards, since it does not lead.
+/// A transaction that the sender forwards because it is not the leader.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ProposalRequest {
-    /// The stored form of an entry, with a stamp that the leader replaces.
+    /// An entry in its stored form, with a stamp that the leader replaces.
     #[prost(bytes = "bytes", tag = "1")]
     pub entry: Bytes,
-    /// How often it was forwarded, this time included.
+    /// The number of times it has been forwarded, including this time.
     #[prost(uint32, tag = "2")]
     pub hops: u32,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Committed {
     pub repeated: bool,
 }
 
-/// A check did not hold.
+/// A check failed.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct FailedPosition {
     /// The position of the check in the transaction.
@@ -53,26 +53,26 @@ pub(crate) enum ProposalOutcome {
     OutcomeUnknown(bool),
 }
 
-/// The answer to a transaction.
+/// The response to a [`ProposalRequest`].
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ProposalAnswer {
     #[prost(oneof = "ProposalOutcome", tags = "1, 2, 3, 4")]
     pub outcome: Option<ProposalOutcome>,
 }
 
-/// Transactions that the sender forwards, since it does not lead.
+/// Transactions that the sender forwards because it is not the leader.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ProposalsRequest {
     #[prost(message, repeated, tag = "1")]
     pub proposals: Vec<ProposalRequest>,
 }
 
-/// The result of one of them.
+/// The result of one proposal in a batch.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum ProposalResult {
     #[prost(message, tag = "1")]
     Answered(ProposalAnswer),
-    /// The transaction was refused, and had no effect.
+    /// The transaction was rejected, and had no effect.
     #[prost(message, tag = "2")]
     Refused(Refusal),
 }

@@ -1,53 +1,53 @@
-//! Defines why a node refuses the request of another node.
+//! Defines why a node rejects another node's request.
 
 use prost::Message;
 
-/// The reason for a refusal.
+/// The reason for a rejection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum RefusalCode {
-    /// A code that this version does not know.
+    /// A code that this version does not recognize.
     Unknown = 0,
-    /// The nodes belong to different clusters, or to different incarnations of one.
+    /// The nodes belong to different clusters, or to different incarnations of one cluster.
     OtherIncarnation = 1,
     /// The request is for another node.
     OtherNode = 2,
-    /// The connection belongs to another node than the request names.
+    /// The request claims a sender other than the node that opened the connection.
     OtherSender = 3,
-    /// The request cannot be read, or makes no sense.
+    /// The request cannot be decoded, or is invalid.
     Malformed = 4,
-    /// The request is of a newer version.
+    /// The request has a newer format version.
     NewerFormat = 5,
-    /// The store of the node has stopped, or is stopping.
+    /// The node's store has stopped, or is stopping.
     Stopped = 6,
-    /// Only the leader serves this request, and the node does not lead.
+    /// Only the leader serves this request, and the node is not the leader.
     NotLeader = 7,
-    /// The node leads but has lost its majority.
+    /// The node is the leader but has lost its quorum.
     QuorumLost = 8,
-    /// The node's disk has no room.
+    /// The node's disk is full.
     DiskFull = 9,
-    /// The bytes of a snapshot do not have the checksum that was announced.
+    /// The snapshot data does not match its checksum.
     SnapshotDamaged = 10,
     /// The node could not read or write its disk.
     Storage = 11,
     /// The sender was removed from the cluster.
     NodeRemoved = 12,
-    /// The actor of a proposal may not make this change.
+    /// The proposal's actor is not allowed to make this change.
     PermissionDenied = 13,
-    /// One of the two nodes was put back or is a copy, and may not take part in this.
+    /// One of the two nodes is a clone or was restored from a snapshot, and is excluded from this request.
     KeptOut = 14,
 }
 
-/// The answer to a request that was refused. The request had no effect.
+/// The response to a rejected request. The request had no effect.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Refusal {
     /// The reason, a [`RefusalCode`].
     #[prost(enumeration = "RefusalCode", tag = "1")]
     pub code: i32,
-    /// The reason as a text for users.
+    /// The reason, as a user-facing message.
     #[prost(string, tag = "2")]
     pub message: String,
-    /// The leader, where the refusing node knows one.
+    /// The leader, if the rejecting node knows one.
     #[prost(uint64, optional, tag = "3")]
     pub leader: Option<u64>,
 }

@@ -1,7 +1,7 @@
-//! Compares stored messages of format 2 with today's code: it must read them, and send the same bytes.
+//! Tests the current code against stored format 2 messages: it must decode them, and send the same bytes.
 //!
-//! `JACO_BLESS=1 cargo test` writes the fixtures anew. The format version must grow with them, since nodes of the old version cannot read
-//! the new messages.
+//! `JACO_BLESS=1 cargo test` regenerates the fixtures. The format version must be increased along with them, because
+//! nodes that run the old version cannot read the new messages.
 
 use std::fs;
 use std::path::PathBuf;
@@ -103,7 +103,7 @@ fn responses() -> Vec<PeerResponse> {
     answers.map(|answer| PeerResponse { incarnation: INCARNATION, from: NodeId(9), now_ms: 0, answer }).into()
 }
 
-/// Messages one after the other, each preceded by its length (u32, little-endian).
+/// Concatenates messages, each prefixed with its length (u32, little-endian).
 fn framed(messages: impl Iterator<Item = Bytes>) -> Vec<u8> {
     messages.flat_map(|message| [&(message.len() as u32).to_le_bytes()[..], &message].concat()).collect()
 }
@@ -159,12 +159,12 @@ fn other_bytes_and_other_formats_are_different_errors() {
         message[4] = found;
         assert_eq!(PeerRequest::decode(message.into()), Err(MessageError::OtherFormat { found: found.into() }));
     }
-    // A call of a kind that does not exist yet.
+    // A call of a type that does not exist yet.
     let mut unknown = request[..14].to_vec();
     unknown.extend([8, 7, 16, 9, 0xfa, 1, 0]);
     assert!(matches!(PeerRequest::decode(unknown.into()), Err(MessageError::Malformed { .. })));
     for length in 14..request.len() {
-        // Cut off anywhere: an error or a shorter message, never a panic.
+        // Truncation at any point yields an error or a shorter message, never a panic.
         let _ = PeerRequest::decode(request.slice(..length));
     }
 }

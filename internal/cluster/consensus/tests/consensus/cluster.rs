@@ -1,4 +1,4 @@
-//! Runs several stores as one raft group, in one process, in memory and on simulated time.
+//! Runs several stores as one Raft group in one process, in memory and on simulated time.
 
 mod failure;
 mod forwarding;
@@ -38,7 +38,7 @@ fn write_of(key: &str) -> Transaction {
     transaction
 }
 
-/// A write with a request id, so that it may be sent again.
+/// Returns a write with a request ID, so that it can be retried.
 fn request_of(key: &str, store: &SeededStore) -> Transaction {
     let mut transaction = write_of(key);
     transaction.request_id(RequestId { base_index: store.view().index(), token: [9; 16] });
@@ -53,7 +53,7 @@ fn keys(view: &View) -> Vec<String> {
     view.list::<Claim>().map(|claim| claim.key.clone()).collect()
 }
 
-/// Repeats a write until it succeeds, as clients do.
+/// Retries a write until it succeeds, as clients do.
 async fn write_again(store: &SeededStore, key: &str) -> Commit {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -61,7 +61,8 @@ async fn write_again(store: &SeededStore, key: &str) -> Commit {
             Ok(commit) => return commit,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }
-        // An only voter that does not lead yet refuses at once, and the paused clock moves only while every task waits.
+        // A sole voter that is not the leader yet rejects the write immediately, and the paused clock advances only
+        // while every task is waiting.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -117,7 +118,7 @@ async fn a_node_that_comes_back_has_its_log_and_gets_the_rest() {
     shutdown(&mut cluster).await;
 }
 
-/// Loses the leader three times. Returns which node led next, in which term, and when.
+/// Crashes the leader three times. Returns which node became the leader next, in which term, and when.
 async fn story(seed: u64) -> Vec<String> {
     let mut cluster = MemoryCluster::start(seed, 5).await.unwrap();
     let begun = Instant::now();

@@ -1,6 +1,6 @@
-//! Kills the process at any moment, and cuts the power right after an acknowledgement.
+//! Kills the process at arbitrary moments, and simulates power failures right after an acknowledgment.
 //!
-//! Afterwards, no acknowledged transaction may be missing, and none may be half there.
+//! Afterward, no acknowledged transaction may be missing, and none may be partially applied.
 
 use jaco_state::Store;
 
@@ -8,14 +8,14 @@ use crate::support::{
     LoopDisk, WriterProcess, assert_nothing_lost, can_mount, committed, open, run_as_writer, runtime,
 };
 
-/// The full name of [`writer`], by which the program runs that test alone.
+/// The full name of [`writer`], which the test binary needs to run only that test.
 const WRITER: &str = "crash::writer";
 
 fn rounds(variable: &str, default: u64) -> u64 {
     std::env::var(variable).ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(default)
 }
 
-/// Not a test of its own: the tests below start it as another process.
+/// Not a real test. The tests below start it as a separate process.
 #[test]
 fn writer() {
     run_as_writer();
@@ -28,7 +28,8 @@ fn a_store_that_is_killed_at_random_moments_loses_nothing_that_was_acknowledged(
     let mut acknowledged = None;
     for round in 0..rounds {
         let mut writer = WriterProcess::start(WRITER, directory.path());
-        // The number depends only on the round, so that a failing round can be repeated; the exact moment depends on the scheduler.
+        // The number depends only on the round, so that a failing round can be reproduced. The exact moment depends on
+        // the OS scheduler.
         let acks = 1 + round.wrapping_mul(7919) % 150;
         acknowledged = Some(writer.wait_for_acks(acks));
         acknowledged = writer.kill().or(acknowledged);
@@ -74,7 +75,7 @@ fn power_cut_right_after_an_acknowledgement_loses_nothing() {
         let acks = 1 + round.wrapping_mul(7919) % 700;
         acknowledged = Some(writer.wait_for_acks(acks));
         disk.cut_power();
-        // Acknowledgements that the writer printed before it met the dead disk count as well.
+        // Acknowledgments that the writer printed before it hit the dead disk count as well.
         acknowledged = last_before_failure(&mut writer).or(acknowledged);
         writer.kill();
         disk.restore_power();
@@ -84,7 +85,8 @@ fn power_cut_right_after_an_acknowledgement_loses_nothing() {
     disk.unmount();
 }
 
-/// Reads the writer's messages after the power cut, which must end with a reason. Returns the last acknowledged transaction.
+/// Reads the writer's messages after the power failure, which must end with a failure reason. Returns the last
+/// acknowledged transaction.
 fn last_before_failure(writer: &mut WriterProcess) -> Option<u64> {
     let mut last = None;
     while let Some(message) = writer.next() {

@@ -1,4 +1,4 @@
-//! Checks the store on a full disk, and on a disk that fails.
+//! Tests the store on a full disk and on a failing disk.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -9,7 +9,7 @@ use jaco_state::{ProposeError, Store};
 
 use crate::support::{LoopDisk, Tmpfs, assert_nothing_lost, can_mount, commit, committed, open, remove, runtime};
 
-/// Fills a disk to the last byte. Returns the file that takes the space.
+/// Fills a disk to the last byte. Returns the file that occupies the space.
 fn fill(directory: &Path) -> std::path::PathBuf {
     let path = directory.join("filler");
     let mut file = OpenOptions::new().create(true).append(true).open(&path).unwrap();
@@ -39,13 +39,13 @@ async fn full_disk(mount: &Path) {
     assert_eq!(refused, ProposeError::DiskFull);
     assert!(store.status().log.disk_full);
 
-    // The node goes on: it answers reads and accepts deletes, but still refuses other writes.
+    // The node keeps running: it serves reads and accepts deletes, but still rejects other writes.
     store.linearizable_view().await.unwrap();
     sequence -= 1;
     remove(&store, sequence).await.unwrap();
     assert_eq!(commit(&store, 9_000).await, Err(ProposeError::DiskFull));
     for _ in 0..50 {
-        // The delete of a missing record changes nothing, but is written to the log all the same.
+        // Deleting a missing record changes nothing, but is still written to the log.
         remove(&store, 8_000).await.unwrap();
     }
 
@@ -133,7 +133,7 @@ fn an_io_error_ends_the_store_with_the_reason() {
         }
         let mut watcher = store.watch(jaco_state::WatchFrom::Now);
         disk.cut_power();
-        // The index of the last commit is written behind its answer, and may meet the dead disk first.
+        // The last commit's index is written after its response, and may hit the dead disk first.
         let failed = commit(&store, 20).await;
         assert!(matches!(failed, Err(ProposeError::OutcomeUnknown | ProposeError::Stopped)), "{failed:?}");
         let fatal = tokio::time::timeout(Duration::from_secs(10), store.fatal()).await.unwrap();
@@ -155,7 +155,8 @@ fn an_io_error_ends_the_store_with_the_reason() {
     disk.unmount();
 }
 
-/// After a failed sync the kernel marks the pages as clean: they are read as if they were on disk, and another sync writes nothing.
+/// After a failed sync, the kernel marks the pages as clean. They are read as if they were on disk, and another sync
+/// writes nothing.
 #[test]
 fn what_a_failed_sync_left_in_memory_is_written_again_before_it_is_trusted() {
     if !can_mount("what_a_failed_sync_left_in_memory_is_written_again_before_it_is_trusted") {
@@ -172,7 +173,7 @@ fn what_a_failed_sync_left_in_memory_is_written_again_before_it_is_trusted() {
         disk.dig_holes();
         let filler = fill(below.path());
         let mut sequence = 20;
-        // Writes to blocks that already have space still reach the disk.
+        // Writes to already allocated blocks still reach the disk.
         while commit(&store, sequence).await.is_ok() {
             sequence += 1;
         }

@@ -1,6 +1,7 @@
-//! Tests the replicated store from outside: alone, as a cluster in memory, when it is killed, and on disks that fail.
+//! Tests the replicated store through its public interface: alone, as an in-memory cluster, when it is killed, and on
+//! failing disks.
 
-// Test code: it may panic, and it says what it skips.
+// Test code may panic, and prints what it skips.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
 mod cluster;

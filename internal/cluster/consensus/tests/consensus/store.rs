@@ -1,4 +1,4 @@
-//! Checks the store through its public interface.
+//! Tests a single store through its public interface.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ fn everything_is_there_again_after_a_restart_with_snapshots_and_a_short_log() {
         let status = store.status();
         assert_eq!(status.snapshot_index, Some(status.applied_index));
         let deadline = Instant::now() + Duration::from_secs(20);
-        // The log reaches back to the second newest snapshot, and a snapshot is written after 400 entries.
+        // The log goes back to the second newest snapshot, and a snapshot is written every 400 entries.
         while store.status().log.entries > 1_000 {
             assert!(Instant::now() < deadline, "the log was not cut: {:?}", store.status());
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -131,7 +131,7 @@ fn answers_and_refusals_are_those_of_the_state_machine() {
         let mut large = Transaction::new("a");
         large.reply(vec![0; (1 << 20) + 1]);
         assert!(matches!(store.propose(large).await, Err(ProposeError::TooLarge { .. })));
-        // Transactions of nearly the largest size are accepted, also across the ends of segments.
+        // Transactions of nearly the maximum size are accepted, even across segment boundaries.
         for size in [1 << 20, 1_000_000, 700_000].into_iter().cycle().take(30) {
             let mut large = Transaction::new("a");
             large.reply(vec![1; size - 100]);
@@ -209,7 +209,7 @@ fn a_log_that_fails_ends_the_store() {
         store.initialise(meta(), Transaction::new("test")).await.unwrap();
         commit(&store, 0).await.unwrap();
         log.fail();
-        // The store may notice the failure before it writes this transaction, and has stopped then.
+        // The store may notice the failure before it writes this transaction, in which case it has already stopped.
         let outcome = commit(&store, 1).await;
         assert!(matches!(outcome, Err(ProposeError::OutcomeUnknown | ProposeError::Stopped)), "{outcome:?}");
         let fatal = tokio::time::timeout(Duration::from_secs(10), store.fatal()).await.unwrap();
@@ -218,8 +218,8 @@ fn a_log_that_fails_ends_the_store() {
     });
 }
 
-/// Creates a store with 300 transactions, two snapshots, and a log that was dropped up to the end of the first. Returns the paths of the
-/// snapshots, oldest first.
+/// Creates a store with 300 transactions, two snapshots, and a log that was purged up to the end of the first snapshot.
+/// Returns the snapshot paths, oldest first.
 async fn with_two_snapshots(data_dir: &Path) -> Vec<PathBuf> {
     let store = open(data_dir).await;
     for part in 0..3 {
@@ -265,7 +265,7 @@ fn a_newest_snapshot_that_cannot_be_read_costs_nothing() {
             assert_eq!(std::fs::read(&aside).unwrap(), damaged, "byte {at}: it is kept beside the others");
             std::fs::remove_file(aside).unwrap();
         }
-        // Neither does the loss of the older snapshot.
+        // Losing the older snapshot loses no data either.
         std::fs::write(newest, content).unwrap();
         std::fs::remove_file(&snapshots[0]).unwrap();
         let store = open(directory.path()).await;
@@ -316,7 +316,7 @@ fn the_remains_of_interrupted_snapshots_are_removed_at_the_next_start() {
             std::fs::write(path, "cut off").unwrap();
         }
         let store = open(directory.path()).await;
-        // The newest part stays, so that its transfer can continue.
+        // The newest partial snapshot is kept, so that its transfer can resume.
         let expected: Vec<_> = snapshots.into_iter().chain([part(6_000)]).collect();
         assert_eq!(files(&folder), expected);
         store.shutdown().await;
@@ -345,12 +345,12 @@ fn a_directory_belongs_to_one_node_and_one_process() {
     DataDirLock::acquire(&data_dir).unwrap();
 }
 
-/// Status and writes take the same locks of raft: neither may wait for the other for ever.
+/// Status queries and writes take the same Raft locks, and must not deadlock.
 #[test]
 fn the_status_is_answered_while_others_write() {
     let directory = tempfile::tempdir().unwrap();
     let (done, end) = std::sync::mpsc::channel();
-    // The store runs on a thread of its own, so that the test can fail even when the store hangs.
+    // The store runs on its own thread, so that the test can fail even if the store hangs.
     let worker = std::thread::spawn(move || {
         let runtime = runtime();
         let store = runtime.block_on(open(directory.path()));
@@ -378,13 +378,14 @@ fn the_status_is_answered_while_others_write() {
     worker.join().unwrap();
 }
 
-/// Writers that propose again right after an answer share a batch. Otherwise every other sync would carry one proposal.
+/// Writers that propose again right after a response share a batch. Otherwise every other sync would cover a single
+/// proposal.
 #[test]
 fn writers_that_go_on_at_once_share_their_syncs() {
     const WRITERS: u64 = 32;
     const ROUNDS: u64 = 50;
     let directory = tempfile::tempdir().unwrap();
-    // One thread: the order in which tasks run does not depend on the machine.
+    // Use one thread, so that the task order does not depend on the machine.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let store = open(directory.path()).await;

@@ -1,4 +1,4 @@
-//! Provides transactions that can be checked, a writer in a process of its own, and disks that can fail.
+//! Provides verifiable transactions, a writer in a separate process, and disks that can fail.
 
 mod disk;
 mod writer;
@@ -13,7 +13,7 @@ use jaco_types::{Claim, ClaimKind, ClusterMeta, DeploymentName, NodeId};
 pub(crate) use disk::{LoopDisk, Tmpfs, can_mount};
 pub(crate) use writer::{WriterProcess, run_as_writer};
 
-/// The node of these tests.
+/// The node ID used in these tests.
 pub(crate) const NODE: NodeId = NodeId(7);
 
 pub(crate) fn runtime() -> tokio::runtime::Runtime {
@@ -45,7 +45,7 @@ pub(crate) fn meta() -> ClusterMeta {
     }
 }
 
-/// Opens the store, initialises it if necessary, and waits until everything acknowledged is in the view.
+/// Opens the store, initializes it if necessary, and waits until everything acknowledged is in the view.
 pub(crate) async fn open(data_dir: &Path) -> ReplicatedStore {
     let store = ReplicatedStore::open(options(data_dir)).await.unwrap_or_else(|error| panic!("{error}: {error:?}"));
     if store.ready().await.unwrap().cluster().is_none() {
@@ -63,14 +63,14 @@ fn claim(side: &str, sequence: u64) -> Claim {
     }
 }
 
-/// Transaction number `sequence`: two records that must both be there or both not.
+/// Commits transaction number `sequence`, which writes two records that must be either both present or both absent.
 pub(crate) async fn commit(store: &ReplicatedStore, sequence: u64) -> Result<(), ProposeError> {
     let mut transaction = Transaction::new("test");
     transaction.put(claim("left", sequence)).put(claim("right", sequence));
     store.propose(transaction).await.map(|_commit| ())
 }
 
-/// Removes transaction number `sequence` again.
+/// Deletes the records of transaction number `sequence`.
 pub(crate) async fn remove(store: &ReplicatedStore, sequence: u64) -> Result<(), ProposeError> {
     let mut transaction = Transaction::new("test");
     for side in ["left", "right"] {
@@ -80,7 +80,8 @@ pub(crate) async fn remove(store: &ReplicatedStore, sequence: u64) -> Result<(),
     store.propose(transaction).await.map(|_commit| ())
 }
 
-/// The numbers of all transactions in the view. Panics when a transaction is half there, or not as it was written.
+/// Returns the numbers of all transactions in the view. Panics if a transaction is partially applied, or differs from
+/// what was written.
 pub(crate) fn committed(view: &View) -> Vec<u64> {
     let sequences = |side: &str| {
         let prefix = format!("{}{side}/", Claim::key_of(ClaimKind::Port, ""));
@@ -97,7 +98,7 @@ pub(crate) fn committed(view: &View) -> Vec<u64> {
     left
 }
 
-/// Everything up to `acknowledged` must be there, and nothing may be missing in between.
+/// Asserts that every transaction up to `acknowledged` is present, without gaps.
 pub(crate) fn assert_nothing_lost(view: &View, acknowledged: Option<u64>) {
     let found = committed(view);
     let expected: Vec<u64> = (0..found.len() as u64).collect();

@@ -1,11 +1,12 @@
-//! Sends the proposals of this node to the leader, gathered into messages on one stream.
+//! Sends this node's proposals to the leader, batched into messages on one stream.
 //!
-//! Proposals for the leader are queued here; each caller waits for its own answer. A task takes all queued proposals, sends them as one
-//! message, and hands out the results. So a single proposal is not delayed, and many proposals cost the leader little more than one.
-//! One message at a time is enough: the leader commits one batch after the other, so a second message would only wait there.
+//! Proposals for the leader are queued here, and each caller waits for its own response. A task takes all queued
+//! proposals, sends them as one message, and distributes the results. A single proposal is therefore not delayed, and
+//! many proposals cost the leader little more than one. One message in flight is enough: the leader commits batches
+//! sequentially, so a second message would only wait there.
 //!
-//! Invariant: once the stream is open, a proposal that has left the queue may have been carried out: without an answer, its outcome is
-//! unknown. A proposal that is still queued when the stream ends was certainly not sent.
+//! Invariant: once the stream is open, a proposal that has left the queue may have been executed, so without a response
+//! its outcome is unknown. A proposal that is still queued when the stream ends was definitely not sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -21,11 +22,12 @@ use crate::transport::{
     PeerAnswer, PeerCall, ProposalAnswer, ProposalRequest, ProposalsRequest, RaftTarget, TransportError,
 };
 
-/// Maximum number of proposals in a message, and of those that wait for one.
+/// The maximum number of proposals in a message, and in the queue.
 const MAX_PROPOSALS: usize = 1024;
-/// A message takes no further proposal once it has this many bytes.
+/// No further proposal is added to a message once it has this many bytes.
 const MAX_BYTES: usize = 512 * 1024;
-/// How long the leader may send nothing while an answer is awaited, as a multiple of `election_max`. Its heartbeats count, too.
+/// How long the leader may be unresponsive while a response is pending, as a multiple of `election_max`. Its heartbeats
+/// count as activity.
 const MAX_SILENCE: u32 = 4;
 
 type Answered = Result<ProposalAnswer, TransportError>;
@@ -35,7 +37,7 @@ struct Queued {
     answer: oneshot::Sender<Answered>,
 }
 
-/// Forwards the proposals of this node. It has one stream at a time, to the leader.
+/// Forwards this node's proposals to the leader, on one stream at a time.
 pub(in crate::replicated_store) struct Forwarder {
     current: Mutex<Option<LeaderStream>>,
     new_streams: mpsc::UnboundedSender<NewStream>,
@@ -61,36 +63,38 @@ impl Forwarder {
         (Forwarder { current: Mutex::new(None), new_streams }, NewStreams(receiver))
     }
 
-    /// Sends a proposal to `target` and waits for the answer. The caller sets the deadline.
+    /// Sends a proposal to `target` and waits for the response. The caller sets the deadline.
     pub(super) async fn send(&self, target: &RaftTarget, proposal: ProposalRequest) -> Answered {
         let (answer, receiver) = oneshot::channel();
         if self.queue(target).send(Queued { proposal, answer }).await.is_err() {
             return Err(not_sent());
         }
-        // Without an answer, the store has stopped.
+        // No response means that the store has stopped.
         receiver.await.unwrap_or(Err(TransportError::TimedOut))
     }
 
-    /// The queue of the stream to this node. Opens a new stream when the current one leads to another node, or has ended.
+    /// Returns the queue of the stream to this node. Opens a new stream if the current one goes to another node or has
+    /// ended.
     fn queue(&self, target: &RaftTarget) -> mpsc::Sender<Queued> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(stream) = current.as_ref().filter(|stream| stream.target == *target && !stream.queue.is_closed()) {
             return stream.queue.clone();
         }
         let (queue, receiver) = mpsc::channel(MAX_PROPOSALS);
-        // Fails only when the store has stopped: the queue is closed then as well.
+        // Fails only if the store has stopped, in which case the queue is closed as well.
         let _ = self.new_streams.send(NewStream { target: target.clone(), queue: receiver });
         *current = Some(LeaderStream { target: target.clone(), queue: queue.clone() });
         queue
     }
 }
 
-/// The error of a proposal that was still queued when the stream ended.
+/// Returns the error for a proposal that was still queued when the stream ended.
 fn not_sent() -> TransportError {
     TransportError::Unreachable { reason: "the stream to it has ended".to_owned() }
 }
 
-/// Opens and serves the streams. Ends with the store; the outcome of proposals that still wait then is unknown.
+/// Opens and serves the streams until the store stops. Proposals that are still waiting at that point have an unknown
+/// outcome.
 pub(in crate::replicated_store) async fn run<R: Runtime>(inner: Arc<Inner<R>>, mut new_streams: NewStreams) {
     let mut stopping = inner.stopping.subscribe();
     let mut open = JoinSet::new();
@@ -114,7 +118,7 @@ async fn serve<R: Runtime>(inner: Arc<Inner<R>>, NewStream { target, queue }: Ne
     let (messages, mut outgoing) = mpsc::channel(1);
     let requests = stream::poll_fn(move |context| outgoing.poll_recv(context))
         .map(move |message| network.request(leader, PeerCall::Proposals(message)));
-    // Only a stream that could not be opened proves that the leader has seen nothing.
+    // Only a failure to open the stream proves that the leader has received nothing.
     let after_opening = |error| match error {
         TransportError::Refused(_) => error,
         TransportError::Unreachable { .. } | TransportError::TimedOut => TransportError::TimedOut,
@@ -124,7 +128,7 @@ async fn serve<R: Runtime>(inner: Arc<Inner<R>>, NewStream { target, queue }: Ne
     exchange(queue, messages, answers, || overdue(&inner, leader)).await;
 }
 
-/// Sends queued proposals and hands out their results, until a message fails or another stream has replaced this one.
+/// Sends queued proposals and distributes their results, until a message fails or another stream replaces this one.
 async fn exchange<F: Future<Output = ()>>(
     mut queue: mpsc::Receiver<Queued>,
     messages: mpsc::Sender<ProposalsRequest>,
@@ -135,7 +139,8 @@ async fn exchange<F: Future<Output = ()>>(
     let unsent = loop {
         let first = tokio::select! {
             biased;
-            // A stream that breaks while it is idle must not take the next proposal, whose outcome would be unknown then.
+            // A stream that breaks while it is idle must not take the next proposal, whose outcome would then be
+            // unknown.
             ended = answers.next() => break match ended {
                 Some(Err(refused @ TransportError::Refused(_))) => refused,
                 Some(_) | None => not_sent(),
@@ -147,7 +152,8 @@ async fn exchange<F: Future<Output = ()>>(
         if proposals.is_empty() {
             continue;
         }
-        // The channel is empty, as the last message was answered. If it is closed, the answers end with the reason.
+        // The channel is empty, because the last message has received its response. If the channel is closed, the
+        // response stream ends with the reason.
         let _ = messages.try_send(ProposalsRequest { proposals });
         let answer = tokio::select! {
             biased;
@@ -164,7 +170,7 @@ async fn exchange<F: Future<Output = ()>>(
     }
 }
 
-/// Takes the proposals of one message from the queue, without those whose caller has given up.
+/// Takes the proposals for one message from the queue, skipping those whose caller has stopped waiting.
 fn gather(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<ProposalRequest>, Vec<oneshot::Sender<Answered>>) {
     let mut proposals = Vec::new();
     let mut callers = Vec::new();
@@ -181,7 +187,8 @@ fn gather(first: Queued, queue: &mut mpsc::Receiver<Queued>) -> (Vec<ProposalReq
     (proposals, callers)
 }
 
-/// Gives each caller its result, unless it has given up. An error of the whole message goes to all callers, and is returned.
+/// Delivers each result to its caller, if that is still waiting. An error for the whole message goes to all callers,
+/// and is returned.
 fn hand_out(
     answer: Result<PeerAnswer, TransportError>,
     callers: Vec<oneshot::Sender<Answered>>,
@@ -202,12 +209,12 @@ fn hand_out(
     Err(error)
 }
 
-/// Resolves when an answer of `leader` is no longer worth waiting for: `leader` has a successor, which can tell the outcome of a proposal
-/// by its request id; or it is silent; or all callers have reached their deadline.
+/// Resolves when a response from `leader` is no longer worth waiting for: it has a successor, which can determine a
+/// proposal's outcome from its request ID; or it is unresponsive; or all callers have reached their deadline.
 async fn overdue<R: Runtime>(inner: &Inner<R>, leader: NodeId) {
     let since = Instant::now();
     loop {
-        // After a successor was seen, the old leader has one more pause for its answer.
+        // Once a successor is known, the old leader has one more retry interval to respond.
         let has_successor = inner.has_successor(leader);
         tokio::time::sleep(inner.timing.retry).await;
         let waited = since.elapsed();

@@ -1,18 +1,19 @@
-//! Spreads the questions of a node without a leader over the other nodes, and over time. Pure.
+//! Spreads a leaderless node's queries over the other nodes and over time. Does no I/O.
 //!
-//! All nodes lose their leader at the same moment. If each then kept asking all others, the load would keep a large cluster from
-//! electing the next one. Every node has the whole store, so the first witness that answers mostly knows as much as all.
+//! All nodes lose their leader at the same moment. If each then kept querying all others, the load would prevent a
+//! large cluster from electing the next leader. Every node has the whole store, so the first peer that responds usually
+//! knows as much as all of them.
 
 use jaco_types::NodeId;
 
-/// Nodes that are asked in one round.
+/// The number of nodes that are queried in one round.
 const ASKED: usize = 4;
 
-/// The witnesses of one round.
+/// The peers to query in one round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Circle {
     All,
-    /// A few, from this position in the list of all.
+    /// A few peers, starting at this position in the full list.
     From(usize),
 }
 
@@ -30,7 +31,7 @@ impl Circle {
     }
 }
 
-/// Says in which passes a node asks, and whom.
+/// Decides in which passes a node sends queries, and to which peers.
 #[derive(Debug)]
 pub(crate) struct Rota {
     position: usize,
@@ -38,7 +39,7 @@ pub(crate) struct Rota {
 }
 
 impl Rota {
-    /// Nodes with different ids begin with different witnesses.
+    /// Creates a node's rotation. Nodes with different IDs start with different peers.
     pub(crate) fn of(node: NodeId) -> Self {
         Rota { position: node.0 as usize, passes_to_skip: 0 }
     }
@@ -48,12 +49,13 @@ impl Rota {
         self.passes_to_skip = self.passes_to_skip.saturating_sub(1);
     }
 
-    /// Whether no more passes must be counted before the next round.
+    /// Returns whether the next round is due.
     pub(crate) fn is_due(&self) -> bool {
         self.passes_to_skip == 0
     }
 
-    /// The round that is due. In a cluster of any size, all nodes together ask as often as in one of five.
+    /// Returns the peers for the next round, if it is due. At any cluster size, the total query rate equals that of a
+    /// five-node cluster.
     pub(crate) fn next_round(&mut self, nodes: usize) -> Option<Circle> {
         if !self.is_due() {
             return None;
@@ -70,7 +72,7 @@ mod tests {
 
     use super::*;
 
-    /// The nodes that one node asks in each of so many passes.
+    /// Returns the nodes that one node queries in each of this many passes.
     fn asked(nodes: usize, passes: usize) -> Vec<Vec<usize>> {
         let mut rota = Rota::of(NodeId(7));
         let pass = |_| {

@@ -1,4 +1,4 @@
-//! Checks the loss of nodes and of links between them.
+//! Tests node failures and network partitions.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ async fn a_write_under_way_when_the_majority_is_lost_has_an_unknown_outcome() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let old = cluster.store(node(1)).unwrap().clone();
     cluster.network.isolate(node(1), all());
-    // The lease still holds: the proposal is taken and never confirmed.
+    // The lease is still valid, so the proposal is accepted but never confirmed.
     assert_eq!(write(&old, "lost").await, Err(ProposeError::OutcomeUnknown));
     cluster.network.heal();
     let second = cluster.store(node(2)).unwrap().clone();

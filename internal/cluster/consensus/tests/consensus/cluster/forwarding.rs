@@ -1,4 +1,4 @@
-//! Checks writes and reads on nodes that do not lead.
+//! Tests writes and reads on nodes other than the leader.
 
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ async fn a_lost_request_for_a_read_is_sent_again() {
     shutdown(&mut cluster).await;
 }
 
-/// A write, as another node forwards it to node 1.
+/// Returns a write as another node forwards it to node 1.
 fn forwarded(key: &str, from: u64) -> jaco_consensus::PeerRequest {
     let command = jaco_state::Command::new(write_of(key)).unwrap();
     jaco_consensus::PeerRequest::propose(INCARNATION, node(from), node(1), &command)
@@ -135,7 +135,7 @@ async fn a_write_sent_to_a_leader_that_dies_has_an_unknown_outcome_and_the_next_
     let follower = cluster.store(node(2)).unwrap().clone();
     // Opens the stream to the leader.
     write(&follower, "a").await.unwrap();
-    // The leader cannot commit, so the next write stays without an answer.
+    // The leader cannot commit, so the next write receives no response.
     cluster.network.isolate(node(1), [node(3)]);
     cluster.network.cut(node(1), node(2));
     let request = request_of("b", &follower);
@@ -169,7 +169,7 @@ async fn requests_with_a_wrong_sender_receiver_or_incarnation_are_refused() {
     let answer = jaco_consensus::PeerResponse::decode(answer).unwrap();
     assert_eq!(code(answer), Some(RefusalCode::Malformed));
 
-    // The same in a stream, which accepts only entries, or only messages with gathered proposals.
+    // The same applies on a stream, which accepts either only entries or only batched proposals.
     for (wrong, expected) in [(other_incarnation, RefusalCode::OtherIncarnation), (request, RefusalCode::Malformed)] {
         use futures_util::StreamExt;
         let stream = leader.receive_stream(node(2), Box::pin(futures_util::stream::iter([wrong])));

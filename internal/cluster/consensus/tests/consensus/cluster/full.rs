@@ -1,4 +1,4 @@
-//! Checks a follower whose disk has no room for the log.
+//! Tests a follower that has no disk space for the log.
 
 use std::io;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::{SEED, agree, keys, node, shutdown, write};
 
-/// A log whose disk counts as full while `full` is set. An append makes the log fail then, and with it the node.
+/// A log whose disk counts as full while `full` is set. An append then makes the log fail, and the node with it.
 #[derive(Default)]
 struct Tight {
     log: MemoryLog,

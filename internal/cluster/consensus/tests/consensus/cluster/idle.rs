@@ -1,4 +1,4 @@
-//! Checks what the nodes of a cluster without writes send, and that their rest delays nothing.
+//! Tests what the nodes of an idle cluster send, and that being idle delays nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use super::{SEED, node};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Has the leader read for ten seconds. Returns the number of heartbeats for a node, and the longest time between two.
+/// Makes the leader read for ten seconds. Returns the number of heartbeats sent to a node, and the longest gap between
+/// two.
 async fn heartbeats_for(cluster: &MemoryCluster, receiver: NodeId, between_reads: Duration) -> (usize, Duration) {
     let leader = cluster.store(node(1)).unwrap();
     sleep(2 * SECOND).await;

@@ -1,4 +1,4 @@
-//! Tests servers that are put back to a snapshot or copied, and that ordinary events look like neither.
+//! Tests servers that are cloned or restored from a snapshot, and that ordinary events are mistaken for neither.
 
 mod copies;
 mod put_back;
@@ -10,12 +10,12 @@ use tokio::time::sleep;
 
 use super::*;
 
-/// Long enough for a round of questions, an election and a mark.
+/// Long enough for a round of queries, an election and a new sequence number.
 const LONG: Duration = Duration::from_secs(6);
-/// Time between two marks. Simulated time costs real time, so it is short.
+/// The sequence number interval. It is short because simulated time costs real time.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// A cluster with marks, in which every node has data. Node 1 leads.
+/// Starts a cluster with sequence numbers, in which every node has data. Node 1 is the leader.
 async fn marked(voters: u64, learners: u64) -> MemoryCluster {
     at_level(ClusterMeta::MARKS_LEVEL, voters, learners).await
 }
@@ -54,7 +54,7 @@ async fn becomes(cluster: &MemoryCluster, machine: u64, expected: SelfCheck) {
     assert_eq!(check(cluster, machine), expected, "machine {machine}");
 }
 
-/// The record of a node, as the leader has it.
+/// Returns a node's record from the leader's view.
 fn record(cluster: &MemoryCluster, id: u64) -> NodeMark {
     let view = cluster.store(cluster.leader().unwrap()).unwrap().view();
     view.get::<NodeMark>(&node(id).to_string()).unwrap().clone()
@@ -64,7 +64,7 @@ fn image(cluster: &MemoryCluster, machine: u64) -> MemoryDisk {
     cluster.disk(node(machine)).unwrap().image().unwrap()
 }
 
-/// Starts a machine from an image of the node `id`. A machine with another number has another address.
+/// Boots a machine from a disk image of the node `id`. A machine with another number has another address.
 async fn boot(cluster: &mut MemoryCluster, machine: u64, id: u64, image: MemoryDisk) {
     cluster.crash(node(machine)).await;
     cluster.insert_disk(node(machine), node(id), image);
@@ -76,7 +76,7 @@ async fn reboot(cluster: &mut MemoryCluster, machine: u64) {
     cluster.open(node(machine)).await.unwrap();
 }
 
-/// Does what the leader's loops do when a node reports a new address.
+/// Does what the leader's control loops do when a node reports a new address.
 async fn announce(cluster: &MemoryCluster, machine: u64, id: u64) {
     cluster.until("a leader", |cluster| cluster.leader().is_some()).await.unwrap();
     let target = jaco_consensus::RaftTarget { node_id: node(id), ..jaco_testkit::target(node(machine)) };
@@ -88,7 +88,7 @@ async fn assert_no_leader(cluster: &MemoryCluster) {
     assert!(tokio::time::timeout(2 * LONG, elected).await.is_err(), "{:?} leads", cluster.leader());
 }
 
-/// Waits for long, and fails if a node has taken itself for put back or a copy.
+/// Waits a long time, and fails if a node considers itself restored or a clone.
 async fn assert_no_alarm(cluster: &MemoryCluster) {
     sleep(LONG).await;
     for (machine, store) in cluster.stores() {
@@ -143,7 +143,7 @@ async fn a_mark_that_never_reached_the_store_raises_no_alarm() {
     for _ in 0..3 {
         cluster.crash(node(3)).await;
         cluster.network.heal();
-        // The node writes its mark after this read. The proposal then meets a link that is cut.
+        // The node writes its sequence number after this read. The proposal then hits a cut link.
         let network = cluster.network.clone();
         cluster.network.judge(move |from, to, request| {
             if from == node(3) && request.kind() == "read_index" {

@@ -1,4 +1,4 @@
-//! Checks how nodes join the raft group, vote, transfer leadership and leave.
+//! Tests how nodes join the Raft group, vote, transfer leadership and leave.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,7 +88,7 @@ async fn a_leader_that_stops_hands_over_first() {
     let begun = Instant::now();
     cluster.stop(node(1)).await;
     cluster.until("another leads", |cluster| cluster.leader().is_some()).await.unwrap();
-    // Less than the shortest election timeout: no voter waited for one.
+    // This is less than the minimum election timeout, so no voter waited for one.
     assert!(begun.elapsed() < Duration::from_millis(300), "{:?}", begun.elapsed());
     write(&second, "a").await.unwrap();
     shutdown(&mut cluster).await;

@@ -1,4 +1,4 @@
-//! Checks which changes a store above its quota refuses, and which it still accepts.
+//! Tests which changes a store above its quota rejects, and which it still accepts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +75,7 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
     assert!((7..10).contains(&number), "{number}: 200 KiB hold nine pieces of 20,000 bytes beside the rest");
     let usage = store.status().store;
     assert!(usage.is_nearly_full() && usage.bytes <= QUOTA, "{usage}");
-    // The observations of nodes are still written.
+    // Node status reports are still written.
     let mut observed = Transaction::new("system");
     let details = [("port".to_owned(), "x".repeat(30_000))].into();
     observed.put(NodeStatus { id: node(1), state: NodeState::Ready, details, short_silences: Default::default() });
@@ -114,7 +114,7 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
     shutdown(&mut cluster).await;
 }
 
-/// No scheduler runs here, so replicas stay unplaced, as they do while it is busy.
+/// No scheduler runs here, so replicas stay unscheduled, as they do while it is busy.
 #[tokio::test(start_paused = true)]
 async fn replicas_count_before_they_are_placed() {
     let (mut cluster, store, deployments) = with_quota(QUOTA).await;

@@ -1,4 +1,4 @@
-//! Checks that a new node gets the state as a snapshot.
+//! Tests that a new node receives the state as a snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use jaco_types::Claim;
 
 use super::{SEED, claim, keys, node, shutdown, write};
 
-/// A cluster with this many megabytes of state, all of it in a snapshot and no longer in the log.
+/// Starts a cluster with this many megabytes of state, all of it in a snapshot and no longer in the log.
 async fn filled(megabytes: u32) -> (MemoryCluster, SeededStore) {
     let mut cluster = MemoryCluster::new(SEED);
     cluster.limits = Limits { kept_entries: 0, ..Limits::default() };
@@ -26,14 +26,14 @@ async fn filled(megabytes: u32) -> (MemoryCluster, SeededStore) {
         leader.propose(transaction).await.unwrap();
     }
     leader.compact().await.unwrap();
-    // The log is dropped up to the second newest snapshot.
+    // The log is purged up to the second newest snapshot.
     write(&leader, "last").await.unwrap();
     leader.compact().await.unwrap();
     cluster.until("the log is short", |_| leader.status().log.entries == 1).await.unwrap();
     (cluster, leader)
 }
 
-/// Counts the bytes of snapshots on the network. The first `most` chunks arrive; all later ones are lost.
+/// Counts the snapshot bytes on the network. The first `most` chunks arrive, and all later ones are lost.
 fn count(cluster: &MemoryCluster, most: u64) -> Arc<AtomicU64> {
     let bytes = Arc::new(AtomicU64::new(0));
     let (counted, chunks) = (bytes.clone(), AtomicU64::new(0));
@@ -87,7 +87,7 @@ async fn a_broken_transfer_goes_on_where_it_broke_also_after_a_crash() {
         let name = jaco_consensus::SnapshotStorage::list(&*snapshots).unwrap().pop().unwrap();
         jaco_consensus::SnapshotStorage::size(&*snapshots, &name).unwrap().unwrap()
     };
-    // The question how much the node has, and ten mebibytes, arrive.
+    // The initial offset query and ten mebibytes arrive.
     let first = count(&cluster, 21);
     cluster.open(node(2)).await.unwrap();
     leader.add_learner(target(node(2))).await.unwrap();

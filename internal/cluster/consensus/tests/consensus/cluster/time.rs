@@ -1,4 +1,4 @@
-//! Checks cluster time while clocks are wrong.
+//! Tests cluster time with wrong clocks.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use jaco_testkit::MemoryCluster;
 use super::{SEED, node, shutdown, write, write_again};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// What every clock shows at the beginning of a test, milliseconds.
+/// The time on every clock at the start of a test, in milliseconds.
 const BEGUN: u64 = 1_000_000;
 const HOUR: u64 = 3_600_000;
 
@@ -42,7 +42,7 @@ async fn after_a_long_outage_of_all_the_time_has_moved_on() {
     for id in 1..=3 {
         cluster.crash(node(id)).await;
     }
-    // The clock of node 2 stood still, as without a battery.
+    // Node 2's clock stood still, as if it had no battery.
     cluster.ahead.extend([1, 3].map(|id| (node(id), 30 * DAY)));
     for id in 1..=3 {
         cluster.open(node(id)).await.unwrap();

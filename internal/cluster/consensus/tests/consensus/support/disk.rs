@@ -1,4 +1,4 @@
-//! Creates disks for tests: an ext4 image whose power can be cut, and a small tmpfs.
+//! Creates test disks: an ext4 image that can simulate a power failure, and a small tmpfs.
 //!
 //! Both are unmounted and removed when dropped.
 
@@ -8,7 +8,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// Whether this process may mount file systems. Prints the name of the skipped test if not.
+/// Returns whether this process may mount file systems. If not, prints the name of the skipped test.
 pub(crate) fn can_mount(test: &str) -> bool {
     // Root in a container usually lacks the capability.
     let is_permitted =
@@ -44,7 +44,8 @@ impl LoopDisk {
         LoopDisk::make(scratch, image, megabytes, true)
     }
 
-    /// Creates and mounts a disk whose image lies in this directory. It has no journal, so that only writes to files can fail.
+    /// Creates and mounts a disk whose image is in this directory. It has no journal, so that only file writes can
+    /// fail.
     pub(crate) fn within(directory: &Path, megabytes: u64) -> LoopDisk {
         let scratch = tempfile::Builder::new().prefix("jaco-controlplane-test-").tempdir().unwrap();
         LoopDisk::make(scratch, directory.join("image"), megabytes, false)
@@ -60,12 +61,13 @@ impl LoopDisk {
         disk
     }
 
-    /// Gives the space of all zeros in the image back to the file system below. Later writes to them need space there, and fail without it.
+    /// Deallocates all zero blocks of the image in the underlying file system. Later writes to them need space there,
+    /// and fail without it.
     pub(crate) fn dig_holes(&self) {
         run("fallocate", &["--dig-holes", text(&self.image)]);
     }
 
-    /// Where it is mounted.
+    /// Returns the mount point.
     pub(crate) fn path(&self) -> PathBuf {
         self.scratch.path().join("mount")
     }
@@ -75,7 +77,7 @@ impl LoopDisk {
         self.mounted = true;
     }
 
-    /// Unmounts the disk. Tries again for a while, since a process that was just killed may still use it.
+    /// Unmounts the disk. Retries for a while, because a process that was just killed may still be using it.
     pub(crate) fn unmount(&mut self) {
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
         loop {
@@ -90,8 +92,9 @@ impl LoopDisk {
         self.mounted = false;
     }
 
-    /// Simulates a power cut: from now on nothing reaches the disk, the part of the journal in memory is lost, and every call fails.
-    #[allow(unsafe_code)] // There is no safe wrapper for this request of ext4.
+    /// Simulates a power failure: nothing more reaches the disk, the in-memory part of the journal is lost, and every
+    /// call fails.
+    #[allow(unsafe_code)] // There is no safe wrapper for this ext4 ioctl.
     pub(crate) fn cut_power(&self) {
         /// `EXT4_IOC_SHUTDOWN`, `_IOR('X', 125, __u32)`.
         const SHUTDOWN: libc::c_ulong = 0x8004_587d;
@@ -109,7 +112,7 @@ impl LoopDisk {
     pub(crate) fn restore_power(&mut self) {
         self.unmount();
         if !self.journal {
-            // It exits with 1 when it has repaired something.
+            // e2fsck exits with code 1 if it has repaired something.
             let _repaired = Command::new("e2fsck").args(["-f", "-y", text(&self.image)]).output().unwrap();
         }
         self.mount();
@@ -124,7 +127,7 @@ impl Drop for LoopDisk {
     }
 }
 
-/// A file system in memory of a fixed size.
+/// A fixed-size in-memory file system.
 pub(crate) struct Tmpfs {
     scratch: TempDir,
 }

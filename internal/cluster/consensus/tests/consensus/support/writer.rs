@@ -1,6 +1,6 @@
-//! Runs a process that commits as fast as it can, and prints every acknowledgement.
+//! Runs a process that commits as fast as it can, and prints every acknowledgment.
 //!
-//! The process is the test binary itself, started again.
+//! The process is the test binary itself, re-executed.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -10,7 +10,7 @@ use super::{commit, committed, open, runtime};
 
 const DIRECTORY: &str = "JACO_TEST_WRITER_DIRECTORY";
 
-/// The body of the test that is started again as a writer; does nothing when it runs as a test.
+/// Runs the writer if the test binary was re-executed as one. Does nothing in a normal test run.
 pub(crate) fn run_as_writer() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     runtime().block_on(async {
@@ -30,8 +30,8 @@ pub(crate) fn run_as_writer() {
     });
 }
 
-/// Prints a message with a single write, so that the line is whole or missing. It begins with a newline, since the test runner leaves its
-/// own line open.
+/// Prints a message with a single write, so that the line is either complete or missing. It starts with a newline,
+/// because the test runner leaves its own line unterminated.
 fn print_message(message: &str) {
     let mut out = std::io::stdout().lock();
     let _ = out.write_all(format!("\n:{message}\n").as_bytes()).and_then(|()| out.flush());
@@ -44,7 +44,7 @@ pub(crate) struct WriterProcess {
 }
 
 impl WriterProcess {
-    /// Starts the test named `test` of this binary as a writer on a directory.
+    /// Starts this binary's test named `test` as a writer on a directory.
     pub(crate) fn start(test: &str, directory: &Path) -> WriterProcess {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args([test, "--exact", "--nocapture", "--test-threads=1"])
@@ -57,14 +57,14 @@ impl WriterProcess {
         WriterProcess { child, lines }
     }
 
-    /// The next message of the writer; `None` at its end.
+    /// Returns the writer's next message, or `None` once it has exited.
     pub(crate) fn next(&mut self) -> Option<String> {
         loop {
             let mut line = String::new();
             if self.lines.read_line(&mut line).ok()? == 0 {
                 return None;
             }
-            // A line without its end was cut off by the kill, and does not count.
+            // A line without a newline was truncated by the kill, and does not count.
             if let Some(message) = line.strip_suffix('\n').and_then(|line| line.strip_prefix(':')) {
                 return Some(message.to_owned());
             }

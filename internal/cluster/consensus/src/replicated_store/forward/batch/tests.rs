@@ -35,13 +35,13 @@ impl Wire {
         waiting
     }
 
-    /// The number of proposals in each message that leaves now.
+    /// Returns the number of proposals in each message that is sent now.
     fn sent(&mut self) -> Vec<usize> {
         (&mut self.task).now_or_never();
         self.messages.try_recv().iter().map(|message| message.proposals.len()).collect()
     }
 
-    /// Returns whether the stream goes on after this answer.
+    /// Delivers a response, and returns whether the stream stays open.
     fn answer(&mut self, results: Vec<Result<ProposalAnswer, Refusal>>) -> bool {
         self.answers.try_send(Ok(PeerAnswer::Proposals(results.into_iter().collect()))).unwrap();
         (&mut self.task).now_or_never().is_none()

@@ -1,8 +1,8 @@
-//! Tests that one identity runs on one machine.
+//! Tests that a node identity runs on only one machine.
 
 use super::*;
 
-/// The machine of the copy.
+/// The clone's machine.
 const COPY: u64 = 9;
 
 fn copy_of(machine: u64) -> SelfCheck {
@@ -43,7 +43,7 @@ async fn a_copy_stays_one_while_its_original_is_off_and_gives_no_majority() {
     assert_no_leader(&cluster).await;
     assert_eq!(check(&cluster, COPY), copy_of(2));
 
-    // With the address of the original it takes its place.
+    // With the original's address, the clone replaces it.
     cluster.crash(node(COPY)).await;
     let disk = image(&cluster, COPY);
     boot(&mut cluster, 2, 2, disk).await;
@@ -131,7 +131,7 @@ async fn a_copy_of_the_only_voter_sends_its_learner_nothing_before_it_has_an_ans
     boot(&mut cluster, COPY, 1, disk).await;
     sleep(Duration::from_secs(20)).await;
     assert_eq!(check(&cluster, COPY), SelfCheck::Pending);
-    // It might be the node itself at a new address, with a learner that is off.
+    // It might be the node itself at a new address, with a learner that is offline.
     becomes(&cluster, COPY, SelfCheck::Passed).await;
     write_again(&store(&cluster, COPY), "of the copy").await;
     cluster.network.heal();
@@ -168,7 +168,7 @@ async fn a_copy_from_before_the_marks_does_not_draw_the_entries_of_its_node() {
     sleep(LONG).await;
     boot(&mut cluster, COPY, 2, old).await;
     sleep(LONG).await;
-    // The next leader opens its links anew, to the address that it has last heard.
+    // The next leader opens new links, to the addresses that it last saw.
     reboot(&mut cluster, 1).await;
     cluster.network.isolate(node(2), [1, 3].map(node));
     sleep(LONG).await;

@@ -1,4 +1,4 @@
-//! Tests that a node which knows less than it once acknowledged is noticed, catches up, and stands in for no majority until then.
+//! Tests that a node restored from a snapshot is detected, catches up, and counts toward no quorum until then.
 
 use super::*;
 
@@ -17,7 +17,7 @@ async fn the_leader_notices_a_shorter_log_and_the_node_catches_up() {
     assert_eq!(store(&cluster, 1).view().audit().filter(|record| record.event == "node_put_back").count(), 1);
     assert_eq!(store(&cluster, 1).sightings(), []);
 
-    // It is a voter like any other again, and a reboot neither repeats the alarm nor ends the wait.
+    // It is a normal voter again, and a reboot neither repeats the alarm nor ends the wait for its data to be accepted.
     cluster.crash(node(1)).await;
     write_again(&store(&cluster, 3), "b").await;
     reboot(&mut cluster, 3).await;
@@ -47,7 +47,8 @@ async fn an_idle_cluster_notices_it_under_a_new_leader_and_at_a_new_address() {
     }
 }
 
-/// Nodes 1 and 3 have committed a write that node 2 lacks. Without node 1, the other two would elect a leader that has never had it.
+/// Nodes 1 and 3 have committed a write that node 2 lacks. Without node 1, the other two would elect a leader that
+/// never had it.
 #[tokio::test(start_paused = true)]
 async fn it_elects_no_leader_that_lacks_what_it_has_forgotten() {
     let mut cluster = marked(3, 0).await;
@@ -56,7 +57,7 @@ async fn it_elects_no_leader_that_lacks_what_it_has_forgotten() {
     cluster.crash(node(2)).await;
     write(&store(&cluster, 1), "acknowledged").await.unwrap();
     shutdown(&mut cluster).await;
-    // It starts first, so that no node can tell it at its start.
+    // It starts first, so that no node can provide evidence during its startup check.
     boot(&mut cluster, 3, 3, old).await;
     becomes(&cluster, 3, SelfCheck::Passed).await;
     cluster.open(node(2)).await.unwrap();
@@ -82,7 +83,7 @@ async fn it_gives_a_leader_no_majority_and_remembers_that_without_the_witness() 
     boot(&mut cluster, 3, 3, old).await;
     sleep(LONG).await;
     assert!(write(&store(&cluster, 1), "b").await.is_err());
-    // Only the memory of node 1 knew of the shorter log.
+    // The evidence of the shorter log existed only in node 1's memory.
     shutdown(&mut cluster).await;
     for id in 1..=3 {
         cluster.open(node(id)).await.unwrap();
@@ -179,7 +180,7 @@ async fn the_learner_tells_the_only_voter_of_a_step_back_between_two_marks() {
             cluster.network.isolate(node(1), [node(2)]);
         }
         boot(&mut cluster, 1, 1, old).await;
-        // With these the voter's log is the longer one.
+        // These writes make the voter's log the longer one.
         for key in ["new", "newer"] {
             write_again(&store(&cluster, 1), key).await;
         }
@@ -193,7 +194,7 @@ async fn the_learner_tells_the_only_voter_of_a_step_back_between_two_marks() {
     }
 }
 
-/// The error for a damaged file advises to delete it.
+/// The error for a corrupt sequence number file advises deleting it.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_has_lost_only_its_mark_comes_back_and_leaves_out_no_other() {
     for (voters, learners) in [(1, 1), (3, 0)] {
@@ -224,7 +225,7 @@ async fn the_only_voter_needs_no_learner_when_it_has_lost_its_mark() {
 #[tokio::test(start_paused = true)]
 async fn a_single_node_needs_no_answer_when_it_has_lost_its_mark() {
     let mut cluster = marked(1, 0).await;
-    // It has a record from a time with other nodes.
+    // It has a record from when the cluster had other nodes.
     let (mark, address) = (jaco_types::Mark { count: 4, id: 1 }, jaco_testkit::target(node(1)).address);
     let mut transaction = Transaction::new("local");
     transaction.put(NodeMark { mark, address, ..NodeMark::unmarked(node(1)) });
