@@ -1,11 +1,13 @@
-//! Replaces the cluster's certificate authority, step by step, while the cluster works.
+//! Rotates the cluster CA without downtime.
 //!
-//! An attacker with a copy of one node's disk can sign certificates with the authority's key. A new data key does not prevent
-//! that, only a new authority does. Nodes learn the new authority from the store only, never from a certificate that a peer shows.
+//! An attacker with a copy of any node's disk can sign certificates with the CA key. Rotating the data key does not
+//! prevent that; only a new CA does. Nodes learn the new CA only from the cluster state, never from a certificate that
+//! a peer presents.
 //!
-//! 1. [`Enrolment::trust_both`]: an operator asks for a new authority. Nodes trust it beside the old one, which goes on signing.
-//! 2. [`sign_with_new`]: when every node trusts the new authority, it signs, and nodes renew their certificates.
-//! 3. [`forget_old`]: when every node has a certificate of the new authority, nodes stop trusting the old one.
+//! 1. [`Enrolment::trust_both`]: an operator requests a new CA. Nodes trust it alongside the old one, which keeps
+//!    signing.
+//! 2. [`sign_with_new`]: once every node trusts the new CA, it takes over signing, and nodes renew their certificates.
+//! 3. [`forget_old`]: once every node has a certificate from the new CA, nodes stop trusting the old one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use crate::feature_level::AUTHORITY_CHANGE_LEVEL;
 use crate::sealing::AUTHORITY_KEY;
 use crate::sessions::{NodeReport, SessionTable, is_heard};
 
-/// Key of the authority's record, the only one of its kind.
+/// Key of the singleton CA record.
 const KEY: &str = "authority";
 
 fn failed(reason: impl std::fmt::Display) -> Fault {
@@ -31,18 +33,18 @@ fn record(view: &View) -> Result<&Authority, ClusterError> {
     view.get::<Authority>(KEY).ok_or(ClusterError::Uninitialised)
 }
 
-/// Credentials that stop working when the present authority is replaced. Contexts of clients and pinned fingerprints
-/// stop working as well, but no record lists them.
+/// Credentials that a CA rotation invalidates. Client contexts and pinned fingerprints also stop working, but are not
+/// tracked in any record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EndsWithAuthority {
-    /// Join tokens that a node could still join with.
+    /// Number of join tokens that are still usable.
     pub join_tokens: usize,
     /// Operators with a client certificate.
     pub client_certificates: Vec<OperatorName>,
 }
 
 impl EndsWithAuthority {
-    /// Finds them in a view.
+    /// Collects the affected credentials from a view.
     pub fn of(view: &View) -> Self {
         let is_usable = |token: &&JoinToken| token.used_by.is_none() && view.now_ms() < token.expires_at_ms;
         let has_certificate = |token: &&Token| token.revoked_at_ms.is_none() && !token.certificate_keys.is_empty();
@@ -54,16 +56,17 @@ impl EndsWithAuthority {
     }
 }
 
-/// The next step of the replacement under way; `None` without a replacement, or while it must wait for a node.
+/// Returns the next step of the current rotation, or `None` if there is no rotation or it is waiting for a node.
 ///
-/// `reports` holds the newest report of each node in this term. `is_present` says whether the leader hears a node now.
+/// `reports` holds each node's latest report in this term. `is_present` returns whether the leader is currently in
+/// contact with a node.
 fn next_step(
     view: &View,
     reports: &BTreeMap<NodeId, NodeReport>,
     is_present: impl Fn(NodeId) -> bool,
 ) -> Option<Transaction> {
     let record = view.get::<Authority>(KEY)?;
-    // The replacement waits for every node, unless an operator has allowed it to continue without absent nodes.
+    // Wait for every node, unless an operator allowed the rotation to skip absent nodes.
     let awaited = view.list::<Node>().map(|node| node.id).filter(|node| !record.drop_old || is_present(*node));
     let reports: Vec<&[String]> = awaited
         .map(|node| reports.get(&node).map(|report| report.authorities.as_slice()).unwrap_or_default())
@@ -75,16 +78,16 @@ fn next_step(
     }
 }
 
-/// Makes the new authority sign certificates, once every node trusts it.
+/// Switches signing to the new CA once every node trusts it.
 ///
-/// `reports` holds, for each node, the fingerprints of the authorities that it trusts.
+/// `reports` holds the fingerprints of the CAs that each node trusts.
 fn sign_with_new(view: &View, record: &Authority, next: &NextAuthority, reports: &[&[String]]) -> Option<Transaction> {
     let new = fingerprint(&next.certificate)?;
     if !reports.iter().all(|trusted| trusted.contains(&new)) {
         return None;
     }
     let mut transaction = change(view, Actor::System);
-    // An unused join token has the old authority's fingerprint: a node that joins with it would refuse the new authority.
+    // Unused join tokens pin the old CA's fingerprint, so a node joining with one would reject the new CA.
     for token in view.list::<JoinToken>().filter(|token| token.used_by.is_none()) {
         transaction.delete::<JoinToken>(token.hash.clone());
     }
@@ -99,10 +102,9 @@ fn sign_with_new(view: &View, record: &Authority, next: &NextAuthority, reports:
     Some(transaction)
 }
 
-/// Makes nodes trust the new authority alone, once it has signed the certificate of every node.
+/// Drops the old CA once every node has a certificate from the new one.
 ///
-/// `reports` holds, for each node, the fingerprints of the authorities that it trusts. The first one has signed the
-/// node's certificate.
+/// `reports` holds the fingerprints of the CAs that each node trusts, starting with the issuer of its certificate.
 fn forget_old(view: &View, record: &Authority, reports: &[&[String]]) -> Option<Transaction> {
     let new = fingerprint(&record.certificate)?;
     if !reports.iter().all(|trusted| trusted.first() == Some(&new)) {
@@ -113,14 +115,14 @@ fn forget_old(view: &View, record: &Authority, reports: &[&[String]]) -> Option<
     Some(transaction)
 }
 
-/// Lets the replacement under way continue without absent nodes.
+/// Lets the current rotation continue without absent nodes.
 fn go_on_without_absent(view: &View, record: &Authority, actor: impl Into<Actor>) -> Transaction {
     let mut transaction = change(view, actor);
     transaction.put(Authority { drop_old: true, ..record.clone() });
     transaction
 }
 
-/// A change of the authority's record, refused if the record has changed since this view.
+/// Starts a transaction that fails if the CA record has changed since this view.
 fn change(view: &View, actor: impl Into<Actor>) -> Transaction {
     let mut transaction = Transaction::new(actor);
     transaction.check_unchanged::<Authority>(KEY, view.version::<Authority>(KEY));
@@ -132,13 +134,13 @@ fn fingerprint(pem: &str) -> Option<String> {
 }
 
 impl Enrolment {
-    /// Begins to replace the authority, and returns the certificate of the new one, PEM. The leader's loop does the
-    /// rest. A call during a replacement and a repeated request make no further authority.
+    /// Starts a CA rotation and returns the new PEM certificate. The leader's control loop does the rest. A call during
+    /// a rotation, or a retried request, does not create another CA.
     ///
-    /// With `without_absent` the replacement does not wait for absent nodes: each of them has to be removed and join anew.
+    /// With `without_absent`, the rotation does not wait for absent nodes, which must then be removed and rejoined.
     ///
     /// # Errors
-    /// `version_incompatible` while a node runs a version that cannot trust two authorities; those of the write path.
+    /// `version_incompatible` while a node runs a version that cannot trust two CAs, and write errors.
     pub async fn change_authority(
         &self,
         without_absent: bool,
@@ -158,7 +160,7 @@ impl Enrolment {
         Ok(record.next.as_ref().map_or(&record.certificate, |next| &next.certificate).clone())
     }
 
-    /// Makes a new authority, which nodes trust beside the present one. The present one goes on signing.
+    /// Generates a new CA, which nodes trust alongside the current one. The current CA keeps signing.
     fn trust_both(
         &self,
         view: &View,
@@ -171,7 +173,7 @@ impl Enrolment {
         if level < AUTHORITY_CHANGE_LEVEL {
             return Err(ClusterError::CannotChangeAuthority.into());
         }
-        // The cluster's time, not this node's: an authority that begins in the future could sign nothing.
+        // Use the cluster's time, not this node's: a CA that is not yet valid could not sign anything.
         let new = Signer::generate(&cluster_id, view.now_ms()).map_err(failed)?;
         let key = self.sealing.keyring(view)?.seal(AUTHORITY_KEY, new.key_pem().as_bytes()).map_err(failed)?;
         let next = NextAuthority { certificate: new.certificate().to_pem(), key: key.to_record() };
@@ -180,17 +182,17 @@ impl Enrolment {
         Ok(transaction)
     }
 
-    /// One pass of the leader's loop: carries out the next step of a replacement, with a check of the term. Does
-    /// nothing on a node that does not lead.
+    /// Runs one pass of the leader's control loop: commits the next rotation step, fenced by the term. Does nothing on
+    /// a follower.
     ///
     /// # Errors
-    /// Those of the write path.
+    /// Write errors.
     pub async fn keep_authority(&self, sessions: &SessionTable) -> Result<(), UserError> {
         let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
         let view = self.store.view();
         let down_after = view.cluster().map(|cluster| cluster.node_down_after()).unwrap_or_default();
         let Some((_, contacts)) = sessions.silences() else { return Ok(()) };
-        // A leader that was just elected, or was paused, has not heard from any node yet. No node counts as absent for that.
+        // A newly elected or resumed leader has not heard from any node yet, which must not make nodes count as absent.
         let is_settled = contacts.leading_for >= down_after;
         let is_present = |node| !is_settled || node == sessions.own() || is_heard(&contacts, node, down_after);
         let Some(mut step) = next_step(&view, &sessions.reports(), is_present) else { return Ok(()) };
@@ -199,8 +201,8 @@ impl Enrolment {
     }
 }
 
-/// The fingerprints of the authorities that this node trusts, as its heartbeats report them. The authority that signed
-/// its certificate comes first.
+/// Returns the fingerprints of the CAs that this node trusts, for its heartbeats. The issuer of its certificate comes
+/// first.
 pub fn reported_authorities(
     credential: &jaco_identity::LiveCredential,
     trusted: &Arc<jaco_identity::LiveAuthorities>,

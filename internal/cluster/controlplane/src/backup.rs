@@ -1,12 +1,13 @@
-//! Writes and reads backups: the whole state of the store at one log index, as one file.
+//! Writes and reads backups: the complete cluster state at one log index, in a single file.
 //!
-//! Layout: a gzipped tar with two files in this order, `meta.json` ([`BackupMeta`]) and `snapshot.bin` (the state as
-//! [`jaco_state`] writes a snapshot). Sealed values stay sealed in it, and only the recovery key opens them. The sealed pieces of project files follow.
+//! Layout: a gzipped tar archive with `meta.json` ([`BackupMeta`]), then `snapshot.bin` (a [`jaco_state`] snapshot),
+//! then the encrypted chunks of project files. Encrypted values stay encrypted, and only the recovery key can decrypt
+//! them.
 //!
 //! Invariants:
-//! - The bytes are produced while they are sent; neither the archive nor the state's stream is held in memory or in a file.
-//! - [`read_backup`] returns a complete and checked state, or an error. It checks lengths, the checksums of snapshot
-//!   and archive, and that nothing follows the archive.
+//! - The backup is streamed; neither the archive nor the snapshot is buffered in memory or in a file.
+//! - [`read_backup`] returns a complete, verified state or an error. It checks lengths, the snapshot and archive
+//!   checksums, and that there is no trailing data.
 
 mod project_files;
 mod read;
@@ -18,13 +19,13 @@ pub use project_files::{BlobPiece, blobs_to_back_up};
 pub use read::{Backup, ReadBackupError, Reader, read_backup};
 pub use write::{BackupOrigin, BackupSummary, write_backup};
 
-/// The version of the archive's layout that this code writes, and the newest it reads.
+/// The archive layout version that this code writes, and the newest that it reads.
 pub const BACKUP_SCHEMA: u32 = 1;
 
 const META_NAME: &str = "meta.json";
 const SNAPSHOT_NAME: &str = "snapshot.bin";
 
-/// The description of a backup: the file `meta.json`.
+/// Backup metadata, stored as `meta.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupMeta {
     /// See [`BACKUP_SCHEMA`].
@@ -35,21 +36,21 @@ pub struct BackupMeta {
     pub snapshot_index: u64,
     /// Term of that entry.
     pub snapshot_term: u64,
-    /// Version of the daemon that made it.
+    /// Version of the daemon that created the backup.
     pub jaco_version: String,
-    /// When it was made, RFC 3339, UTC.
+    /// Creation time, in RFC 3339 format and UTC.
     pub taken_at: String,
-    /// Host name of the leader then; empty when none was known.
+    /// Hostname of the leader at that time, or empty if unknown.
     pub leader_at_snapshot: String,
-    /// Size of `snapshot.bin`, bytes.
+    /// Size of `snapshot.bin` in bytes.
     pub snapshot_bytes: u64,
-    /// SHA-256 of `snapshot.bin`, lower-case hex.
+    /// SHA-256 of `snapshot.bin`, in lowercase hex.
     pub snapshot_sha256: String,
 }
 
-/// The digests and names of the images that a restored cluster needs, and that no registry has.
+/// Returns the digests and names of the images that a restored cluster needs and that exist in no registry.
 pub fn images_to_back_up(view: &jaco_state::View) -> Vec<(String, String)> {
-    // A rollout that fails after the restore returns to the baseline.
+    // A rollout that fails after the restore rolls back to the last stable revision.
     let specs = view.list::<jaco_types::Deployment>().flat_map(|deployment| {
         let revisions = [Some(deployment.active_revision), deployment.outcomes.baseline];
         revisions.into_iter().filter_map(|revision| view.spec(&deployment.name, revision?))

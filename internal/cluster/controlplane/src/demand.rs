@@ -1,6 +1,7 @@
-//! Keeps what a node measures for the leader's autoscaler and rebalancer, and makes the demand in its heartbeats. Pure.
+//! Tracks a node's measurements for the leader's autoscaler and rebalancer, and builds the demand report in its
+//! heartbeats. Performs no I/O.
 //!
-//! A node without autoscaled services and without pressure only counts the answers of its routes. `scaling` adds up the
+//! A node with low utilization and no autoscaled services only counts the responses of its routes. `scaling` sums the
 //! demand of all nodes.
 
 mod rates;
@@ -16,29 +17,29 @@ use jaco_types::{DeploymentName, NodeId, ReplicaDesired, ReplicaId, Route, Servi
 use self::rates::{Counted, RequestRates};
 use self::route_answers::{AnswerCounter, Counts, Reading};
 
-/// From this pressure on all containers are measured. It is below the pressure at which the rebalancer acts.
+/// At or above this utilization, all containers are measured. It is below the rebalancer's threshold.
 const BUSY: f64 = 0.7;
-/// Maximum number of services, and of replicas, in a heartbeat.
+/// Maximum number of services in a heartbeat. The same limit applies to replicas.
 const MAX_ENTRIES: usize = 2_000;
 
-/// The requests of one route at this node's ingress.
+/// Request counters of one route on this node's ingress.
 #[derive(Debug, Clone, Copy)]
 pub struct RouteCounters {
-    /// Requests that were answered since the ingress has the route.
+    /// Responses sent since the route was added to the ingress.
     pub answers: u64,
-    /// Those of them with 5xx.
+    /// Responses with a 5xx status.
     pub errors: u64,
-    /// Requests that are open.
+    /// Requests in flight.
     pub in_flight: u64,
 }
 
 /// The measurements of one node.
 ///
-/// Its methods ask `counters` for a route by the route's key, and only when they need that route.
+/// Methods look up a route in `counters` by its key, and only when they need it.
 #[derive(Default)]
 pub struct MeasuredDemand {
     is_busy: bool,
-    /// Of the routes of autoscaled services.
+    /// Request rates of the routes of autoscaled services.
     rates: RequestRates,
     replicas: BTreeMap<String, v1::ReplicaDemand>,
     answers: AnswerCounter,
@@ -49,12 +50,12 @@ fn is_autoscaled(view: &View, deployment: &DeploymentName, service: &ServiceName
 }
 
 impl MeasuredDemand {
-    /// Takes the node's pressure, from 0 to 1.
+    /// Records the node's utilization, from 0 to 1.
     pub fn note_pressure(&mut self, pressure: f64) {
         self.is_busy = pressure >= BUSY;
     }
 
-    /// Whether the leader needs to know what the containers of this node use.
+    /// Returns whether the leader needs the resource usage of this node's containers.
     pub fn needs_usage(&self, view: &View, node: NodeId) -> bool {
         self.is_busy
             || view
@@ -62,12 +63,12 @@ impl MeasuredDemand {
                 .any(|replica| is_autoscaled(view, &replica.deployment, &replica.service))
     }
 
-    /// Replaces what the replicas of this node use.
+    /// Records the resource usage of this node's replicas.
     pub fn note_usage(&mut self, replicas: impl Iterator<Item = (ReplicaId, v1::ReplicaDemand)>) {
         self.replicas = replicas.take(MAX_ENTRIES).map(|(id, used)| (id.into(), used)).collect();
     }
 
-    /// Finds the rates of the autoscaled services since the previous call.
+    /// Computes the request rates of autoscaled services since the previous call.
     pub fn count_requests(&mut self, view: &View, counters: impl Fn(&str) -> Option<RouteCounters>, now: Instant) {
         let routes = view.list::<Route>().filter(|route| is_autoscaled(view, &route.deployment, &route.service));
         let counts = routes.take(MAX_ENTRIES).map(|route| Counted {
@@ -78,8 +79,8 @@ impl MeasuredDemand {
         self.rates.follow(counts, now);
     }
 
-    /// The last measurement; `None` if there is nothing to report. Requests in flight are counted at this call, because they may be
-    /// waiting for a sleeping service.
+    /// Returns the latest measurement, or `None` if there is nothing to report. In-flight requests are counted now,
+    /// because they may be waiting for a service that is scaled to zero.
     pub fn report(
         &mut self,
         view: &View,
@@ -89,7 +90,7 @@ impl MeasuredDemand {
         if view.count::<Route>() == 0 && self.replicas.is_empty() {
             return None;
         }
-        // The state of a deployment takes a look at all its rollouts and replicas, and is the same for all its routes.
+        // A deployment's state requires scanning all its rollouts and replicas, so compute it once for all its routes.
         let mut of_deployments = BTreeMap::new();
         let readings = view.list::<Route>().take(MAX_ENTRIES).filter_map(|route| {
             let RouteCounters { answers, errors, .. } = counters(&route.key())?;
@@ -114,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// A cluster of two nodes. The shop has a route, and a replica on node 1.
+    /// Returns a two-node cluster in which the shop has a route and a replica on node 1.
     fn view_with(autoscale: Option<Autoscale>) -> View {
         let cluster = cluster_store(&["a", "b"]);
         let shop = deployed(deployment_spec("shop", [("web", ServiceSpec { autoscale, ..service("web:1", 1) })]));

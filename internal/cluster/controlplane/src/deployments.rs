@@ -1,8 +1,8 @@
 //! Applies, changes, rolls back and deletes deployments.
 //!
-//! The scheduler's pure [`intent`]s decide. Each call computes a transaction from a view, proposes it, and begins again
-//! when the state has changed in between. A repeated request id returns the result of the first try, even when that try
-//! itself made the repeat impossible: a deleted deployment cannot be deleted again.
+//! The decisions are made by the scheduler's pure [`intent`] functions. Each call computes a transaction from a view,
+//! proposes it, and retries if the state changed in the meantime. A repeated request ID returns the result of the first
+//! attempt, even if that attempt made a repeat impossible, as with a delete.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -27,28 +27,28 @@ use crate::secrets::{update_versions, users_of_secret};
 pub struct Deployments {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
-    /// Absent until the node belongs to a cluster.
+    /// `None` until the node belongs to a cluster.
     sealing: Option<Sealing>,
 }
 
-/// A checked manifest to be applied.
+/// A validated manifest to apply.
 #[derive(Debug, Clone)]
 pub struct ApplyCommand {
     /// The resolved spec.
     pub spec: DeploymentSpec,
-    /// `jaco.yaml` as sent.
+    /// `jaco.yaml` as submitted.
     pub jaco_yaml: String,
-    /// The compose text as sent.
+    /// The compose file as submitted.
     pub compose_yaml: String,
     /// The identity that applies it.
     pub by: Requester,
-    /// The client's request id.
+    /// The client's request ID.
     pub request_id: Option<RequestId>,
     /// See [`ApplyRequest::nodes_without_data`].
     pub nodes_without_data: std::collections::BTreeSet<jaco_types::NodeId>,
 }
 
-/// A change of services that are deployed.
+/// A change to deployed services.
 #[derive(Debug, Clone)]
 pub struct ServicesCommand {
     /// The deployment's name.
@@ -57,32 +57,32 @@ pub struct ServicesCommand {
     pub change: ServiceChange,
     /// Maximum number of replicas that the deployment may have.
     pub max_replicas: u64,
-    /// For a restart: what the registries say of the tags of its services.
+    /// For a restart: the digests that the registries report for the services' image tags.
     pub lookups: intent::Lookups,
-    /// The configurations of the images that it would exchange.
+    /// The configurations of the images that the restart would swap.
     pub configs: intent::Configs,
     /// The identity that makes the change.
     pub by: Requester,
-    /// The client's request id.
+    /// The client's request ID.
     pub request_id: Option<RequestId>,
 }
 
 /// The result of an apply, a change or a rollback, or of its dry run.
 #[derive(Debug, Clone)]
 pub struct Applied {
-    /// The spec that was active before.
+    /// The previously active spec.
     pub before: Option<Arc<DeploymentSpec>>,
-    /// The compose text of that spec; empty when there was none.
+    /// The compose file of the previous spec, or empty if there was none.
     pub compose_before: String,
-    /// The spec that is active now.
+    /// The newly active spec.
     pub after: Arc<DeploymentSpec>,
-    /// The compose text of that spec.
+    /// The compose file of the new spec.
     pub compose_after: String,
-    /// Its revision.
+    /// The new spec's revision.
     pub revision: u64,
-    /// The revision that was active before.
+    /// The previously active revision.
     pub previous_revision: Option<u64>,
-    /// The deployment's attempt.
+    /// The deployment's attempt number.
     pub attempt: u64,
     /// Log index of the commit; 0 for a dry run.
     pub index: u64,
@@ -90,7 +90,7 @@ pub struct Applied {
     pub rehearsal: Option<Rehearsal>,
 }
 
-/// The result that is stored with the commit, so that a repeated request gets the same answer.
+/// The result stored with the commit, so that a retried request gets the same response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Reply {
     revision: u64,
@@ -98,32 +98,32 @@ struct Reply {
     attempt: u64,
 }
 
-/// A transaction with the result that is stored with its commit.
+/// A transaction and the result to store with its commit.
 struct Prepared {
     transaction: Transaction,
     reply: Reply,
 }
 
 impl Deployments {
-    /// Commands on this store. The clock stamps revisions.
+    /// Creates the command interface for this store. The clock timestamps revisions.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         Deployments { store, clock, sealing: None }
     }
 
-    /// This node's wall time.
+    /// Returns this node's wall time.
     pub fn now_ms(&self) -> u64 {
         self.clock.now_ms()
     }
 
-    /// Seals new revisions, and opens sealed ones.
+    /// Enables encryption of new revisions and decryption of stored ones.
     #[must_use]
     pub fn with_sealing(self, sealing: Option<Sealing>) -> Self {
         Deployments { sealing, ..self }
     }
 
-    /// A stored revision, in clear.
+    /// Decrypts a stored revision.
     ///
-    /// Errors: `internal` while this node cannot open sealed values.
+    /// Errors: `internal` if this node cannot decrypt it.
     pub fn open<'a>(
         &self,
         view: &View,
@@ -136,7 +136,7 @@ impl Deployments {
         }
     }
 
-    /// The password of a registry login, in clear. Errors: as [`Self::open`].
+    /// Decrypts a registry password. Errors: same as [`Self::open`].
     pub fn open_password(
         &self,
         view: &View,
@@ -146,7 +146,7 @@ impl Deployments {
         Ok(sealing.keyring(view)?.open_text(login, &login.password).map_err(cannot_open)?)
     }
 
-    /// The result that an apply would have on this view. Nothing is written.
+    /// Returns the result that an apply would have on this view, without writing anything.
     pub fn rehearse_apply(&self, view: &View, command: &ApplyCommand) -> Result<Applied, UserError> {
         let prepared = prepare_apply(view, &self.request(command))?;
         let before = self.stored(view, &command.spec.name, prepared.reply.previous_revision)?;
@@ -154,9 +154,9 @@ impl Deployments {
         with_rehearsal(view, prepared.transaction, applied(prepared.reply, before, after, 0))
     }
 
-    /// Makes the spec the next revision of its deployment.
+    /// Applies the spec as the next revision of its deployment.
     ///
-    /// Errors: those of [`intent::apply`], and of the write path. Dropping the future does not undo a commit.
+    /// Errors: those of [`intent::apply`], and write errors. Dropping the future does not undo a commit.
     pub async fn apply(&self, command: ApplyCommand) -> Result<Applied, UserError> {
         let request = self.request(&command);
         let name = request.spec.name.clone();
@@ -166,7 +166,7 @@ impl Deployments {
         Ok(applied(reply, before, (request.spec, request.compose_yaml), commit.index))
     }
 
-    /// The result that a rollback would have on this view. Nothing is written.
+    /// Returns the result that a rollback would have on this view, without writing anything.
     pub fn rehearse_rollback(
         &self,
         view: &View,
@@ -179,9 +179,9 @@ impl Deployments {
         with_rehearsal(view, prepared.transaction, self.stored_change(view, &name, prepared.reply, 0)?)
     }
 
-    /// Makes a stored revision the active one again: `to`, or the one active before.
+    /// Reactivates a stored revision: `to`, or the previously active one.
     ///
-    /// Errors: those of [`intent::rollback`], and of the write path.
+    /// Errors: those of [`intent::rollback`], and write errors.
     pub async fn rollback(
         &self,
         deployment: &str,
@@ -195,10 +195,10 @@ impl Deployments {
         self.stored_change(&self.store.view(), &name, reply, commit.index)
     }
 
-    /// Scales, restarts, stops or starts services: the active revision with that change becomes the next one.
+    /// Scales, restarts, stops or starts services, by creating a new revision from the active one.
     ///
     /// Errors: those of [`ServiceChange::check_data`], [`ServiceChange::apply_to`] and [`intent::apply`],
-    /// `version_incompatible` during an upgrade, and those of the write path.
+    /// `version_incompatible` during an upgrade, and write errors.
     pub async fn change_services(&self, command: &ServicesCommand) -> Result<Applied, UserError> {
         let name = deployment_name(&command.deployment)?;
         let prepare = |view: &View| prepare_apply(view, &self.changed_request(view, &name, command)?);
@@ -206,7 +206,8 @@ impl Deployments {
         self.stored_change(&self.store.view(), &name, reply, commit.index)
     }
 
-    /// Rolls the services that restart for a new value of this secret, and returns their deployments. A repeated call does what is left.
+    /// Rolls out the services that restart when this secret changes, and returns their deployments. Calling it again
+    /// finishes any remaining ones.
     pub async fn restart_for_secret(
         &self,
         secret: &jaco_types::SecretName,
@@ -236,7 +237,7 @@ impl Deployments {
         Ok(outdated)
     }
 
-    /// The request that applies the active revision with the change.
+    /// Builds the apply request for the active revision with the change applied.
     fn changed_request(
         &self,
         view: &View,
@@ -266,9 +267,9 @@ impl Deployments {
         })
     }
 
-    /// Removes a deployment with its revisions, routes, ports and replicas; gives the log index of the commit.
+    /// Deletes a deployment with its revisions, routes, ports and replicas. Returns the log index of the commit.
     ///
-    /// Errors: `deployment_not_found`, and those of the write path.
+    /// Errors: `deployment_not_found`, and write errors.
     pub async fn delete(
         &self,
         deployment: &str,
@@ -296,7 +297,7 @@ impl Deployments {
         }
     }
 
-    /// Proposes the transaction that `prepare` computes, until it is committed or refused for good.
+    /// Proposes the transaction that `prepare` computes, retrying until it is committed or permanently rejected.
     async fn commit(
         &self,
         request_id: Option<RequestId>,
@@ -319,7 +320,7 @@ impl Deployments {
         Ok((commit, reply))
     }
 
-    /// A revision in clear, if it is still stored.
+    /// Returns the decrypted revision, if it is still stored.
     fn stored(
         &self,
         view: &View,
@@ -331,7 +332,7 @@ impl Deployments {
         found.map(|found| self.open(view, found).map(Cow::into_owned)).transpose()
     }
 
-    /// The result of a change that made a stored revision active.
+    /// Returns the result of a change that activated a stored revision.
     fn stored_change(
         &self,
         view: &View,
@@ -346,7 +347,7 @@ impl Deployments {
 }
 
 fn with_rehearsal(view: &View, mut transaction: Transaction, applied: Applied) -> Result<Applied, UserError> {
-    // A real apply compresses these texts. In clear they might exceed the size of a transaction.
+    // A real apply compresses these texts. Uncompressed, they might exceed the transaction size limit.
     for write in &mut transaction.writes {
         if let Write::Put(Entity::DeploymentRevision(revision)) = write {
             revision.take_texts();
@@ -384,7 +385,7 @@ fn prepare_rollback(
     Ok(Prepared { transaction: planned.transaction, reply })
 }
 
-/// The attempt that a transaction gives its deployment.
+/// Returns the attempt number that a transaction assigns to its deployment.
 fn attempt_of(transaction: &Transaction) -> u64 {
     transaction
         .writes

@@ -1,7 +1,7 @@
-//! Manages the nodes and operators of a cluster: joins, drains, removals, tokens and certificates.
+//! Manages a cluster's nodes and operators: joins, drains, removals, tokens and certificates.
 //!
-//! Each change is one transaction, computed by the scheduler's pure [`intent`]s. This module adds the certificates.
-//! Every node can sign them, because every node has a copy of the data key that seals the authority's key.
+//! Each change is one transaction, computed by the scheduler's pure [`intent`] functions. This module adds the
+//! certificates. Any node can sign them, because every node has a copy of the data key that encrypts the CA key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,43 +17,43 @@ use crate::known_nodes::nodes_for_joiner;
 use crate::sealing::Sealing;
 use crate::signing::{NODE_CERTIFICATE_VALIDITY, authority_certificate, sign_node, sign_operator};
 
-/// Manages nodes and operators through the store of this node. Cheap to clone.
+/// Manages nodes and operators through this node's store. Cheap to clone.
 #[derive(Clone)]
 pub struct Enrolment {
     pub(crate) store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     pub(crate) sealing: Sealing,
-    /// Validity of nodes' certificates.
+    /// Validity period of node certificates.
     validity: Duration,
 }
 
-/// A machine that asks to join, as it describes itself.
+/// A machine's request to join the cluster.
 #[derive(Debug, Clone)]
 pub struct JoinRequest {
-    /// SHA-256 of the token's secret, lower-case hex.
+    /// SHA-256 of the token's secret, in lowercase hex.
     pub token_hash: String,
-    /// Its certificate request.
+    /// The machine's CSR.
     pub request: CertificateRequest,
-    /// Its record. The keys in it are replaced by those in `request` and `seal_key`.
+    /// The node record. Its keys are replaced by those in `request` and `seal_key`.
     pub node: Node,
-    /// Newest feature level that it supports.
+    /// Highest feature level that the machine supports.
     pub feature_level: u32,
-    /// The public key that its copies of the data keys are sealed for.
+    /// The public key to encrypt its data key copies to.
     pub seal_key: SealPublicKey,
-    /// The ranges that its host routes to other networks.
+    /// The IP ranges that its host routes to other networks.
     pub host_routes: Vec<ipnet::Ipv4Net>,
 }
 
-/// The cluster's answer to a node that has joined.
+/// The response to a successful join.
 #[derive(Debug, Clone)]
 pub struct Joined {
     /// UUID of the cluster.
     pub cluster_id: String,
-    /// Its present incarnation.
+    /// The cluster's current incarnation.
     pub incarnation: u64,
-    /// The node's certificate, PEM.
+    /// The PEM-encoded node certificate.
     pub certificate: String,
-    /// The authority's certificate, PEM.
+    /// The PEM-encoded CA certificate.
     pub authority: String,
     /// The other nodes.
     pub nodes: Vec<JoinedNode>,
@@ -62,35 +62,35 @@ pub struct Joined {
 }
 
 impl Enrolment {
-    /// Signs with the authority's key, which `sealing` opens.
+    /// Creates an instance that signs with the CA key, which it decrypts from the cluster state.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>, sealing: Sealing) -> Self {
         Enrolment { store, clock, sealing, validity: NODE_CERTIFICATE_VALIDITY }
     }
 
-    /// Signs certificates of nodes for this long instead of [`NODE_CERTIFICATE_VALIDITY`], so that a test sees many renewals.
+    /// Overrides [`NODE_CERTIFICATE_VALIDITY`], so that a test can observe many renewals.
     #[must_use]
     pub fn with_certificate_validity(self, validity: Duration) -> Self {
         Enrolment { validity, ..self }
     }
 
-    /// Validity of nodes' certificates.
+    /// Returns the validity period of node certificates.
     pub fn certificate_validity(&self) -> Duration {
         self.validity
     }
 
-    /// Admits a node: uses up the token and writes the node's records, in one transaction. The same token with the same
-    /// key gets the same answer again.
+    /// Admits a node: consumes the token and writes the node's records in one transaction. Retrying with the same token
+    /// and key returns the same response.
     ///
     /// # Errors
-    /// `version_incompatible` for a node that supports a lower feature level than the cluster has, those of
-    /// [`intent::admit`], `csr_invalid`, and those of the write path. Only the leader writes a join: a follower makes the same
-    /// checks, and then returns `no_leader`.
+    /// `version_incompatible` if the node does not support the cluster's feature level, those of [`intent::admit`],
+    /// `csr_invalid`, and write errors. Only the leader commits a join: a follower runs the same checks, and then
+    /// returns `no_leader`.
     pub async fn join(&self, mut join: JoinRequest) -> Result<Joined, UserError> {
         let public_key = join.request.public_key().to_string();
         join.node.public_keys = vec![public_key];
         join.node.seal_key = join.seal_key.to_string();
         join.node.joined_at_ms = self.clock.now_ms();
-        // The node's session adds them as soon as the cluster has reached the level.
+        // The node's session adds the names once the cluster reaches that feature level.
         if self.store.view().cluster().is_none_or(|cluster| cluster.feature_level < PUBLIC_NAMES_LEVEL) {
             join.node.public_names.clear();
         }
@@ -132,11 +132,11 @@ impl Enrolment {
         })
     }
 
-    /// Signs a new certificate, PEM, for a node and its present key. Needs no leader and no other node. Writes nothing:
-    /// the key stays, so the node's record stays valid.
+    /// Signs a new PEM certificate for a node's current key. Requires no leader or other node, and writes nothing: the
+    /// key is unchanged, so the node record stays valid.
     ///
     /// # Errors
-    /// `node_unknown` for a node without a record; `csr_invalid` for another key than the node's own.
+    /// `node_unknown` if the node has no record; `csr_invalid` if the key is not the node's own.
     pub fn renew(&self, node: NodeId, request: &CertificateRequest) -> Result<String, UserError> {
         let view = self.store.view();
         let record = view.get::<Node>(&node.to_string()).ok_or(ClusterError::UnknownNode(node))?;
@@ -149,7 +149,7 @@ impl Enrolment {
     /// Issues a join token whose secret has this hash.
     ///
     /// # Errors
-    /// Those of [`intent::issue_join_token`], and of the write path.
+    /// Those of [`intent::issue_join_token`], and write errors.
     pub async fn issue_join_token(
         &self,
         hash: &str,
@@ -165,16 +165,16 @@ impl Enrolment {
             Ok(Some(transaction))
         };
         self.commit(request_id, plan).await?;
-        // After a repeated request the store has the token of the first one.
+        // For a retried request, the store holds the token from the first attempt.
         let known = self.store.view().get::<JoinToken>(hash).cloned();
         known.or(issued).ok_or_else(|| ClusterError::TokenNotStored.into())
     }
 
-    /// Issues an operator's token, and a client certificate if there is a `request` for one. Returns the time of issue,
-    /// and the certificate in PEM form or an empty text.
+    /// Issues an operator token, and a client certificate if `request` is given. Returns the issue time and the PEM
+    /// certificate, which is empty if none was requested.
     ///
     /// # Errors
-    /// Those of [`intent::issue_token`], `csr_invalid`, and those of the write path.
+    /// Those of [`intent::issue_token`], `csr_invalid`, and write errors.
     pub async fn issue_token(
         &self,
         mut token: NewToken,
@@ -193,10 +193,10 @@ impl Enrolment {
         Ok((issued_at_ms, certificate.to_pem()))
     }
 
-    /// Revokes an operator's token and certificates. Returns the time of the revocation; a repeat returns that of the first one.
+    /// Revokes an operator's token and certificates. Returns the time of the first revocation.
     ///
     /// # Errors
-    /// `identity_not_found`, and those of the write path.
+    /// `identity_not_found`, and write errors.
     pub async fn revoke_token(
         &self,
         identity: &str,
@@ -214,10 +214,11 @@ impl Enrolment {
         Ok(view.get::<jaco_types::Token>(identity).and_then(|token| token.revoked_at_ms).unwrap_or(since))
     }
 
-    /// Requests the drain or the removal of a node. The leader carries it out; the caller watches the node's records.
+    /// Requests that a node be drained or removed. The leader performs the operation; the caller watches the node's
+    /// records.
     ///
     /// # Errors
-    /// Those of [`intent::operate`], and of the write path.
+    /// Those of [`intent::operate`], and write errors.
     pub async fn operate(
         &self,
         hostname: &Hostname,
@@ -230,10 +231,10 @@ impl Enrolment {
         self.commit(request_id, plan).await
     }
 
-    /// Lets a node take replicas again.
+    /// Makes a node schedulable again.
     ///
     /// # Errors
-    /// Those of [`intent::uncordon`], and of the write path.
+    /// Those of [`intent::uncordon`], and write errors.
     pub async fn uncordon(
         &self,
         hostname: &Hostname,
@@ -247,10 +248,10 @@ impl Enrolment {
         self.commit(request_id, plan).await
     }
 
-    /// Lets the replicas of a node that was put back start on the data that it has now.
+    /// Allows the replicas of a node restored from a snapshot to start with the node's current data.
     ///
     /// # Errors
-    /// Those of [`intent::accept_data`], and of the write path.
+    /// Those of [`intent::accept_data`], and write errors.
     pub async fn accept_data(
         &self,
         hostname: &Hostname,
@@ -260,8 +261,8 @@ impl Enrolment {
         self.commit(request_id, |view| intent::accept_data(view, hostname, actor)).await
     }
 
-    /// Commits the transaction that `plan` computes. A request that was committed before is not planned again, because
-    /// its own commit may have made that impossible.
+    /// Commits the transaction that `plan` computes. An already committed request is not planned again, because its own
+    /// commit may have made that impossible.
     pub(crate) async fn commit(
         &self,
         request_id: Option<RequestId>,
@@ -299,7 +300,7 @@ impl Enrolment {
     }
 }
 
-/// Refuses a node that could not read the records that other nodes write.
+/// Rejects a node that could not read the records that other nodes write.
 fn check_level(view: &View, join: &JoinRequest) -> Result<(), ClusterError> {
     let level = view.cluster().map(|cluster| cluster.feature_level).unwrap_or_default();
     if join.feature_level >= level {

@@ -1,7 +1,8 @@
-//! Says why an operation of the control plane fails, with one enum for each subject.
+//! Defines the control plane's errors, with one enum per area.
 //!
-//! A variant carries the facts, and its text is the line that the user reads. The `From` beside each enum adds the code and the details.
-//! The refusals of the scheduler and the errors of the write path arrive as a [`jaco_types::UserError`], and pass through.
+//! Each variant carries the relevant data, and its text is the user-facing message. The `From` impl next to each enum
+//! adds the error code and details. Scheduler rejections and write errors arrive as a [`jaco_types::UserError`] and
+//! pass through unchanged.
 
 mod faults;
 mod refusals;

@@ -1,4 +1,4 @@
-//! Wakes a loop when a record that it depends on changes, and when this node gains the lead.
+//! Wakes a control loop when a record that it depends on changes, or when this node becomes the leader.
 
 use std::sync::Arc;
 
@@ -6,9 +6,10 @@ use jaco_state::{Store, WatchFrom};
 use jaco_task::Wake;
 use jaco_types::Part;
 
-/// Follows the store until it stops. The loop is also woken when changes may have been missed.
+/// Watches the store until it stops. Also wakes the loop when changes may have been missed.
 ///
-/// A loop of the leader ignores the changes that come while its node does not lead, so it must look again when the node does.
+/// A leader-only loop ignores changes while its node is a follower, so it must run again when the node becomes the
+/// leader.
 pub async fn wake_on_changes(store: Arc<dyn Store>, wake: Wake, part: Part) {
     let mut lead_gained = store.lead_gained();
     let mut watcher = store.watch(WatchFrom::Now);
@@ -41,7 +42,8 @@ mod tests {
 
     const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-    /// A quiet cluster with a loop on each node, and the node and term of each further pass that finds its node leading.
+    /// Returns an idle cluster with a loop on each node, and a channel with the node and term of each later pass on a
+    /// leader.
     async fn loops_of_leaders() -> (MemoryCluster, Supervisor, UnboundedReceiver<(NodeId, u64)>) {
         let cluster = MemoryCluster::start(1, 3).await.unwrap();
         let supervisor = Supervisor::new();
@@ -81,7 +83,7 @@ mod tests {
             cluster.network.isolate(node, NODES);
         }
         cluster.until("its lease ends", |_| leader.leadership() != Leadership::Leader { term }).await.unwrap();
-        // The followers can answer the leader again, and cannot elect one of them.
+        // The followers can respond to the leader again, but cannot elect one of themselves.
         cluster.network.heal();
         cluster.network.judge(|from, _to, _request| if from == NodeId(1) { Fate::Delivered } else { Fate::Lost });
         assert_eq!(timeout(Duration::from_secs(5), passes.recv()).await, Ok(Some((NodeId(1), term))));

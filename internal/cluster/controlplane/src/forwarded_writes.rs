@@ -1,11 +1,11 @@
-//! Authorises the writes that other nodes forward to this leader. Pure.
+//! Authorizes the writes that other nodes forward to this leader. Performs no I/O.
 //!
-//! The node that received a request has checked it by its own view. That view may be behind, and the node may be faulty or
-//! compromised. So the leader checks again. In its own name a node may write only its observations. Any other write needs an
-//! identity that is active now and has the necessary role. Joins and the sealing with a new key have no identity, so they run on the
-//! leader and are never forwarded as writes.
+//! The node that received a request has checked it against its own view. That view may be stale, and the node may be
+//! faulty or compromised, so the leader checks again. On its own behalf, a node may write only its observations. Any
+//! other write requires a currently active identity with the necessary role. Joins and re-encryption with a new key
+//! have no identity, so they run on the leader and are never forwarded as writes.
 //!
-//! Invariant: a command that passes unchecked (see [`is_overtaken`]) is always refused when it is applied.
+//! Invariant: a command that passes unchecked (see [`is_overtaken`]) always fails when it is applied.
 
 mod own_records;
 #[cfg(test)]
@@ -23,14 +23,14 @@ use jaco_types::{
 use self::own_records::{is_new_key_of_old_node, is_own};
 use crate::error::WriteRefusal;
 
-/// One write of a command: a new record, or the deletion of one.
+/// One write in a command: a put or a delete.
 struct Change<'a> {
     kind: Option<Kind>,
     key: &'a str,
-    /// The new record; `None` for a deletion, and for a record that this version cannot read.
+    /// The new record. `None` for a delete, or for a record that this version cannot decode.
     record: Option<Entity>,
     is_delete: bool,
-    /// The command is refused if the record exists when it is applied.
+    /// Whether the command fails if the record already exists when it is applied.
     is_new: bool,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Authorises forwarded writes by the rules of a cluster.
+/// Authorizes forwarded writes according to the cluster's rules.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ClusterWrites;
 
@@ -68,12 +68,12 @@ impl ForwardedWrites for ClusterWrites {
     }
 }
 
-/// Whether the actor of a command is a node and not a person. Only that node itself may send the command.
+/// Returns whether a command's actor is a node and not a person. Only that node may send such a command.
 fn actor_is_node(command: &Command) -> bool {
     command.actor().is_node()
 }
 
-/// Authorises a command that node `from` sent. `view` has every change that this leader has acknowledged.
+/// Authorizes a command sent by node `from`. `view` includes every change that this leader has acknowledged.
 fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRefusal> {
     if is_overtaken(view, command) {
         return Ok(());
@@ -86,7 +86,7 @@ fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRe
         if maker == Actor::System && is_new_key_of_old_node(view, &changes) {
             return Ok(());
         }
-        // These actors are reserved names. An operator cannot have one, so no rights allow the write.
+        // These actor names are reserved. No operator can have one, so no permission allows the write.
         if view.get::<Token>(actor).is_none() {
             return Err(WriteRefusal::NotOfNode { node: from, record: describe(foreign) });
         }
@@ -111,8 +111,8 @@ fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), WriteRe
     changes.iter().try_for_each(|change| judge_content(view, &by, change, &changes))
 }
 
-/// Whether the record belongs to the requester's deployments, before and after the change. The claim of a domain passes between the
-/// deployments that share it.
+/// Returns whether the record is in the requester's scope, both before and after the change. A domain claim is exempt,
+/// because it passes between the deployments that share the domain.
 fn is_within_limit(view: &View, by: &Requester, change: &Change<'_>) -> bool {
     let before = change.kind.and_then(|kind| view.record(kind as u32, change.key)?.entity.as_ref());
     let is_within = |record: &Entity| {
@@ -124,8 +124,9 @@ fn is_within_limit(view: &View, by: &Requester, change: &Change<'_>) -> bool {
     !by.deployments.is_limited() || before.into_iter().chain(&change.record).all(is_within)
 }
 
-/// Refuses records that exceed the requester's rights: a token with more rights, and a deployment that reaches the host. The
-/// sending node may run a version that does not check this, or may not know yet that the requester's rights were changed.
+/// Rejects records that exceed the requester's permissions, such as a more privileged token or a deployment with host
+/// access. The sender may run a version without this check, or may not yet know that the requester's permissions
+/// changed.
 fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change<'_>]) -> Result<(), WriteRefusal> {
     let identity = || by.identity.clone();
     let is_unread = change.kind.is_some() && !change.is_delete && change.record.is_none();
@@ -150,12 +151,12 @@ fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change
         return Err(WriteRefusal::ForeignLogin(identity()));
     }
     let Some(revision) = revision_to_judge(view, change, all) else { return Ok(()) };
-    // The lists of allowed binds count only if the nodes check them again before they start a container.
+    // The allowed bind mounts apply only if nodes check them again before starting a container.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     judge_host_access(&revision.spec, by, &allowed).map(|_admitted| ()).map_err(WriteRefusal::ReachesHost)
 }
 
-/// Whether a change is of a sandbox that has another owner, before or after it.
+/// Returns whether a change affects a sandbox that has another owner, before or after the change.
 fn writes_foreign_sandbox(view: &View, by: &Requester, change: &Change<'_>) -> bool {
     if change.kind != Some(Kind::Sandbox) {
         return false;
@@ -164,14 +165,14 @@ fn writes_foreign_sandbox(view: &View, by: &Requester, change: &Change<'_>) -> b
     before_and_after.into_iter().flatten().any(|sandbox| sandbox.owner != by.identity)
 }
 
-/// The revision that a change writes, or the stored one that it makes the active revision of a deployment.
+/// Returns the revision that a change writes, or the stored revision that it activates.
 fn revision_to_judge<'a>(view: &'a View, change: &'a Change<'_>, all: &[Change<'_>]) -> Option<&'a DeploymentRevision> {
     if let Some(written) = change.put::<DeploymentRevision>() {
         return Some(written);
     }
     let deployment = change.put::<Deployment>()?;
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
-    // A revision that the command writes is judged with its own change.
+    // A revision written by this command is authorized as a separate change.
     let is_written = all.iter().any(|change| change.put::<DeploymentRevision>().is_some() && change.key == key);
     if is_written { None } else { view.get(&key) }
 }
@@ -180,11 +181,12 @@ fn describe(change: &Change<'_>) -> String {
     format!("{} {:?}", change.kind.map_or("a record of an unknown kind", Kind::as_str), change.key)
 }
 
-/// Whether a check can never hold again. Then the command is refused when it is applied, whatever it writes. It passes
-/// here, so that the proposer learns that it was overtaken and tries again, and not that it lacks a right.
+/// Returns whether one of the command's preconditions can never hold again, so that it will fail when applied, whatever
+/// it writes. Such a command is let through, so that the proposer sees a conflict and retries instead of getting a
+/// permission error.
 fn is_overtaken(view: &View, command: &Command) -> bool {
     command.checks().any(|check| match check {
-        // A version is a log index. After the record was written or deleted at a higher index, the version never comes back.
+        // A version is a log index, so it never recurs once the record has been written or deleted at a higher index.
         Check::Version { kind, key, version } => {
             version <= view.index() && view.record(kind as u32, &key).is_none_or(|record| record.version > version)
         }
@@ -192,7 +194,7 @@ fn is_overtaken(view: &View, command: &Command) -> bool {
     })
 }
 
-/// An identity with its present rights.
+/// Looks up an identity and its current permissions.
 fn requester(view: &View, actor: &str) -> Result<Requester, WriteRefusal> {
     if actor == Actor::Local.as_str() {
         return Ok(Requester::local());

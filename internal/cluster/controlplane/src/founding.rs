@@ -1,7 +1,7 @@
-//! Makes this machine a node of a new cluster (`jaco cluster init`) or of an existing one (`jaco node join`).
+//! Initializes a new cluster on this machine (`jaco cluster init`), or joins an existing one (`jaco node join`).
 //!
-//! Keys and certificates are on disk before the first transaction is committed, so an init that was interrupted is finished by running it
-//! again.
+//! Keys and certificates are written to disk before the first transaction is committed, so running an interrupted init
+//! again completes it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,27 +24,27 @@ use crate::signing::{sign_node, sign_operator};
 
 /// Name of the first operator.
 const BOOTSTRAP: &str = "bootstrap";
-/// Deadline of a join; the cluster may be electing a leader.
+/// Join timeout. It allows for a leader election in the cluster.
 const JOIN: Duration = Duration::from_secs(45);
 
 /// A machine that can become a node.
 #[derive(Clone)]
 pub struct JoiningMachine {
-    /// The machine's store, which belongs to no cluster yet.
+    /// The machine's store, which does not belong to a cluster yet.
     pub store: ReplicatedStore,
-    /// Where keys and certificates are kept.
+    /// Where keys and certificates are stored.
     pub data_dir: PathBuf,
-    /// The machine's record, without keys. The time of joining is set here.
+    /// The machine's node record, without keys. The join time is filled in here.
     pub node: Node,
-    /// Settings of a cluster that is founded here. Its ids and times are set here.
+    /// Settings for a new cluster. Its IDs and timestamps are filled in here.
     pub cluster: ClusterMeta,
-    /// The ACME settings of a cluster that is founded here.
+    /// ACME settings for a new cluster.
     pub acme: jaco_types::AcmeSettings,
-    /// The ranges that the machine routes to other networks.
+    /// The IP ranges that the machine routes to other networks.
     pub host_routes: Vec<ipnet::Ipv4Net>,
-    /// Validity of the node's certificate.
+    /// Validity period of the node certificate.
     pub certificate_validity: Duration,
-    /// Wall time.
+    /// The wall clock.
     pub clock: Arc<dyn Clock>,
 }
 
@@ -52,16 +52,16 @@ fn invalid(field: &'static str, reason: impl std::fmt::Display) -> ClusterError 
     ClusterError::UnreadableField { field, reason: reason.to_string() }
 }
 
-/// The cluster that this machine now belongs to.
+/// The cluster that this machine has joined.
 struct JoinedCluster {
     cluster_id: String,
     incarnation: u64,
-    /// The nodes that joined before it.
+    /// The nodes that joined earlier.
     nodes: Vec<JoinedNode>,
     serves_ipv6: bool,
 }
 
-/// The first transaction of a cluster, and the answer for the caller once it is committed.
+/// A cluster's first transaction, and the response to return once it is committed.
 struct Prepared {
     meta: ClusterMeta,
     first: Transaction,
@@ -69,10 +69,10 @@ struct Prepared {
 }
 
 impl JoiningMachine {
-    /// Founds a cluster with this machine as its first node. The daemon must be rebuilt after that.
+    /// Initializes a cluster with this machine as its first node. The daemon must be rebuilt afterward.
     ///
     /// # Errors
-    /// `cluster_already_initialized`, `validation_failed` for the request, `internal` for the disk.
+    /// `cluster_already_initialized`; `validation_failed` for an invalid request; `internal` for disk errors.
     pub async fn found(&self, request: v1::InitRequest, actor: &str) -> Result<v1::InitResponse, UserError> {
         let (this, by) = (self.clone(), actor.to_owned());
         // Writes and syncs files.
@@ -83,10 +83,11 @@ impl JoiningMachine {
         Ok(prepared.answer)
     }
 
-    /// Joins the cluster that the token belongs to. The daemon must be rebuilt after that.
+    /// Joins the cluster that issued the token. The daemon must be rebuilt afterward.
     ///
     /// # Errors
-    /// Those of the cluster's answer; `cluster_already_initialized` for a machine that is a node, `internal` for the disk.
+    /// Any error that the cluster returns; `cluster_already_initialized` if the machine is already a node; `internal`
+    /// for disk errors.
     pub async fn join(&self, request: v1::NodeJoinRequest) -> Result<v1::NodeJoinResponse, UserError> {
         let token = JoinToken::parse(&request.token).map_err(|error| error.user_error())?;
         let name = Some(request.server_name.as_str()).filter(|name| !name.is_empty());
@@ -102,7 +103,7 @@ impl JoiningMachine {
         Ok(v1::NodeJoinResponse { cluster_id, hostname: self.node.hostname.to_string(), address_note: String::new() })
     }
 
-    /// Makes the keys and records of a new cluster, and writes this node's files.
+    /// Generates the keys and records of a new cluster, and writes this node's files.
     fn prepare(&self, request: &v1::InitRequest, actor: &str) -> Result<Prepared, UserError> {
         self.refuse_node()?;
         jaco_types::ranges::check_host_routes(&self.cluster, &self.host_routes)?;
@@ -156,7 +157,7 @@ impl JoiningMachine {
         Ok(Prepared { meta, first, answer })
     }
 
-    /// The request to join. The token's secret is added only after the peer has proved its identity.
+    /// Builds the join request. The token's secret is added only after the peer has been verified.
     fn join_request(&self) -> Result<v1::JoinRequest, UserError> {
         self.refuse_node()?;
         let directory = self.directory()?;
@@ -181,7 +182,7 @@ impl JoiningMachine {
         })
     }
 
-    /// Writes the certificate and the nodes that the cluster has answered with.
+    /// Stores the certificate and the node list from the join response.
     fn accept(&self, answer: v1::JoinResponse, authority: &Certificate) -> Result<(), UserError> {
         let certificate = Certificate::from_pem(&answer.certificate).map_err(|error| Step::JoinAnswer.failed(error))?;
         let nodes = answer.nodes.into_iter().map(|node| JoinedNode {
@@ -250,7 +251,7 @@ impl JoiningMachine {
     }
 }
 
-/// The first operator and its certificate, each if the request asks for it.
+/// Returns the first operator's token and certificate, each only if requested.
 fn first_operator(
     request: &v1::InitRequest,
     authority: &Authority,

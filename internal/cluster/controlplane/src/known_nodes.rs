@@ -1,8 +1,9 @@
-//! Decides whether a node that is missing in this node's store belongs to the cluster.
+//! Decides whether a node that is missing from this node's cluster state belongs to the cluster.
 //!
-//! A node that was offline misses the joins of other nodes, and one of these may be the leader now. A certificate alone does
-//! not prove that: an attacker with a copy of one node's disk can sign certificates. So this node asks the nodes that it knows.
-//! If it knows only one, and that has been replaced, [`trusts_certificates`] decides.
+//! A node that was offline misses the joins of other nodes, one of which may now be the leader. A certificate alone
+//! does not prove membership, because an attacker with a copy of any node's disk can sign certificates. This node
+//! therefore queries the nodes that it knows. If it knows only one, and that one has been replaced,
+//! [`trusts_certificates`] decides.
 
 mod questions;
 
@@ -21,22 +22,22 @@ use jaco_types::{Node, NodeId, Tombstone};
 
 use questions::Questions;
 
-/// The holder of a node's certificate, as the store knows it.
+/// The membership status of a node certificate's subject, according to the cluster state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
-    /// A node of the cluster, with this key.
+    /// A cluster member with this key.
     Known,
     /// A node that was removed.
     Removed,
-    /// An unknown node, or a known one with another key, for this reason. It may have joined a moment ago.
+    /// An unknown node, or a known node with a different key, with the reason. It may have just joined.
     Unknown(&'static str),
     /// A node whose certificate belongs to another incarnation of the cluster.
     OtherIncarnation,
 }
 
-/// Looks up the holder of a node's certificate.
+/// Looks up the membership status of a node certificate's subject.
 ///
-/// The certificate alone proves nothing: an attacker with a copy of one node's disk can sign certificates.
+/// The certificate alone proves nothing, because an attacker with a copy of any node's disk can sign certificates.
 pub fn standing(view: &View, node: NodeId, public_key: &str, incarnation: u64) -> Standing {
     let key = node.to_string();
     let Some(cluster) = view.cluster() else {
@@ -55,42 +56,43 @@ pub fn standing(view: &View, node: NodeId, public_key: &str, incarnation: u64) -
     }
 }
 
-/// A node that does not answer within this time has not confirmed anything.
+/// Timeout for a confirmation query.
 const QUESTION: Duration = Duration::from_secs(1);
 
-/// Finds out whether an unknown node belongs to the cluster.
+/// Determines whether an unknown node belongs to the cluster.
 pub struct KnownNodes {
     own: NodeId,
     store: Arc<dyn Store>,
     client: NodeClient,
-    /// The nodes that the answer to this node's join named. Empty on the first node, and after a join with an earlier version.
+    /// The nodes listed in this node's join response. Empty on the first node, and after a join with an earlier
+    /// version.
     joined: Vec<JoinedNode>,
     questions: Questions,
 }
 
 impl KnownNodes {
-    /// For the node `own` and its store. `joined` are the nodes that the answer to its join named.
+    /// Creates the checker for node `own`. `joined` holds the nodes listed in its join response.
     pub fn new(own: NodeId, store: Arc<dyn Store>, client: NodeClient, joined: Vec<JoinedNode>) -> Self {
         KnownNodes { own, store, client, joined, questions: Questions::default() }
     }
 
-    /// Whether the node with this key belongs to the cluster. That is so when the answer to this node's join named it,
-    /// or when a node that this one knows confirms it.
+    /// Returns whether the node with this key belongs to the cluster: either this node's join response listed it, or a
+    /// known node confirms it.
     ///
-    /// The node calls from `address`. Each address has a limited share of the questions.
+    /// `address` is the caller's source address. Concurrent queries are limited per address.
     pub async fn confirm(&self, node: NodeId, public_key: &str, address: IpAddr) -> bool {
         let view = self.store.view();
         if is_named_at_join(&view, self.own, &self.joined, node, public_key) {
             return true;
         }
-        // The leader's store is complete, so no other node knows more.
+        // The leader's state is complete, so no other node knows more.
         if matches!(self.store.leadership(), Leadership::Leader { .. }) {
             return false;
         }
         self.questions.ask((node, public_key.to_owned()), address, self.ask(&view, node, public_key)).await
     }
 
-    /// Asks every known node. One confirmation is enough.
+    /// Queries every known node. One confirmation is enough.
     async fn ask(&self, view: &View, node: NodeId, public_key: &str) -> bool {
         let mut questions: FuturesUnordered<_> = nodes_to_ask(view, &self.joined)
             .into_iter()
@@ -116,15 +118,16 @@ impl KnownNodes {
     }
 }
 
-/// Whether the certificate of an unknown node is enough while the only known node cannot be reached.
+/// Returns whether an unknown node's certificate is sufficient while the only known node is unreachable.
 ///
-/// The questions guard against the disk of a removed node, so a known removal rules that out. The remaining risk is a node that has joined
-/// and was removed while this one was off. The alternative is a node that never catches up.
+/// Confirmation queries protect against the disk of a removed node, so any known removal rules this out. The remaining
+/// risk is a node that joined and was removed while this one was offline. The alternative is a node that never catches
+/// up.
 pub fn trusts_certificates(view: &View, node: NodeId) -> bool {
     view.count::<Tombstone>() == 0 && view.version::<Node>(&node.to_string()).is_none()
 }
 
-/// The nodes that the answer to a join names: every node except the joining one.
+/// Returns the nodes to list in a join response: all except the joining node.
 pub fn nodes_for_joiner(view: &View, joiner: NodeId) -> Vec<JoinedNode> {
     let others = view.list::<Node>().filter(|node| node.id != joiner);
     let named = |node: &Node| JoinedNode {
@@ -135,9 +138,9 @@ pub fn nodes_for_joiner(view: &View, joiner: NodeId) -> Vec<JoinedNode> {
     others.map(named).collect()
 }
 
-/// Whether this node accepts `node` without a question, because of its own join. While its store does not have that
-/// join, it may also lack the leader's record. Until then the nodes that the answer to the join named are accepted. An
-/// earlier version named none in its answer: then every node is accepted, until the first copy of the store has arrived.
+/// Returns whether this node accepts `node` without confirmation because of its own join. Until its state includes that
+/// join, it may also lack the leader's record, so the nodes listed in the join response are accepted. Earlier versions
+/// listed none; in that case every node is accepted until the first copy of the cluster state arrives.
 pub fn is_named_at_join(view: &View, own: NodeId, joined: &[JoinedNode], node: NodeId, public_key: &str) -> bool {
     let own = own.to_string();
     if view.get::<Node>(&own).is_some() || view.get::<Tombstone>(&own).is_some() {
@@ -147,8 +150,8 @@ pub fn is_named_at_join(view: &View, own: NodeId, joined: &[JoinedNode], node: N
     joined.iter().any(is_node) || (joined.is_empty() && view.cluster().is_none())
 }
 
-/// The nodes that can confirm another one, with the addresses of their ports for other nodes. The store of a node that has
-/// just joined may have only nodes that were removed since, so the nodes that were named at its join are asked as well.
+/// Returns the nodes that can confirm another node, with their cluster addresses. The state of a newly joined node may
+/// contain only nodes that have since been removed, so the nodes from its join response are included.
 pub fn nodes_to_ask(view: &View, joined: &[JoinedNode]) -> BTreeMap<NodeId, String> {
     let joined = joined.iter().map(|node| (node.node_id, node.address.clone()));
     let joined = joined.filter(|(node, _)| view.get::<Tombstone>(&node.to_string()).is_none());
@@ -162,7 +165,7 @@ mod tests {
 
     use super::*;
 
-    /// The node that has just joined.
+    /// The newly joined node.
     const OWN: NodeId = NodeId(2);
 
     fn accepted(view: &View, joined: &[(u64, &str)], caller: (u64, &str)) -> bool {
@@ -186,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_new_node_accepts_the_nodes_named_at_its_join_until_its_store_has_that_join() {
-        // The beginning of the log has the node that founded the cluster and was removed since. It does not have the leader yet.
+        // The start of the log contains the cluster's first node, which has since been removed, but not yet the leader.
         let beginning = cluster_store(&["founder"]).store.view();
         let leader = (3, "cc");
         assert!(accepted(&beginning, &[leader], leader), "the rest of the log would never come");

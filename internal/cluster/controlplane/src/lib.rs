@@ -1,4 +1,5 @@
-//! Manages a cluster on top of the replicated store: nodes, sessions, certificates, keys, deployments and backups.
+//! Implements the control plane on top of the replicated store: nodes, sessions, certificates, keys, deployments and
+//! backups.
 
 mod authority_change;
 mod backup;

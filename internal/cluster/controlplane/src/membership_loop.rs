@@ -1,11 +1,11 @@
-//! Runs the leader's loops for nodes: finds silent ones, chooses voters, and carries out drains and removals.
+//! Runs the leader's control loops for nodes: failure detection, voter selection, drains and removals.
 //!
-//! The loops share one table of sessions. Each is a thin body around a pure decision: [`LivenessPass`] marks silent
-//! nodes and publishes what nodes report, [`MembershipPass`] makes raft's membership follow the records, and
-//! [`OperationsPass`] carries out drains and removals. The loops run on every node, and do nothing on a node that does
-//! not lead with a majority. Each transaction checks the term.
+//! The loops share one session table. Each is a thin wrapper around a pure decision function: [`LivenessPass`] marks
+//! unresponsive nodes and publishes node reports, [`MembershipPass`] reconciles Raft membership with the node records,
+//! and [`OperationsPass`] performs drains and removals. The loops run on every node, but act only on a leader that has
+//! a quorum. Each transaction is fenced by the term.
 //!
-//! Invariants: an idle cluster writes nothing; only these loops change raft's membership, one change at a time.
+//! Invariants: an idle cluster writes nothing; only these loops change Raft membership, one change at a time.
 
 mod decide;
 mod level;
@@ -32,21 +32,21 @@ use crate::follow::wake_on_changes;
 use crate::scaling::ScalingPass;
 use crate::sessions::SessionTable;
 
-/// Interval of the loop that looks for silent nodes.
+/// Interval of the loop that detects unresponsive nodes.
 const LIVENESS_TICK: Duration = Duration::from_millis(500);
 /// Interval of the membership loop. It is short, because no event reports that a learner has caught up or that a disk is slow.
 const MEMBERS_TICK: Duration = Duration::from_secs(1);
 /// Interval of the loop for drains and removals.
 const OPERATIONS_TICK: Duration = Duration::from_secs(5);
-/// Interval of the loop for autoscaling and rebalancing, while no service is autoscaled.
+/// Interval of the autoscaling and rebalancing loop while no service is autoscaled.
 const SCALING_TICK: Duration = Duration::from_secs(3);
-/// Interval of the loops for liveness and membership on a node that follows a leader. Gaining the lead wakes them.
+/// Interval of the liveness and membership loops on a follower. Becoming the leader wakes them.
 const FOLLOWER_TICK: Duration = Duration::from_secs(5);
 
-/// Names of the tasks, in the order in which they stop.
+/// Task names, in shutdown order.
 pub const LEADER_LOOPS: &[&str] = &["session-confirm", "liveness", "membership", "node-operations", "scaling"];
 
-/// The leader's loops for nodes, and the parts that they share. Cheap to clone.
+/// The leader's control loops for nodes, and their shared state. Cheap to clone.
 #[derive(Clone)]
 pub struct LeaderLoops {
     store: Arc<dyn Store>,
@@ -55,22 +55,22 @@ pub struct LeaderLoops {
 }
 
 impl LeaderLoops {
-    /// The loops of this node.
+    /// Creates the loops for this node.
     pub fn new(store: Arc<dyn Store>, table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
         LeaderLoops { store, table, raft }
     }
 
-    /// The loop that marks silent nodes; see [`LivenessPass`].
+    /// Returns the loop that marks unresponsive nodes; see [`LivenessPass`].
     pub fn liveness(&self) -> LivenessPass {
         LivenessPass::new(Arc::clone(&self.store), self.table.clone())
     }
 
-    /// The loop that makes raft's membership follow the records; see [`MembershipPass`].
+    /// Returns the loop that reconciles Raft membership; see [`MembershipPass`].
     pub fn members(&self) -> MembershipPass {
         MembershipPass::new(Arc::clone(&self.store), self.table.clone(), Arc::clone(&self.raft))
     }
 
-    /// The loop that carries out drains and removals; see [`OperationsPass`].
+    /// Returns the loop that performs drains and removals; see [`OperationsPass`].
     pub fn operations(&self) -> OperationsPass {
         OperationsPass::new(Arc::clone(&self.store), self.table.clone(), Arc::clone(&self.raft))
     }
@@ -101,7 +101,7 @@ impl LeaderLoops {
         supervisor.spawn_woken_loop(spec("node-operations", OPERATIONS_TICK), self.operations(), woken);
     }
 
-    /// Wakes the loop when a silent node is heard again, and when this node gains the lead.
+    /// Wakes the loop when an unresponsive node returns, or when this node becomes the leader.
     async fn wake_liveness(self, wake: Wake) {
         let mut lead_gained = self.store.lead_gained();
         loop {
@@ -115,7 +115,7 @@ impl LeaderLoops {
     }
 }
 
-/// The longer tick of a loop while another node leads.
+/// Returns the longer interval to use while another node is the leader.
 fn follower_tick(store: &dyn Store) -> Option<Duration> {
     matches!(store.leadership(), Leadership::Follower { leader: Some(_) }).then_some(FOLLOWER_TICK)
 }

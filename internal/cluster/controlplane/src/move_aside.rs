@@ -1,7 +1,8 @@
-//! Moves the state of a removed node aside, so that the machine can join a cluster again.
+//! Moves a removed node's state aside, so that the machine can join a cluster again.
 //!
-//! The state is kept for at least a week, in `left-<time>` below the data directory: if the removal was a mistake, it is the only copy of
-//! this node's data. Creating the directory `leaving` is the decision; [`finish_moving_aside`] completes it after a crash.
+//! The state is kept for at least a week in `left-<time>` under the data directory, because if the removal was a
+//! mistake, it is the only copy of this node's data. Creating the directory `leaving` is the commit point;
+//! [`finish_moving_aside`] completes the move after a crash.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,37 +10,39 @@ use std::time::Duration;
 
 use jaco_fs::{create_private_directory, sync_directory};
 
-/// The newest state that was moved aside is kept for this long.
+/// How long the most recently moved state is retained.
 const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Collects the state while it is moved.
+/// Holds the state while it is being moved.
 const LEAVING: &str = "leaving";
 const LEFT: &str = "left-";
-/// File in the state that was moved aside, with the time of the first start after it. The clock at the removal may have been wrong.
+/// File in the moved state that records the time of the first start after the move. The clock may have been wrong at
+/// the time of removal.
 const SEEN: &str = "seen";
-/// The cluster's part of the data directory. The node's keys go first: without them the rest belongs to a node that has no cluster.
+/// The cluster's parts of the data directory. The node's keys move first: without them, the machine no longer counts as
+/// a cluster member.
 const PARTS: [&str; 9] = ["node", "raft", "ingress/cache", "wg", "resolv", "network", "blobs", "logs", "history"];
 
-/// Moves the cluster's state aside. Gives its new place. Blocks.
+/// Moves the cluster state aside and returns its new location. Blocks.
 ///
 /// # Errors
-/// The disk or the permissions; the next start tries again.
+/// I/O or permission errors. The next start retries.
 pub fn move_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<PathBuf>> {
     create(&data_dir.join(LEAVING))?;
     finish_moving_aside(data_dir, now_ms)
 }
 
-/// Completes a move that was decided, and removes older states. Every start must call it before it reads the data directory. Gives the new
-/// place of the state, if there was one to move.
+/// Completes a committed move, and removes older states. Must be called on every start before the data directory is
+/// read. Returns the state's new location, if it was moved.
 ///
 /// # Errors
-/// The disk or the permissions; the next start tries again.
+/// I/O or permission errors. The next start retries.
 pub fn finish_moving_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<PathBuf>> {
     let leaving = data_dir.join(LEAVING);
     if !leaving.try_exists()? {
         forget_old(data_dir, now_ms)?;
         return Ok(None);
     }
-    // The newest has the highest number, also when a clock was ahead before.
+    // The newest state must have the highest number, even if the clock was ahead earlier.
     let newest = left(data_dir)?.last().map_or(0, |(time, _)| time.saturating_add(1));
     let kept = data_dir.join(format!("{LEFT}{}", now_ms.max(newest)));
     for part in PARTS {
@@ -57,7 +60,7 @@ pub fn finish_moving_aside(data_dir: &Path, now_ms: u64) -> io::Result<Option<Pa
     Ok(Some(kept))
 }
 
-/// The states that were moved aside, oldest first.
+/// Lists the states that were moved aside, oldest first.
 fn left(data_dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut kept = Vec::new();
     for entry in std::fs::read_dir(data_dir)? {
@@ -69,7 +72,7 @@ fn left(data_dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(kept)
 }
 
-/// Removes all but the newest state, and that one a week after the first start that saw it.
+/// Removes all states but the newest, which is removed a week after the first start that saw it.
 fn forget_old(data_dir: &Path, now_ms: u64) -> io::Result<()> {
     let mut kept = left(data_dir)?;
     let Some((_, newest)) = kept.pop() else { return Ok(()) };
@@ -115,7 +118,7 @@ mod tests {
         assert_eq!(finish_moving_aside(data.path(), 1).unwrap(), None);
         assert!(there("node/id") && there("raft/log/1"));
         create(&data.path().join(LEAVING)).unwrap();
-        // The process died after it had moved the first part.
+        // The process died after moving the first part.
         std::fs::rename(data.path().join("node"), data.path().join("leaving/node")).unwrap();
         std::fs::create_dir_all(data.path().join("left-6")).unwrap();
         assert_eq!(

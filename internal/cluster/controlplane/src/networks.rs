@@ -1,10 +1,10 @@
-//! Commits the creation and the removal of external networks.
+//! Creates and removes external networks.
 
 use jaco_scheduler::intent;
 use jaco_state::{RequestId, Retry, Store, UpdateError, View, update};
 use jaco_types::{NetworkName, UserError};
 
-/// A change of an external network.
+/// A change to an external network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NetworkChange {
     /// See [`intent::create_network`].
@@ -14,7 +14,7 @@ pub enum NetworkChange {
 }
 
 impl NetworkChange {
-    /// Commits the change. A repeated request succeeds as its first try did.
+    /// Commits the change. A retry of a committed request succeeds.
     pub async fn commit(
         self,
         store: &dyn Store,

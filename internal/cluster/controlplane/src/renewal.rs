@@ -1,8 +1,8 @@
-//! Renews this node's certificate before it ends, without a restart or a dropped connection.
+//! Renews this node's certificate before it expires, without a restart or dropped connections.
 //!
-//! The node signs the new certificate itself, with the authority's key from its own store, and keeps its own key. So a
-//! renewal needs no leader and no other node, and changes no record. A node that cannot open the authority's key asks
-//! other nodes to sign, on the port of their API, which accepts an expired certificate for this one call.
+//! The node keeps its key and signs the new certificate itself, with the CA key from its copy of the cluster state. A
+//! renewal therefore needs no leader or other node, and changes no record. A node that cannot decrypt the CA key
+//! requests a signature from other nodes on their API port, which accepts an expired certificate for this one call.
 
 #[cfg(test)]
 mod tests;
@@ -25,30 +25,30 @@ use crate::enrolment::Enrolment;
 use crate::follow::wake_on_changes;
 use crate::signing::has_names;
 
-/// The loop's name, for the supervisor's status and stop order.
+/// The control loop's name, for the supervisor's status and shutdown order.
 pub const CERTIFICATE: &str = "node-certificate";
 
-/// How often the loop checks the certificate and the cluster's authority. It does so more often when certificates are
-/// valid for minutes only.
+/// How often the loop checks the certificate and the cluster CA. It checks more often if certificates are valid for
+/// only minutes.
 const TICK: Duration = Duration::from_secs(5);
-/// Longest time until the next check after failures.
+/// Maximum backoff after failures.
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
 const TICKS_IN_VALIDITY: u32 = 30;
-/// Time until the next try after the first failure. A third of the validity is left for tries.
+/// Backoff after the first failure. A third of the validity period remains for retries.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-/// A node that does not sign within this time is skipped.
+/// Timeout for a signing request to another node.
 const SIGN: Duration = Duration::from_secs(10);
 
-/// The schedule of the loop `name`, for certificates that are valid for `validity`.
+/// Returns the schedule of loop `name` for certificates that are valid for `validity`.
 fn spec(name: &str, validity: Duration) -> LoopSpec {
     let tick = TICK.min(validity / TICKS_IN_VALIDITY);
     let longest = if tick < TICK { tick } else { LONGEST_RETRY };
     LoopSpec::new(name, tick).backoff(Backoff::new(FIRST_RETRY.min(tick), longest))
 }
 
-/// Asks other nodes for a certificate.
+/// Requests a certificate from other nodes.
 pub trait Signers: Send + Sync + 'static {
-    /// The certificate (PEM) that `node` signs for a request (DER).
+    /// Sends a DER-encoded CSR to `node`, and returns the PEM certificate.
     fn sign<'a>(&'a self, node: &'a Node, request: &'a [u8]) -> BoxFuture<'a, Result<String, String>>;
 }
 
@@ -62,43 +62,43 @@ impl Signers for NodeClient {
     }
 }
 
-/// Keeps the certificate of one node valid.
+/// Keeps a node's certificate valid.
 #[derive(Clone)]
 pub struct Renewal {
     /// This node.
     pub node: NodeId,
-    /// The data directory, which has its certificate and key.
+    /// The data directory, which holds the certificate and key.
     pub data_dir: PathBuf,
-    /// The certificate that connections use now.
+    /// The certificate that connections currently use.
     pub credential: Arc<LiveCredential>,
-    /// The authorities that connections trust now.
+    /// The CAs that connections currently trust.
     pub authorities: Arc<LiveAuthorities>,
-    /// Signs with the authority's key from the store.
+    /// Signs with the CA key from the cluster state.
     pub enrolment: Enrolment,
     /// Other nodes, which sign when this one cannot.
     pub signers: Arc<dyn Signers>,
-    /// The cluster's records.
+    /// The cluster state.
     pub store: Arc<dyn Store>,
-    /// Wall time, to compare with the validity of certificates.
+    /// The wall clock, for checking certificate validity.
     pub clock: Arc<dyn Clock>,
 }
 
 impl Renewal {
-    /// Starts the loop. Changes of nodes' records wake it.
+    /// Starts the loop. Changes to node records wake it.
     pub fn spawn(self, supervisor: &Supervisor) {
         let store = Arc::clone(&self.store);
         let spec = spec(CERTIFICATE, self.enrolment.certificate_validity());
-        // Clients compare the address that they dial with the certificate. The cluster tells them a node's new address as soon as
-        // the record has it, so the certificate must follow at once.
+        // Clients verify the dialed address against the certificate. They learn a node's new address as soon as its
+        // record changes, so the certificate must be updated immediately.
         let waker = move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Certificate);
         supervisor.spawn_woken_loop(spec, move |_context| self.clone().pass(), waker);
     }
 
-    /// Trusts the authorities of the cluster. Renews the certificate when it is due, when it lacks a name of the node's
-    /// record, or when another authority signs now.
+    /// Syncs the trusted CAs with the cluster state. Renews the certificate if it is due, lacks a name from the node
+    /// record, or was not issued by the current signing CA.
     pub(crate) async fn pass(self) -> Result<(), String> {
-        // A failure is returned only at the end: without a leader the node still renews its certificate, which it may
-        // need to reach a leader.
+        // Return a failure only at the end: without a leader the node must still renew its certificate, which it may
+        // need in order to reach one.
         let followed = self.follow_authorities().await;
         let current = self.credential.current();
         let facts = current.certificate().facts();
@@ -111,7 +111,8 @@ impl Renewal {
         let request = blocking(move || this.request()).await?;
         let signed = match self.enrolment.renew(self.node, &request) {
             Ok(signed) => signed,
-            // Other nodes are asked only when they refuse the present certificate. Until then this node keeps trying itself.
+            // Fall back to other nodes only once they would reject the current certificate. Until then, keep retrying
+            // locally.
             Err(error) if reason.is_some_and(|reason| reason.is_refused()) => {
                 let signed = self.ask_others(&request).await;
                 signed.map_err(|others| format!("{error}; the other nodes do not sign it either: {others}"))?
@@ -125,16 +126,16 @@ impl Renewal {
         followed
     }
 
-    /// Whether the certificate has every name and address of this node's record.
+    /// Returns whether the certificate contains every name and address in this node's record.
     fn has_every_name(&self, facts: &Facts) -> bool {
         let view = self.store.view();
         view.get::<Node>(&self.node.to_string()).is_none_or(|node| has_names(facts, node))
     }
 
-    /// Makes this node trust exactly the authorities in the store, now and after a restart.
+    /// Makes this node trust exactly the CAs in the cluster state, now and after a restart.
     ///
-    /// This node's store can be older than the files that it wrote, so the trust changes only after the leader has
-    /// confirmed the state.
+    /// This node's copy of the state can be older than the files that it wrote, so the trusted CAs change only after a
+    /// linearizable read.
     async fn follow_authorities(&self) -> Result<(), String> {
         let trusted = self.authorities.certificates();
         let is_current = |view: &View| authorities(view).is_none_or(|wanted| is_same_set(&wanted, &trusted));
@@ -148,8 +149,8 @@ impl Renewal {
         let Some(wanted) = authorities(&view) else { return Ok(()) };
         let wanted: Result<Vec<Certificate>, _> = wanted.iter().map(|pem| Certificate::from_pem(pem)).collect();
         let mut wanted = wanted.map_err(|error| error.to_string())?;
-        // The authority that signed the present certificate stays trusted until the renewal that follows. Without it
-        // this node could not start again.
+        // Keep trusting the issuer of the current certificate until the upcoming renewal. Without it, this node could
+        // not restart.
         let signer = self.credential.current().authority();
         if !wanted.iter().any(|authority| authority.fingerprint() == signer) {
             wanted.extend(trusted.iter().filter(|authority| authority.fingerprint() == signer).cloned());
@@ -161,7 +162,7 @@ impl Renewal {
         Ok(())
     }
 
-    /// Whether the authority that signs now has signed the certificate.
+    /// Returns whether the certificate was issued by the current signing CA.
     fn is_of_signing_authority(&self, current: &Credential) -> bool {
         let view = self.store.view();
         let signing =
@@ -169,7 +170,7 @@ impl Renewal {
         signing.is_none_or(|signing| signing.fingerprint() == current.authority())
     }
 
-    /// Writes an event to the audit log. Without a leader that fails, and the renewal counts all the same.
+    /// Writes an audit event. This fails without a leader, but the renewal still stands.
     async fn audit(&self) {
         let view = self.store.view();
         let Some(node) = view.get::<Node>(&self.node.to_string()) else { return };
@@ -180,7 +181,7 @@ impl Renewal {
         }
     }
 
-    /// Asks the other nodes in this node's store, one after the other, until one signs.
+    /// Sends the CSR to each other known node in turn, until one signs it.
     async fn ask_others(&self, request: &CertificateRequest) -> Result<String, String> {
         let view = self.store.view();
         let mut refusals = Vec::new();
@@ -193,8 +194,8 @@ impl Renewal {
         Err(if refusals.is_empty() { "there are none".to_owned() } else { refusals.join(", ") })
     }
 
-    /// A request with the node's key and without names. The certificate gets the names in the node's record, even if
-    /// the machine has another name by now.
+    /// Creates a CSR with the node's key and no names. The certificate gets the names in the node record, even if the
+    /// machine has since been renamed.
     fn request(&self) -> Result<CertificateRequest, String> {
         let known =
             self.directory()?.load().map_err(|error| error.to_string())?.ok_or("there is no key to renew with")?;
@@ -219,7 +220,7 @@ impl Renewal {
     }
 }
 
-/// Certificates, PEM, of the authorities in the store.
+/// Returns the PEM certificates of the CAs in the cluster state.
 fn authorities(view: &View) -> Option<Vec<String>> {
     view.list::<Authority>().next().map(|record| record.trusted().map(str::to_owned).collect())
 }

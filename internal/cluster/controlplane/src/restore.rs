@@ -1,14 +1,15 @@
-//! Begins a new incarnation of a cluster on one node, from a backup or from the node's own state.
+//! Starts a new incarnation of a cluster on one node, from a backup or from the node's own state.
 //!
-//! The commands are `jaco restore` and `jaco cluster recover`. Both work on a data directory whose daemon is stopped.
-//! [`begin_incarnation`] computes the new state, [`FirstNode`] writes the node's files, and [`Staging`] puts everything
-//! in place at once.
+//! This implements `jaco restore` and `jaco cluster recover`. Both work on a data directory whose daemon is stopped.
+//! [`begin_incarnation`] computes the new state, [`FirstNode`] writes the node's files, and [`Staging`] moves
+//! everything into place atomically.
 //!
 //! Invariants:
-//! - The new incarnation has a new number, so a node, watch cursor or certificate of the old one is never accepted.
-//! - Its log continues at the old index + 2^32. Entries that the old cluster committed after the backup can therefore not be confused with
-//!   new ones, and every old request id is refused as too old.
-//! - Whenever the process dies, the disk holds the old state or the new one, never a part of it.
+//! - The new incarnation has a new number, so nodes, watch cursors and certificates from the old one are never
+//!   accepted.
+//! - Its log continues at the old index + 2^32. Entries that the old cluster committed after the backup therefore
+//!   cannot be confused with new ones, and every old request ID is rejected as too old.
+//! - If the process dies at any point, the disk holds either the complete old state or the complete new state.
 //!
 //! [`begin_incarnation`]: new_incarnation::begin_incarnation
 //! [`FirstNode`]: first_node::FirstNode

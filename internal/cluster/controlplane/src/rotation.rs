@@ -1,12 +1,14 @@
-//! Replaces the cluster's data key, and seals all values again with the new one.
+//! Rotates the cluster's data key, and re-encrypts all values with the new key.
 //!
-//! The first step makes a key with copies for the present nodes. Further steps seal the values, and the last one deletes the
-//! old keys. Each step is a transaction, so that a new leader continues where the previous one stopped. [`plan_rotation`]
-//! computes the next step. A rotation becomes due by itself when a removed node has a copy of the newest key.
+//! The first step generates a key with copies for the current nodes. Later steps re-encrypt the values, and the last
+//! deletes the old keys. Each step is a transaction, so a new leader resumes where the previous one stopped.
+//! [`plan_rotation`] computes the next step. A rotation starts automatically when a removed node has a copy of the
+//! newest key.
 //!
 //! Invariants:
-//! - A data key is deleted only when no value is sealed with it.
-//! - A join and a new key exclude each other: both write the newest data key's record and check that it is unchanged.
+//! - A data key is deleted only when no value is encrypted with it.
+//! - A join and the creation of a key conflict with each other: both write the newest data key's record and check that
+//!   it is unchanged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,13 +28,13 @@ use crate::sealing::Sealing;
 
 type Record = jaco_types::DataKey;
 
-/// Name of the loop that replaces the data key.
+/// Name of the data key rotation loop.
 pub const DATA_KEY: &str = "data-key";
-/// A new leader continues a rotation after this time at the latest.
+/// Maximum delay before a new leader resumes a rotation.
 const TICK: Duration = Duration::from_secs(5);
-/// How long an operator's request waits for the end of the rotation: a little less than the client waits for the answer.
+/// How long an operator's request waits for the rotation to finish: slightly less than the client's timeout.
 const FINISHED_WITHIN: Duration = Duration::from_secs(55);
-/// Maximum number of steps of a pass. The commits of these steps wake the loop for the next pass.
+/// Maximum number of steps per pass. Their commits wake the loop for the next pass.
 const PASSES: usize = 16;
 
 fn failed(reason: impl std::fmt::Display) -> Fault {
@@ -43,18 +45,19 @@ fn newest(view: &View) -> Option<&Record> {
     view.list::<Record>().last()
 }
 
-/// Whether the newest data key has to be replaced, because a removed node has a copy of it.
+/// Returns whether the newest data key must be rotated because a removed node has a copy of it.
 pub fn rotation_due(view: &View) -> bool {
     newest(view).is_some_and(|record| record.copies.keys().any(|node| view.get::<Node>(node).is_none()))
 }
 
-/// The next step of a rotation that is due or under way. After the rotation, the next step that seals revisions which
-/// an older version stored in clear. `None` when nothing is left to do. The leader's loop adds a check of its term.
+/// Returns the next step of a rotation that is due or in progress. After that, returns steps that encrypt revisions
+/// that an older version stored in plaintext. Returns `None` when nothing is left to do. The leader's loop adds the
+/// term check.
 ///
-/// Pure but for the random numbers of keys and nonces.
+/// Pure, except for generating random keys and nonces.
 ///
 /// # Errors
-/// `internal` when this node has no copy of a key, or a sealed value does not open.
+/// `internal` if this node has no copy of a key, or a value cannot be decrypted.
 pub fn plan_rotation(view: &View, sealing: &Sealing) -> Result<Option<Transaction>, UserError> {
     if rotation_due(view) {
         return rotate(view, sealing, Actor::System).map(Some);
@@ -64,17 +67,17 @@ pub fn plan_rotation(view: &View, sealing: &Sealing) -> Result<Option<Transactio
     step.map_or_else(|| seal_clear(view, sealing), |step| Ok(Some(step)))
 }
 
-/// Makes the next data key, with a copy for each node and for the recovery key. Values are sealed with it from its
-/// commit on; [`plan_rotation`] has the steps that follow.
+/// Generates the next data key, with a copy for each node and for the recovery key. Once it is committed, new values
+/// are encrypted with it; [`plan_rotation`] returns the remaining steps.
 ///
 /// # Errors
-/// `cluster_uninitialized` before there is a first key; `internal` when the system gives no random numbers.
+/// `cluster_uninitialized` if there is no key yet; `internal` if the system random number generator fails.
 pub fn rotate(view: &View, sealing: &Sealing, actor: impl Into<Actor>) -> Result<Transaction, UserError> {
     let none = || ClusterError::Uninitialised;
     let cluster = view.cluster().ok_or_else(none)?;
     let present = newest(view).ok_or_else(none)?;
     let recovery = view.list::<RecoveryRecipient>().next().ok_or_else(none)?;
-    // A node that cannot open the present values cannot seal them again either. It must fail here, before there is another key.
+    // A node that cannot decrypt the current values cannot re-encrypt them either, so fail before creating another key.
     if sealing.keyring(view)?.get(present.epoch).is_none() {
         return Err(failed(format!("this node has no copy of data key {}", present.epoch)).into());
     }
@@ -95,7 +98,7 @@ pub fn rotate(view: &View, sealing: &Sealing, actor: impl Into<Actor>) -> Result
     let mut transaction = Transaction::new(actor);
     transaction.check_unchanged::<Record>(old.clone(), view.version::<Record>(&old)).check_absent::<Record>(new);
     transaction.audit("key_rotated", [("epoch", record.epoch.to_string())]);
-    // The present key is written again unchanged, so that a join that began before is refused and tries again.
+    // Rewrite the current key unchanged, so that a concurrent join conflicts and retries.
     transaction.put(present.clone()).put(record);
     Ok(transaction)
 }
@@ -116,21 +119,21 @@ fn drop_unused(view: &View, newest: u64) -> Option<Transaction> {
 }
 
 fn check_authority(transaction: &mut Transaction, view: &View) {
-    // The key of the only record of its kind.
+    // The key of the singleton CA record.
     transaction.check_unchanged::<Authority>("authority", view.version::<Authority>("authority"));
 }
 
 impl Enrolment {
-    /// This node's key for sealed values.
+    /// Returns this node's access to encrypted values.
     pub fn sealing(&self) -> &Sealing {
         &self.sealing
     }
 
-    /// One pass of the leader's loop for the data key: carries out the steps of [`plan_rotation`], each with a check of
-    /// the term. Does nothing on a node that does not lead.
+    /// Runs one pass of the leader's key rotation loop: commits the steps of [`plan_rotation`], each fenced by the
+    /// term. Does nothing on a follower.
     ///
     /// # Errors
-    /// Those of [`plan_rotation`], and of the write path.
+    /// Those of [`plan_rotation`], and write errors.
     pub(crate) async fn keep_key(&self) -> Result<(), UserError> {
         for _ in 0..PASSES {
             let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
@@ -141,7 +144,7 @@ impl Enrolment {
         Ok(())
     }
 
-    /// Starts the leader's loop for the data key. Must be called inside a tokio runtime.
+    /// Starts the leader's key rotation loop. Must be called inside a tokio runtime.
     pub fn spawn_rotation(&self, supervisor: &Supervisor) {
         let (enrolment, store) = (self.clone(), Arc::clone(&self.store));
         let pass = move |_context| {
@@ -153,11 +156,11 @@ impl Enrolment {
         });
     }
 
-    /// Makes a new data key, and waits until the leader's loop has sealed all values with it and deleted the old keys. Returns the
-    /// epoch of the new key. A repeated request makes no further key.
+    /// Generates a new data key, and waits until the leader has re-encrypted all values and deleted the old keys.
+    /// Returns the new key's epoch. A retried request does not create another key.
     ///
     /// # Errors
-    /// Those of [`rotate`], and of the write path; `outcome_unknown` when the leader has not finished in time.
+    /// Those of [`rotate`], and write errors; `outcome_unknown` if the leader does not finish in time.
     pub async fn rotate_key(&self, actor: &str, request_id: Option<RequestId>) -> Result<u64, UserError> {
         self.commit(request_id, |view| rotate(view, &self.sealing, actor).map(Some)).await?;
         let mut view = self.store.view();

@@ -1,4 +1,5 @@
-//! Runs the autoscaler, the rebalancer and the watch over the errors of routes on the leader, with the measurements from the nodes' heartbeats.
+//! Runs the autoscaler, the rebalancer and the route error rate monitor on the leader, using measurements from node
+//! heartbeats.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +13,17 @@ use tokio::time::Instant;
 
 use crate::sessions::{NodeReport, SessionTable};
 
-/// Interval of the loop while a service is autoscaled or rolled out. It is short, because requests for a sleeping service wait meanwhile.
+/// Loop interval while a service is autoscaled or rolling out. It is short because requests to a service that is scaled
+/// to zero wait in the meantime.
 const BUSY_TICK: Duration = Duration::from_millis(500);
-/// A sample of pressure is stale after this many of its node's intervals.
+/// A utilization sample is stale after this many of its node's sampling intervals.
 const STALE_INTERVALS: u64 = 3;
 
 /// The body of the loop.
 pub(crate) struct ScalingPass {
     store: Arc<dyn Store>,
     table: SessionTable,
-    /// The term in which the two below have gathered their memory.
+    /// The term to which the autoscaler's and rebalancer's state belongs.
     term: u64,
     autoscaler: Autoscaler,
     rebalancer: Rebalancer,
@@ -57,7 +59,7 @@ impl LoopBody for ScalingPass {
     }
 }
 
-/// Adds up the reports of the nodes that are heard. A node is believed only about its own replicas.
+/// Sums the reports of responsive nodes. A node's report counts only for its own replicas.
 fn usage(view: &View, reports: BTreeMap<NodeId, NodeReport>, now: Duration) -> Usage {
     let mut usage = Usage::default();
     for (node, report) in reports {

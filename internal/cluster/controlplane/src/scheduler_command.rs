@@ -1,4 +1,4 @@
-//! Commits the commands by which operators steer rollouts, jobs and placement.
+//! Commits operator commands that control rollouts, jobs and placement.
 
 use jaco_scheduler::intent::{self, RolloutCommand};
 use jaco_state::{Commit, RequestId, Retry, Store, UpdateError, View, update};
@@ -18,7 +18,7 @@ pub enum SchedulerCommand {
 }
 
 impl SchedulerCommand {
-    /// Commits the command. A repeated request gets the commit of its first try.
+    /// Commits the command. A retried request returns the commit of its first attempt.
     pub async fn commit(
         &self,
         store: &dyn Store,
@@ -41,7 +41,7 @@ impl SchedulerCommand {
     }
 }
 
-/// Proposes the transaction that `plan` computes, until it is committed or refused for good.
+/// Proposes the transaction that `plan` computes, retrying until it is committed or permanently rejected.
 pub(crate) async fn commit_once(
     store: &dyn Store,
     request: Option<RequestId>,
@@ -49,7 +49,7 @@ pub(crate) async fn commit_once(
 ) -> Result<Commit, UserError> {
     match update(store, Retry::default(), plan).await {
         Ok(commit) => commit.ok_or_else(|| Step::Propose.failed("the decision was empty").into()),
-        // The request may have been committed already, which makes a repeat impossible. Then that commit is the answer.
+        // Planning may have failed because the request was already committed. In that case, return that commit.
         Err(UpdateError::Plan(refusal)) => request.and_then(|id| store.view().commit_of(&id)).ok_or(refusal),
         Err(error) => Err(error.into_user_error()),
     }

@@ -1,4 +1,4 @@
-//! Runs the scheduler on the leader, so that desired replicas match deployments, nodes and observations.
+//! Runs the scheduler on the leader, reconciling desired replicas with deployments, nodes and observations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,19 +12,20 @@ use tokio::time::Instant;
 use crate::follow::wake_on_changes;
 use crate::sessions::{Handover, SessionTable, handovers};
 
-/// Maximum number of passes in a row before other tasks may run. Each pass builds on the commits of the one before.
+/// Maximum number of consecutive passes before yielding to other tasks. Each pass builds on the commits of the previous
+/// one.
 const PASSES: u32 = 64;
 
-/// The scheduler of this node: plans and proposes while it leads, does nothing otherwise. Cheap to clone.
+/// This node's scheduler. It plans and proposes only while the node is the leader. Cheap to clone.
 #[derive(Clone)]
 pub struct Scheduling {
     store: Arc<dyn Store>,
     counters: Arc<Counters>,
-    /// Source of leases and capacities; without it they are not known.
+    /// Source of leases and node capacities, which are otherwise unknown.
     sessions: Option<SessionTable>,
 }
 
-/// The body of the scheduler's loop, with a planner that remembers the last view.
+/// The body of the scheduler loop, with a planner that caches the last view.
 pub struct SchedulingPass {
     scheduling: Scheduling,
     planner: Planner,
@@ -37,14 +38,14 @@ struct Counters {
     refusals: AtomicU64,
 }
 
-/// Counters since the start of the daemon.
+/// Scheduler counters since the daemon started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchedulingStats {
     /// Planning passes.
     pub passes: u64,
     /// Transactions committed.
     pub commits: u64,
-    /// Transactions refused because the state had changed.
+    /// Transactions rejected because the state had changed.
     pub refusals: u64,
 }
 
@@ -54,18 +55,18 @@ pub struct SchedulingStats {
 pub struct SchedulingError(ProposeError);
 
 impl Scheduling {
-    /// The scheduler over this store.
+    /// Creates a scheduler for this store.
     pub fn new(store: Arc<dyn Store>) -> Self {
         Scheduling { store, counters: Arc::default(), sessions: None }
     }
 
-    /// Takes leases and capacities from this node's sessions.
+    /// Uses this node's session table for leases and capacities.
     #[must_use]
     pub fn with_sessions(self, sessions: SessionTable) -> Self {
         Scheduling { sessions: Some(sessions), ..self }
     }
 
-    /// The counters since the start.
+    /// Returns the counters since the daemon started.
     pub fn stats(&self) -> SchedulingStats {
         SchedulingStats {
             passes: self.counters.passes.load(Ordering::Relaxed),
@@ -74,14 +75,15 @@ impl Scheduling {
         }
     }
 
-    /// A body for the scheduler's loop.
+    /// Returns a body for the scheduler loop.
     pub fn pass(&self) -> SchedulingPass {
         SchedulingPass { scheduling: self.clone(), planner: Planner::new() }
     }
 
-    /// Commits one transaction of a plan that was made by this view and these facts. If it takes a slot from a node, the node gets
-    /// no lease until the transaction is committed or has failed. If the node got a lease after the plan was made, nothing is
-    /// proposed, and the next pass plans again. It also plans again after a refusal, which is no error: a check found a newer state.
+    /// Commits one transaction of a plan computed from this view and these facts. If it takes a slot from a node, that
+    /// node gets no lease until the transaction commits or fails. If the node received a lease after planning, nothing
+    /// is proposed and the next pass replans. A rejection also leads to replanning and is not an error: it means that a
+    /// precondition found newer state.
     async fn commit(&self, view: &View, facts: &Facts, transaction: Transaction) -> Result<(), SchedulingError> {
         let taken = handovers(view, &transaction);
         if let (false, Some(sessions), Some(leases)) = (taken.is_empty(), &self.sessions, &facts.leases)
@@ -97,7 +99,7 @@ impl Scheduling {
         Ok(())
     }
 
-    /// Stops withholding leases when the result of the proposal is certain.
+    /// Stops withholding leases once the outcome of the proposal is known.
     fn settle<T>(&self, taken: &[Handover], proposed: &Result<T, ProposeError>) {
         let is_decided = match proposed {
             Err(ProposeError::OutcomeUnknown | ProposeError::Stopped) => false,
@@ -120,7 +122,7 @@ impl Scheduling {
         }
     }
 
-    /// Starts the scheduler's loop. Must be called inside a tokio runtime.
+    /// Starts the scheduler loop. Must be called inside a tokio runtime.
     pub fn spawn(&self, supervisor: &Supervisor, spec: LoopSpec) {
         let store = Arc::clone(&self.store);
         supervisor.spawn_woken_loop(spec, self.pass(), move |wake| {
@@ -132,7 +134,7 @@ impl Scheduling {
 impl LoopBody for SchedulingPass {
     type Error = SchedulingError;
 
-    /// Plans until nothing is left to do. Ends early when the task stops or leadership is lost.
+    /// Plans until nothing is left to do. Returns early on shutdown or loss of leadership.
     async fn run(&mut self, context: &TaskContext) -> Result<(), SchedulingError> {
         for _ in 0..PASSES {
             let Leadership::Leader { term } = self.scheduling.store.leadership() else { return Ok(()) };
@@ -154,7 +156,7 @@ impl LoopBody for SchedulingPass {
             for transaction in transactions {
                 match self.scheduling.commit(&view, &facts, transaction).await {
                     Ok(()) => committed += 1,
-                    // The error concerns one deployment. The others must not wait for it.
+                    // The error affects only one deployment, and must not block the others.
                     Err(SchedulingError(error)) if is_of_transaction(&error) => {
                         tracing::warn!(%error, "a deployment is left as it is: its changes are refused");
                         refused = Some(SchedulingError(error));
@@ -170,7 +172,7 @@ impl LoopBody for SchedulingPass {
     }
 }
 
-/// Whether a proposal failed because of its content, so that another one may be accepted.
+/// Returns whether a proposal failed because of its own content, so that a different one may still succeed.
 fn is_of_transaction(error: &ProposeError) -> bool {
     match error {
         ProposeError::Refused { .. }

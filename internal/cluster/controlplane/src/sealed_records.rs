@@ -1,9 +1,10 @@
-//! Finds the sealed values in records, and seals them again with the newest data key.
+//! Finds the encrypted values in records, and re-encrypts them with the newest data key.
 //!
-//! Only [`jaco_types::SealedValues`] finds the values, so that a change of the data key cannot miss one.
+//! Values are found only through [`jaco_types::SealedValues`], so that a key rotation cannot miss one.
 //!
-//! Invariant: a transaction that writes a newly sealed value checks that the newest data key is unchanged ([`check_newest`]). So nothing is
-//! sealed with a key that was replaced meanwhile, and a key can be dropped once no record in the view needs it.
+//! Invariant: a transaction that writes a newly encrypted value checks that the newest data key is unchanged
+//! ([`check_newest`]). Nothing is therefore encrypted with a key that was rotated concurrently, and a key can be
+//! dropped once no record in the view needs it.
 
 use std::sync::Arc;
 
@@ -14,17 +15,17 @@ use jaco_types::{Actor, DataKey, Entity, UserError};
 use crate::error::cannot_open;
 use crate::sealing::Sealing;
 
-/// Maximum number of records of one step, far below the limit of a transaction.
+/// Maximum number of records per step, well below the transaction limit.
 const STEP_RECORDS: usize = 1_000;
-/// Bytes of the records of one step: half of what a transaction may have. A larger record is a step of its own.
+/// Maximum size of the records in one step: half the transaction limit. A larger record gets its own step.
 const STEP_BYTES: usize = 512 * 1024;
 
-/// Epoch of the oldest data key that a value in the store is sealed with.
+/// Returns the epoch of the oldest data key that still encrypts a stored value.
 pub(crate) fn oldest_in_use(view: &View) -> Option<u64> {
     entities(view).flat_map(|(_, entity)| entity.sealed_values()).map(|value| value.epoch).min()
 }
 
-/// The next transaction that seals values of older data keys with the newest one; `None` when there are none.
+/// Returns the next transaction that re-encrypts values with the newest data key, or `None` if none use an older key.
 pub(crate) fn seal_again(view: &View, sealing: &Sealing, newest: u64) -> Result<Option<Transaction>, UserError> {
     let is_stale = |entity: &Entity| entity.sealed_values().iter().any(|value| value.epoch < newest);
     let mut stale = entities(view).filter(|(_, entity)| is_stale(entity)).peekable();
@@ -43,8 +44,8 @@ pub(crate) fn seal_again(view: &View, sealing: &Sealing, newest: u64) -> Result<
     })
 }
 
-/// A transaction with as many of these records as one step may have, each as `seal` returns it. A record for which
-/// `seal` returns `None` stays as it is.
+/// Builds a transaction from as many of these records as fit in one step, each transformed by `encrypt`. A record for
+/// which `encrypt` returns `None` is left unchanged.
 pub(crate) fn step<'a>(
     view: &View,
     records: impl Iterator<Item = (&'a Arc<Record>, &'a Entity)>,
@@ -79,25 +80,26 @@ pub(crate) fn check_newest(transaction: &mut Transaction, view: &View) {
     }
 }
 
-/// Every record that this version can read.
+/// Iterates over all records that this version can decode.
 pub(crate) fn entities(view: &View) -> impl Iterator<Item = (&Arc<Record>, &Entity)> {
     view.records().filter_map(|record| Some((record, record.entity.as_ref()?)))
 }
 
 impl Sealing {
-    /// The data keys with which this transaction seals its values. It is refused if the newest key is replaced meanwhile.
+    /// Returns the data keys for encrypting this transaction's values, and makes the transaction fail if the key is
+    /// rotated concurrently.
     ///
     /// # Errors
-    /// `internal` while this node has no copy of the newest data key.
+    /// `internal` if this node has no copy of the newest data key yet.
     pub fn keyring_for(&self, transaction: &mut Transaction, view: &View) -> Result<Keyring, UserError> {
         check_newest(transaction, view);
         self.newest_keyring(view)
     }
 
-    /// The data keys, which must include the newest one.
+    /// Returns the data keys, which must include the newest one.
     ///
     /// # Errors
-    /// `internal` while this node has no copy of the newest data key.
+    /// `internal` if this node has no copy of the newest data key yet.
     pub(crate) fn newest_keyring(&self, view: &View) -> Result<Keyring, UserError> {
         let newest = view.list::<DataKey>().last().map(|record| record.epoch);
         let keyring = self.keyring(view)?;

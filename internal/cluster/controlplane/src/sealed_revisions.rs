@@ -1,9 +1,9 @@
-//! Seals the manifests in stored revisions, and other fields that may hold secrets, with the data key.
+//! Encrypts the manifests of stored revisions, and other fields that may contain secrets, with the data key.
 //!
-//! A revision is sealed when it is applied. Revisions from before the cluster reached [`SEALED_REVISIONS_LEVEL`] are in
-//! clear until the leader's loop seals them ([`seal_clear`]). A sealed revision is opened only where its values are
-//! needed ([`Sealing::open_revision`]): for a new container, a diff or an answer, never in a loop over all revisions.
-//! No copy in clear is kept.
+//! A revision is encrypted when it is applied. Revisions from before the cluster reached [`SEALED_REVISIONS_LEVEL`]
+//! stay in plaintext until the leader's loop encrypts them ([`seal_clear`]). A revision is decrypted only where its
+//! values are needed ([`Sealing::open_revision`]): for a new container, a diff or a response, never in a loop over all
+//! revisions. No plaintext copy is kept.
 
 use std::borrow::Cow;
 use std::io::{Read, Write as _};
@@ -20,14 +20,14 @@ use crate::feature_level::SEALED_REVISIONS_LEVEL;
 use crate::sealed_records::{check_newest, entities, step};
 use crate::sealing::Sealing;
 
-/// Bytes that a transaction may need besides one record.
+/// Bytes that a transaction may need in addition to one record.
 const OVERHEAD: usize = 4096;
 
 impl Sealing {
-    /// The revision as it was applied, in clear.
+    /// Decrypts a revision.
     ///
     /// # Errors
-    /// `internal` while this node has no copy of the data key, or when the sealed value was altered.
+    /// `internal` if this node has no copy of the data key yet, or the encrypted value was modified.
     pub fn open_revision<'a>(
         &self,
         view: &View,
@@ -42,10 +42,10 @@ impl Sealing {
         Ok(Cow::Owned(clear))
     }
 
-    /// Seals the revisions that a transaction writes, once every node can read the sealed form.
+    /// Encrypts the revisions that a transaction writes, provided that every node supports encrypted revisions.
     ///
     /// # Errors
-    /// `request_too_large`; `internal` while this node has no copy of the newest data key.
+    /// `request_too_large`; `internal` if this node has no copy of the newest data key yet.
     pub(crate) fn seal_revisions(&self, view: &View, transaction: &mut Transaction) -> Result<(), UserError> {
         if !can_every_node_read_sealed(view) {
             return Ok(());
@@ -67,8 +67,8 @@ impl Sealing {
     }
 }
 
-/// The next transaction that seals revisions which an older version stored in clear. `None` when there are none, or
-/// while a node could not read the sealed form.
+/// Returns the next transaction that encrypts revisions that an older version stored in plaintext. Returns `None` if
+/// there are none, or while a node does not support encrypted revisions.
 pub(crate) fn seal_clear(view: &View, sealing: &Sealing) -> Result<Option<Transaction>, UserError> {
     let is_clear =
         |entity: &Entity| DeploymentRevision::from_entity(entity).is_some_and(|revision| revision.sealed.is_none());
@@ -81,7 +81,8 @@ pub(crate) fn seal_clear(view: &View, sealing: &Sealing) -> Result<Option<Transa
         let Some(mut revision) = DeploymentRevision::from_entity(entity).cloned() else { return Ok(None) };
         seal(&keyring, &mut revision)?;
         let sealed = revision.into_entity();
-        // A revision that only just fitted in clear may be too large when sealed. It stays in clear, and the others are sealed.
+        // A revision that barely fit in plaintext may be too large once encrypted. Leave it in plaintext and encrypt
+        // the others.
         let fits = sealed.encode().is_ok_and(|body| body.len() + OVERHEAD <= MAX_TRANSACTION_BYTES);
         Ok(fits.then_some(sealed))
     })
@@ -101,10 +102,10 @@ fn seal(keyring: &Keyring, revision: &mut DeploymentRevision) -> Result<(), User
     Ok(())
 }
 
-/// Compressed JSON. The texts repeat themselves a lot, and a sealed text cannot be compressed any more.
+/// Serializes the texts as compressed JSON. They are highly repetitive, and ciphertext cannot be compressed later.
 fn pack(texts: &RevisionTexts) -> Result<Vec<u8>, UserError> {
     let text = serde_json::to_vec(texts).map_err(cannot_open)?;
-    // The limit for the texts in clear.
+    // The limit applies to the uncompressed plaintext.
     if text.len() > MAX_TRANSACTION_BYTES {
         let error = ProposeError::TooLarge { unit: "bytes", size: text.len(), limit: MAX_TRANSACTION_BYTES };
         return Err(error.user_error());

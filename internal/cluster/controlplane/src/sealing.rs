@@ -1,7 +1,7 @@
-//! Opens the sealed values in the store with the key of this node.
+//! Decrypts values in the cluster state using this node's key.
 //!
-//! The store has each data key as sealed copies, one for each node. A node opens its copies with a key that never
-//! leaves its disk, so log, snapshots and backups alone reveal no secret.
+//! The cluster state holds one encrypted copy of each data key per node. A node decrypts its copies with a key that
+//! never leaves its disk, so the log, snapshots and backups alone reveal no secrets.
 
 use jaco_identity::{Authority, DataKey, DataKeyCopy, Keyring, SealPublicKey, SealSecretKey, Sealed, SealedFor};
 use jaco_state::View;
@@ -9,10 +9,10 @@ use jaco_types::{ClusterMeta, NodeId, UserError};
 
 use crate::error::{ClusterError, cannot_open};
 
-/// The record that the authority's sealed key belongs to.
+/// The encryption context of the CA key.
 pub const AUTHORITY_KEY: SealedFor<'static> = SealedFor { kind: "Authority", key: "authority" };
 
-/// Opens sealed values for one node.
+/// One node's access to the cluster's encrypted values.
 #[derive(Debug, Clone)]
 pub struct Sealing {
     node: NodeId,
@@ -20,15 +20,15 @@ pub struct Sealing {
 }
 
 impl Sealing {
-    /// For this node, with its own sealing key.
+    /// Creates an instance for this node and its key-encryption key.
     pub fn new(node: NodeId, secret: SealSecretKey) -> Self {
         Sealing { node, secret }
     }
 
-    /// The data keys of the cluster of which this node has copies.
+    /// Returns the data keys of which this node has copies.
     ///
     /// # Errors
-    /// `internal` when a copy does not open: it was made for another key, or was changed.
+    /// `internal` if a copy cannot be decrypted because it is for another key or was modified.
     pub fn keyring(&self, view: &View) -> Result<Keyring, UserError> {
         let cluster = view.cluster().ok_or(ClusterError::Uninitialised)?;
         let mut keyring = Keyring::new();
@@ -40,10 +40,10 @@ impl Sealing {
         Ok(keyring)
     }
 
-    /// The cluster's authority, ready to sign.
+    /// Returns the cluster CA with its decrypted key, ready to sign.
     ///
     /// # Errors
-    /// `internal` when this node has no copy of the data key, or the sealed key does not open.
+    /// `internal` if this node has no copy of the data key, or the CA key cannot be decrypted.
     pub fn authority(&self, view: &View) -> Result<Authority, UserError> {
         let record = view.list::<jaco_types::Authority>().next().ok_or(ClusterError::Uninitialised)?;
         let sealed = Sealed::from_record(&record.key).map_err(cannot_open)?;
@@ -52,10 +52,10 @@ impl Sealing {
         Ok(Authority::from_pem(&record.certificate, key).map_err(cannot_open)?)
     }
 
-    /// The records of the data keys, each with a copy for one more node.
+    /// Returns the data key records, each with an added copy for another node.
     ///
     /// # Errors
-    /// `internal` when this node lacks a key itself.
+    /// `internal` if this node itself lacks a key.
     pub fn copies_for(
         &self,
         view: &View,
@@ -77,10 +77,10 @@ impl Sealing {
     }
 }
 
-/// The first data key of a cluster: its record, and the authority's key sealed with it.
+/// Generates a cluster's first data key. Returns its record, and the CA key encrypted with it.
 ///
 /// # Errors
-/// `internal` when the system gives no random numbers.
+/// `internal` if the system random number generator fails.
 pub fn first_data_key(
     cluster: &ClusterMeta,
     authority: &Authority,

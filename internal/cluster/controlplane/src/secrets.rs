@@ -1,4 +1,4 @@
-//! Commits secrets, registry logins and node labels, and gives the secrets of a spec their values and versions.
+//! Commits secrets, registry credentials and node labels, and fills in the values and versions of a spec's secrets.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,12 @@ use jaco_types::{
 use crate::error::{SecretError, cannot_open};
 use crate::sealing::Sealing;
 
-/// Every pull looks through all logins.
+/// Limited because every pull scans all registry credentials.
 const MAX_LOGINS: usize = 256;
-/// User and password together. The key file of a cloud's service account has some 2.5 KiB.
+/// Maximum combined size of a username and password. A cloud service account key file is about 2.5 KiB.
 const MAX_LOGIN_BYTES: usize = 16 * 1024;
 
-/// A command of an operator that changes one record.
+/// An operator command that changes one record.
 #[derive(Debug)]
 #[allow(missing_docs)]
 pub enum RecordChange {
@@ -40,7 +40,7 @@ pub enum RecordChange {
 }
 
 impl RecordChange {
-    /// Commits the change. A repeated request succeeds as its first try did.
+    /// Commits the change. A retry of a committed request succeeds.
     pub async fn commit(
         &self,
         store: &dyn Store,
@@ -91,7 +91,7 @@ impl Edit<'_> {
         by: &Requester,
     ) -> Result<(), UserError> {
         check_size([value])?;
-        // A config can make a container run any command, so its author needs the rights of that container.
+        // A config can make a container run any command, so its author needs that container's permissions.
         for spec in users_of_secret(self.view, name) {
             judge_host_access(spec, by, &AllowedBinds::of(self.view))?;
         }
@@ -144,7 +144,7 @@ impl Edit<'_> {
     }
 }
 
-/// The specs that use a secret, and are active or still run. A deployment may have several.
+/// Returns the specs that use a secret and are active or still running. A deployment may have several.
 pub fn users_of_secret<'a>(view: &'a View, name: &SecretName) -> impl Iterator<Item = &'a DeploymentSpec> {
     let is_in_use = |stored: &&DeploymentRevision| {
         view.get::<Deployment>(stored.deployment.as_str())
@@ -164,7 +164,8 @@ fn check_size<'a>(values: impl IntoIterator<Item = &'a SecretText>) -> Result<()
     if bytes <= MAX_SECRET_BYTES { Ok(()) } else { Err(SecretError::TooLarge { bytes }) }
 }
 
-/// Gives the secrets of a new spec the values that the client has sent. One that is as in the opened `active` spec keeps its version.
+/// Fills a new spec's secrets with the values that the client sent. A secret that is unchanged from the decrypted
+/// `active` spec keeps its version.
 pub fn fill_secrets(
     view: &View,
     spec: &mut DeploymentSpec,
@@ -185,7 +186,8 @@ pub fn fill_secrets(
     Ok(check_size(spec.secrets.values().map(|secret| &secret.value))?)
 }
 
-/// Writes the present versions of secrets into the services that are replaced when one changes. Returns whether any is replaced.
+/// Writes the current secret versions into the services that restart when a secret changes. Returns whether any service
+/// changed.
 pub(crate) fn update_versions(view: &View, spec: &mut DeploymentSpec) -> bool {
     for secret in spec.secrets.values_mut() {
         if let SecretSource::External(name) = &secret.source {

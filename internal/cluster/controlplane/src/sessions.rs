@@ -1,16 +1,17 @@
-//! Keeps a session between each node and the leader: heartbeats go up, leases come down.
+//! Maintains a session between each node and the leader, over which the node sends heartbeats and receives leases.
 //!
-//! On the leader a [`SessionTable`] serves the sessions. For the present term it knows when it heard each node, and
-//! when it last gave the node a lease. On every node a [`SessionClient`] keeps one session with the leader, also when
-//! the node itself leads. Heartbeats and leases do not go through raft.
+//! On the leader, a [`SessionTable`] serves the sessions. For the current term, it tracks when it last heard from each
+//! node and when it last granted the node a lease. On every node, including the leader, a [`SessionClient`] maintains
+//! one session with the leader. Heartbeats and leases do not go through Raft.
 //!
 //! Invariants:
-//! - A heartbeat is answered only after a majority has confirmed this leader in the same term, by a read that began
-//!   after the heartbeat had arrived.
-//! - A lease counts from just before its heartbeat was sent, on the node's boot-time clock. A node that does not
-//!   receive the leader's answers gets no lease and counts as silent, although the leader receives its heartbeats.
+//! - The leader responds to a heartbeat only after a quorum has confirmed its leadership in the same term, through a
+//!   read that started after the heartbeat arrived.
+//! - A lease starts just before its heartbeat was sent, measured on the node's boot-time clock. A node that does not
+//!   receive the leader's responses gets no lease and counts as unresponsive, even if the leader receives its
+//!   heartbeats.
 //! - A node gets no lease while an exclusive slot is being taken from it.
-//! - The leader's knowledge of nodes ends with its term.
+//! - The leader's session state is discarded when its term ends.
 
 mod cgroup;
 mod clock;
@@ -43,7 +44,7 @@ use jaco_proto::v1;
 use jaco_proto::v1::session_request::Message as Request;
 use jaco_proto::v1::session_response::Message as Response;
 
-/// Time between two heartbeats.
+/// Interval between heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A node has the condition `clock_skew` when its clock differs from the leader's by more than this.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Signs the certificates of nodes and operators with the cluster's authority, for the names in their records.
+//! Signs node and operator certificates with the cluster CA, for the names in their records.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -11,15 +11,15 @@ use jaco_types::{Hostname, Node, PublicName, UserError};
 
 use crate::error::{ClusterError, Step};
 
-/// Validity of a node's certificate. It is renewed when a third of that is left.
+/// Validity period of a node certificate. It is renewed when a third of the period remains.
 pub const NODE_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
-/// Validity of an operator's client certificate.
+/// Validity period of an operator's client certificate.
 pub const OPERATOR_CERTIFICATE_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Signs a node's certificate, valid for `validity` from `now_ms`, with the names and addresses that its record has.
+/// Signs a node certificate with the names and addresses in the node's record, valid for `validity` from `now_ms`.
 ///
 /// # Errors
-/// `csr_invalid` when the request names another node.
+/// `csr_invalid` if the CSR names another node.
 pub fn sign_node(
     authority: &Authority,
     request: &CertificateRequest,
@@ -33,7 +33,7 @@ pub fn sign_node(
     authority.sign_node(request, &grant, now_ms).map_err(not_signed)
 }
 
-/// Whether a certificate has every name and address of the node's record.
+/// Returns whether a certificate contains every name and address in the node's record.
 pub fn has_names(certificate: &Facts, node: &Node) -> bool {
     let (names, addresses) = names(node);
     let has = |name: &Hostname| certificate.names.iter().any(|known| known.eq_ignore_ascii_case(name.as_str()));
@@ -52,7 +52,7 @@ fn not_signed(error: SignError) -> UserError {
 /// Signs an operator's client certificate.
 ///
 /// # Errors
-/// `csr_invalid` when the request has names.
+/// `csr_invalid` if the CSR contains names.
 pub fn sign_operator(
     authority: &Authority,
     request: &CertificateRequest,
@@ -64,7 +64,7 @@ pub fn sign_operator(
     authority.sign_operator(request, &grant, now_ms).map_err(not_signed)
 }
 
-/// The DNS names in a node's record besides its host name, and its addresses, each once.
+/// Returns the deduplicated DNS names (other than the hostname) and IP addresses in a node's record.
 fn names(node: &Node) -> (Vec<Hostname>, Vec<IpAddr>) {
     let host = |text: &str| text.parse::<SocketAddr>().ok().map(|address| address.ip());
     let own = node.address.parse::<IpAddr>().ok();
@@ -77,10 +77,10 @@ fn names(node: &Node) -> (Vec<Hostname>, Vec<IpAddr>) {
     (names.into_iter().filter(|name| *name != node.hostname).collect(), addresses.into_iter().collect())
 }
 
-/// The authority's certificate, PEM.
+/// Returns the PEM-encoded CA certificate.
 ///
 /// # Errors
-/// `cluster_uninitialized` before there is one.
+/// `cluster_uninitialized` if there is none yet.
 pub fn authority_certificate(view: &View) -> Result<String, UserError> {
     view.list::<jaco_types::Authority>()
         .next()

@@ -1,4 +1,4 @@
-//! Builds clusters for tests, as `jaco cluster init` makes them, with all their secrets.
+//! Builds test clusters as `jaco cluster init` would, with access to all their secrets.
 
 use jaco_identity::{Authority, Keyring, OperatorToken, RecoveryKey, SealSecretKey};
 use jaco_scheduler::intent::{self, Founding, NewToken};
@@ -8,10 +8,10 @@ use jaco_types::{Actor, JoinToken, Node, NodeId, OperatorName, RecoveryRecipient
 
 use crate::sealing::{Sealing, first_data_key};
 
-/// 2023-11-14. The authority's certificate is valid from then on.
+/// 2023-11-14. The CA certificate is valid at this time.
 pub(crate) const NOW_MS: u64 = 1_700_000_000_000;
 
-/// A cluster, with the secrets that only its founder has.
+/// An initialized cluster, with the secrets that only its creator has.
 pub(crate) struct Founded {
     pub(crate) machine: StateMachine,
     pub(crate) first: Transaction,
@@ -23,13 +23,13 @@ pub(crate) struct Founded {
 }
 
 impl Founded {
-    /// A cluster that has only this node.
+    /// Creates a single-node cluster.
     pub(crate) fn new(id: u64, name: &str) -> Founded {
         let seal = SealSecretKey::generate().unwrap();
         Founded::by(node_with_keys(id, name, &seal), seal, &Authority::generate(CLUSTER_ID, NOW_MS).unwrap())
     }
 
-    /// A cluster that has only this node, and this authority.
+    /// Creates a single-node cluster with this CA.
     pub(crate) fn by(node: Node, seal: SealSecretKey, authority: &Authority) -> Founded {
         let recovery = RecoveryKey::generate().unwrap();
         let meta = cluster_meta();
@@ -72,7 +72,7 @@ impl Founded {
         self.sealing().keyring(&self.view()).unwrap()
     }
 
-    /// Applies a transaction, all of whose checks hold.
+    /// Applies a transaction that must commit.
     pub(crate) fn commit(&mut self, transaction: Transaction) {
         let index = self.machine.view().index() + 1;
         let meta = EntryMeta { index, term: 3, time_ms: NOW_MS + index };
@@ -80,7 +80,7 @@ impl Founded {
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
     }
 
-    /// Lets another node join. Returns its record and its sealing key.
+    /// Joins another node. Returns its record and its key-encryption key.
     pub(crate) fn join(&mut self, id: u64, name: &str) -> (Node, SealSecretKey) {
         let seal = SealSecretKey::generate().unwrap();
         let node = node_with_keys(id, name, &seal);
@@ -95,12 +95,12 @@ impl Founded {
     }
 }
 
-/// The record of a node, with its keys.
+/// Returns a node record with its keys.
 pub(crate) fn node_with_keys(id: u64, name: &str, seal: &SealSecretKey) -> Node {
     Node { public_keys: vec![format!("{id:064x}")], seal_key: seal.public().to_string(), ..ready_node(id, name).node }
 }
 
-/// An issued join token.
+/// Returns an issued join token.
 pub(crate) fn join_token() -> JoinToken {
     JoinToken {
         hash: "ab".repeat(32),
@@ -111,12 +111,12 @@ pub(crate) fn join_token() -> JoinToken {
     }
 }
 
-/// The operators' records.
+/// Returns the operator token records.
 pub(crate) fn tokens(view: &View) -> Vec<Token> {
     view.list::<Token>().cloned().collect()
 }
 
-/// The ids of the cluster's nodes.
+/// Returns the IDs of the cluster's nodes.
 pub(crate) fn node_ids(view: &View) -> Vec<NodeId> {
     view.list::<Node>().map(|node| node.id).collect()
 }

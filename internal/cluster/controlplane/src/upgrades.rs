@@ -1,6 +1,7 @@
-//! Gives the nodes their turns for upgrades, one at a time, and ends a turn whose node does not report.
+//! Manages the upgrade lock, so that nodes upgrade one at a time, and expires the lock if its node stops reporting.
 //!
-//! The work itself needs root, so `jaco` does it on the node: run by an operator, by a package's script, or as the upgrade helper.
+//! The upgrade itself requires root, so `jaco` performs it on the node, whether run by an operator, by a package
+//! script, or as the upgrade helper.
 
 #[cfg(test)]
 mod tests;
@@ -20,27 +21,27 @@ use tokio::time::Instant;
 use crate::error::UpgradeError;
 use crate::follow::wake_on_changes;
 
-/// Name of the loop.
+/// Name of the control loop.
 pub const UPGRADES: &str = "upgrades";
 
-/// Time in which a node must begin a requested upgrade.
+/// Timeout for a node to start a requested upgrade.
 const BEGIN_WITHIN: Duration = Duration::from_secs(30);
-/// Time in which it must finish, or repeat its `Begin`. It does that between the download and the install.
+/// Timeout for a node to finish, or to repeat its `Begin`, which it does between the download and the install.
 const FINISH_WITHIN: Duration = Duration::from_secs(600);
 const OPEN_TICK: Duration = Duration::from_secs(1);
 const IDLE_TICK: Duration = Duration::from_secs(60);
-/// Maximum number of characters of each text of an outcome.
+/// Maximum number of characters in each text field of an outcome.
 const OUTCOME_CHARACTERS: usize = 1000;
 
-/// A change of the upgrade's record. Each names the id of its upgrade, and may be repeated.
+/// A change to the upgrade record. Each step carries its upgrade's ID, and is idempotent.
 #[derive(Debug, Clone)]
 #[allow(missing_docs)]
 pub enum UpgradeStep {
-    /// An operator asks a node to install a release.
+    /// An operator requests that a node install a release.
     Request { id: u64, hostname: Hostname, url: String, allow_downgrade: bool },
-    /// A node begins the upgrade that was requested of it, or one of its own.
+    /// A node starts the requested upgrade, or one that it initiated itself.
     Begin { id: u64, node: NodeId },
-    /// The node reports the end.
+    /// The node reports the outcome.
     Finish { id: u64, outcome: UpgradeOutcome },
 }
 
@@ -48,13 +49,14 @@ impl UpgradeStep {
     /// Commits the step.
     ///
     /// # Errors
-    /// `conflict` while another upgrade is open; `version_incompatible`; `node_not_found`; `validation_failed` for the URL.
+    /// `conflict` while another upgrade is in progress; `version_incompatible`; `node_not_found`; `validation_failed`
+    /// for an invalid URL.
     pub async fn commit(&self, store: &dyn Store, identity: &str) -> Result<(), UserError> {
         let committed = update(store, Retry::default(), |view: &View| self.plan(view, identity)).await;
         committed.map(drop).map_err(|error| error.into_user_error())
     }
 
-    /// The transaction of the step; `None` if it was committed before. Pure.
+    /// Returns the step's transaction, or `None` if it was already committed. Pure.
     fn plan(&self, view: &View, identity: &str) -> Result<Option<Transaction>, UserError> {
         if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::UPGRADES_LEVEL) {
             return Err(UpgradeError::NotSupported.into());
@@ -86,7 +88,8 @@ impl UpgradeStep {
                 transaction.put(Upgrade { state: UpgradeState::Running, ..same.clone() });
             }
             (UpgradeStep::Begin { node, .. }, None) => {
-                // A lock on the node lets one program upgrade it at a time, so the one that had begun there is dead.
+                // A local lock allows only one upgrade process per node, so the process that started the earlier
+                // upgrade must be dead.
                 let is_abandoned = |open: &Upgrade| open.node == *node && open.state != UpgradeState::Requested;
                 ensure_none_open(view, open.filter(|open| !is_abandoned(open)))?;
                 transaction.put(new(*node, UpgradeState::Running));
@@ -142,7 +145,7 @@ fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome
     });
 }
 
-/// The end of an upgrade that has been in its state for too long. Pure.
+/// Returns the transaction that fails an upgrade that has timed out in its current state. Pure.
 fn expire(view: &View, term: u64, upgrade: &Upgrade, waited: Duration) -> Option<Transaction> {
     let message = match upgrade.state {
         UpgradeState::Requested if waited >= BEGIN_WITHIN => {
@@ -167,7 +170,7 @@ struct UpgradePass<F> {
     store: Arc<dyn Store>,
     node: NodeId,
     start_helper: F,
-    /// The version of the open record, and when this node first saw it.
+    /// The version of the in-progress upgrade record, and when this node first saw it.
     seen: Option<(Option<u64>, Instant)>,
 }
 
@@ -193,7 +196,7 @@ impl<F: Fn() + Send + Sync + 'static> LoopBody for UpgradePass<F> {
     }
 }
 
-/// Starts the loop. It calls `start_helper` each second while an upgrade of this node is requested.
+/// Starts the loop, which calls `start_helper` every second while an upgrade of this node is requested.
 pub fn spawn_upgrade_loop(
     supervisor: &Supervisor,
     store: Arc<dyn Store>,

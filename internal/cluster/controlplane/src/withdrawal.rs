@@ -1,4 +1,4 @@
-//! Takes a container of this node out of routing on the other nodes, before it is stopped.
+//! Removes a local container from the other nodes' routing before it is stopped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,18 +8,19 @@ use jaco_client::NodeClient;
 use jaco_state::{Store, View, WatchFrom};
 use jaco_types::{Node, NodeId, NodeStatus};
 
-/// The routing of the other nodes to the containers of this one.
+/// The other nodes' routing to this node's containers.
 pub struct PeerRouting {
-    /// Tells which nodes there are, and which of them the leader hears.
+    /// Provides the node list, and which nodes are responsive.
     pub store: Arc<dyn Store>,
     /// This node.
     pub node: NodeId,
-    /// Absent until this node belongs to a cluster.
+    /// `None` until this node belongs to a cluster.
     pub client: Option<NodeClient>,
 }
 
 impl PeerRouting {
-    /// Asks all nodes that reach the container at once. It ends when each has answered or is silent, or when `limit` is over.
+    /// Sends a withdrawal request, concurrently, to every node that can route to the container. Returns when each has
+    /// responded or is unresponsive, or when `timeout` expires.
     pub async fn withdraw(&self, container_id: &str, limit: Duration) {
         let view = self.store.view();
         let others = routing_nodes(&view, self.node).into_iter();
@@ -27,7 +28,7 @@ impl PeerRouting {
         withdrawals.await;
     }
 
-    /// Waits for the ingress and the names of another node, as long as the leader hears that node.
+    /// Waits for another node to update its ingress and DNS, as long as the leader considers that node responsive.
     async fn withdraw_on(&self, node: &Node, container_id: &str, limit: Duration) {
         let Some(client) = &self.client else { return };
         let mut watcher = self.store.watch(WatchFrom::Now);
@@ -44,7 +45,7 @@ impl PeerRouting {
     }
 }
 
-/// The other nodes that may send requests to a container of this node. Without a mesh none reaches it.
+/// Returns the other nodes that may send requests to this node's containers. Without a mesh, there are none.
 fn routing_nodes(view: &View, own: NodeId) -> Vec<&Node> {
     if !view.cluster().is_some_and(|cluster| cluster.has_mesh()) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Tests sessions, liveness and membership of several nodes: in one process, in memory, on simulated time.
+//! Tests sessions, liveness and membership with several in-memory nodes in one process, on simulated time.
 // Test code: it may panic.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -66,7 +66,8 @@ async fn a_dead_node_is_unreachable_then_down_and_comes_back_as_joining() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_returns_is_heard_within_a_second_and_gets_its_entries_with_the_next_stream() {
-    // Unlike TCP, this network sends nothing again. A stream that began during the cut takes its 2.4 s to fail, and raft's pause follows.
+    // Unlike TCP, this network does not retransmit. A stream opened during the partition takes 2.4 s to fail, followed
+    // by Raft's backoff.
     let next_stream = Duration::from_millis(2_400 + 300);
     let mut lab = Lab::start(3).await;
     for tenths in [150, 153, 156, 159, 162] {
@@ -100,7 +101,8 @@ async fn an_election_is_no_mass_failure_and_ends_no_lease() {
         tokio::time::sleep(SECOND / 10).await;
     }
     lab.until("the dead one is down", |lab| lab.state(leader) == Some(NodeState::Down)).await;
-    // The new leader knows since when the old one has been silent, so the old one has no more time than another node.
+    // The new leader knows how long the old one has been unresponsive, so the old one gets no more time than any other
+    // node.
     assert!(
         crashed.elapsed() >= 10 * SECOND - SECOND / 2 && crashed.elapsed() < 11 * SECOND,
         "{:?}",
@@ -118,7 +120,7 @@ async fn a_deposed_leader_that_answers_is_not_down_before_its_session_had_its_ti
     let mut lab = Lab::start(3).await;
     lab.until("all hold a lease", |lab| (1..=3).all(|id| lab.lease_left(id) > SECOND)).await;
     let leader = lab.leader().unwrap();
-    // The leader is out of reach during an election. After that, only its sessions are cut.
+    // The leader is partitioned during an election. After that, only its sessions are blocked.
     lab.cut_store(leader);
     lab.until("another one leads", |lab| lab.leader().is_some_and(|now| now != leader)).await;
     let elected = Instant::now();
@@ -145,7 +147,8 @@ async fn a_node_that_hears_no_answers_is_silent_though_the_leader_hears_it() {
     lab.end().await;
 }
 
-/// The core of fencing: whatever connection is cut, no other node may start the replica before the owner must have stopped it.
+/// The core of fencing: whichever direction is partitioned, no other node may start the replica before the owner must
+/// have stopped it.
 #[tokio::test(start_paused = true)]
 async fn no_other_node_may_start_before_the_lease_and_the_time_to_stop_have_ended() {
     for (up, down) in [(true, true), (true, false), (false, true)] {
@@ -203,7 +206,7 @@ async fn raft_follows_the_records_as_nodes_come_and_go() {
         lab.join(id).await;
     }
     lab.until("five voters", |lab| lab.status(1).voters.len() == 5).await;
-    // As the command does it, since the leader may be writing the node's first report to its record.
+    // Retry like the real command, since the leader may be writing the node's first report to its record.
     let remove = async |id: u64| {
         let plan = |view: &View| {
             intent::operate(view, &hostname_of(id), NodeOperationKind::Remove, false, 5, "local").map(Some)
@@ -215,7 +218,7 @@ async fn raft_follows_the_records_as_nodes_come_and_go() {
     assert!(lab.status(1).members.iter().all(|member| member.node_id != NodeId(4)));
     lab.until("three voters of four", |lab| lab.status(1).voters.len() == 3).await;
     lab.until("the removed one is told", |lab| lab.was_removed(4)).await;
-    // The leader is removed: it hands leadership over first, and the new leader finishes the operation.
+    // Remove the leader. It transfers leadership first, and the new leader completes the operation.
     let leader = lab.leader().unwrap();
     remove(leader).await;
     let rest = (1..=5).find(|id| *id != leader && *id != 4).unwrap();

@@ -1,4 +1,4 @@
-//! Keeps the blobs of one node in a directory. All functions block.
+//! Stores a node's blobs in a directory. All functions block.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,20 +12,20 @@ use jaco_types::{BlobId, UserError};
 
 use crate::error::BlobError;
 
-/// Blobs travel in pieces of this size.
+/// Blobs are transferred in chunks of this size.
 pub const PIECE_BYTES: u64 = 512 * 1024;
-/// The ending of a blob that is not whole yet.
+/// File extension of an incomplete blob.
 const PARTIAL: &str = "part";
 const UNUSED_RETENTION: Duration = Duration::from_hours(24);
 const PARTIAL_KEPT: Duration = Duration::from_hours(1);
-/// An upload that has paused this long gives way to another when the quota is used up.
+/// An upload that has been idle for this long is deleted if another upload needs its quota.
 const PARTIAL_IDLE: Duration = Duration::from_secs(60);
-/// Each blob counts at least this much, so that the quota limits their number as well.
+/// Each blob counts as at least this size, so that the quota also limits the number of blobs.
 const LEAST_BYTES: u64 = 256 * 1024;
-/// Blobs leave this much of the disk to the log.
+/// Disk space that blobs leave free for the Raft log.
 const RESERVE_BYTES: u64 = 16 << 20;
 
-/// The directory of blobs. Callers work on one blob one at a time.
+/// The blob directory. Callers must serialize operations on the same blob.
 #[derive(Debug)]
 pub struct BlobDisk {
     store: ContentStore,
@@ -37,7 +37,7 @@ fn is_partial(path: &Path) -> bool {
     path.extension().is_some()
 }
 
-/// What a blob counts against the quota.
+/// Returns the size that a blob counts against the quota.
 fn counted_bytes(blob: &BlobId) -> u64 {
     blob.bytes().max(LEAST_BYTES)
 }
@@ -50,7 +50,7 @@ fn has_digest(file: &mut File, blob: &BlobId) -> io::Result<bool> {
 }
 
 impl BlobDisk {
-    /// The blobs in this data directory.
+    /// Creates a handle for the blobs in this data directory.
     pub fn new(data_dir: &Path) -> Self {
         BlobDisk { store: ContentStore(data_dir.join("blobs")), admitting: Mutex::default() }
     }
@@ -67,7 +67,7 @@ impl BlobDisk {
         self.store.list(|name| BlobId::new(name.file_stem()?.to_str()?).ok()).into_iter().flatten().flatten()
     }
 
-    /// Resets the expiry of a blob. Returns whether the blob is here.
+    /// Resets a blob's expiry. Returns whether the blob exists on this node.
     pub(crate) fn touch(&self, blob: &BlobId, now: SystemTime) -> bool {
         self.store.touch(blob.as_str(), now).is_ok()
     }
@@ -76,7 +76,7 @@ impl BlobDisk {
         self.path(blob).exists()
     }
 
-    /// Opens a blob after checking it. A damaged one is deleted, so that it is fetched again.
+    /// Verifies and opens a blob. A corrupt blob is deleted, so that it is fetched again.
     pub fn open(&self, blob: &BlobId) -> Option<File> {
         let mut file = File::open(self.path(blob)).ok()?;
         match has_digest(&mut file, blob) {
@@ -85,13 +85,14 @@ impl BlobDisk {
                 let deleted = self.store.remove(blob.as_str()).is_ok();
                 tracing::warn!(%blob, deleted, "a blob is damaged");
             }
-            // A read error may pass, and this may be the only copy.
+            // A read error may be transient, and this may be the only copy.
             Err(error) => tracing::warn!(%blob, %error, "a blob cannot be read"),
         }
         None
     }
 
-    /// The piece at this offset; empty if the blob is not here. The first piece comes after a check of the whole blob.
+    /// Returns the chunk at this offset, which is empty if the blob is missing. Reading the first chunk verifies the
+    /// entire blob.
     pub(crate) fn read(&self, blob: &BlobId, offset: u64) -> Result<Vec<u8>, BlobError> {
         let file = if offset == 0 { self.open(blob) } else { File::open(self.path(blob)).ok() };
         let Some(mut file) = file else { return Ok(Vec::new()) };
@@ -101,12 +102,13 @@ impl BlobDisk {
         Ok(piece)
     }
 
-    /// Adds a piece, if it is the next one. Returns the offset at which to go on; at the blob's size it is checked and on the disk.
+    /// Appends a chunk if it is the next one, and returns the offset to continue at. When that equals the blob's size,
+    /// the blob is verified and on disk.
     pub fn write(&self, blob: &BlobId, offset: u64, piece: &[u8], quota: u64) -> Result<u64, UserError> {
         Ok(self.store_piece(blob, offset, piece, quota)?)
     }
 
-    /// [`BlobDisk::write`] for callers that tell its failures apart.
+    /// Like [`BlobDisk::write`], for callers that need to distinguish its errors.
     pub(crate) fn store_piece(&self, blob: &BlobId, offset: u64, piece: &[u8], quota: u64) -> Result<u64, BlobError> {
         if self.has(blob) {
             return Ok(blob.bytes());
@@ -118,7 +120,7 @@ impl BlobDisk {
         stored
     }
 
-    /// Gives the partial file its final name when it is whole.
+    /// Appends to the partial file, and renames it once it is complete.
     fn append(&self, mut file: File, blob: &BlobId, offset: u64, piece: &[u8]) -> Result<u64, BlobError> {
         let is_next_piece = file.metadata()?.len() == offset;
         if is_next_piece {
@@ -141,7 +143,7 @@ impl BlobDisk {
         if fits { Ok(()) } else { Err(BlobError::NoRoom) }
     }
 
-    /// A blob that is not whole yet counts with its announced size.
+    /// Returns the quota usage. An incomplete blob counts with its declared size.
     fn used_bytes(&self) -> u64 {
         self.files().fold(0, |sum, file| sum.saturating_add(counted_bytes(&file.digest)))
     }
@@ -164,7 +166,7 @@ impl BlobDisk {
         Ok(File::options().read(true).append(true).create(true).open(partial)?)
     }
 
-    /// Deletes idle uploads if a new blob does not fit beside them.
+    /// Checks that a new blob fits in the quota, deleting idle uploads if necessary.
     fn check_quota(&self, blob: &BlobId, quota_bytes: u64) -> Result<(), BlobError> {
         let fits_beside = |used_bytes: u64| used_bytes.saturating_add(counted_bytes(blob)) <= quota_bytes;
         if !fits_beside(self.used_bytes()) {
@@ -181,11 +183,12 @@ impl BlobDisk {
         self.files().next().is_none()
     }
 
-    /// Deletes abandoned uploads, and blobs that have not been used for a day. The time of a file is that of its last use.
+    /// Deletes abandoned uploads, and blobs that have been unused for a day. A file's modification time records its
+    /// last use.
     pub(crate) fn collect_garbage(&self, used: &BTreeSet<BlobId>, now: SystemTime) -> io::Result<()> {
         for Stored { digest: blob, path, used_at: last_use, .. } in self.files() {
             let is_in_use = used.contains(&blob) && !is_partial(&path);
-            // A time in the future comes from a wrong clock, and would keep the file until then.
+            // A future timestamp comes from a wrong clock, and would keep the file until that time.
             let is_from_future = last_use > now;
             if is_in_use || is_from_future {
                 File::open(&path)?.set_modified(now)?;

@@ -1,13 +1,13 @@
-//! Says why a blob cannot be stored or had, and gives each failure its code, advice and details.
+//! Defines the blob store's errors, with their codes, advice and details.
 
 use std::io;
 
 use jaco_types::{BlobId, ErrorCode, Hostname, UserError};
 
-/// Why a blob cannot be stored or had.
+/// Why a blob cannot be stored or retrieved.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BlobError {
-    /// The blob would take the room that the log needs, or the disk is full.
+    /// The disk is full, or the blob would use the space reserved for the Raft log.
     #[error("the node's disk has no room for the project's files")]
     NoRoom,
     #[error(
@@ -21,7 +21,7 @@ pub(crate) enum BlobError {
     Mismatch(BlobId),
     #[error("no reachable node has the project's files")]
     Missing(BlobId),
-    /// No majority has the blobs. `refusals` has the answer of each node that lacks them.
+    /// The blobs did not reach a quorum. `refusals` holds the error from each node that lacks them.
     #[error("the project's files must be on {needed} nodes, so nothing was applied{}", listed(.refusals))]
     TooFewCopies { needed: usize, refusals: Vec<(Hostname, UserError)> },
     #[error("the project's files cannot be stored or read")]

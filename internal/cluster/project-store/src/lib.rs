@@ -1,9 +1,10 @@
-//! Stores blobs on the disks of the nodes. A blob is a file that is named by its SHA-256 and its size; the store has only these names.
+//! Stores blobs on the nodes' disks. A blob is a file named by its SHA-256 and size; the cluster state holds only these
+//! names.
 //!
 //! Invariants:
-//! - a blob under its final name was checked and synced, and it is checked again before each use;
-//! - a revision refers to a blob only after a majority of the nodes has it ([`Blobs::replicate`]);
-//! - a blob is deleted only when a view that the leader has confirmed does not refer to it, and it has not been used for a day.
+//! - A blob under its final name has been verified and synced, and is verified again before each use.
+//! - A revision references a blob only after a quorum of the nodes has it ([`Blobs::replicate`]).
+//! - A blob is deleted only if a leader-confirmed view does not reference it, and it has been unused for a day.
 
 mod disk;
 mod error;

@@ -1,7 +1,8 @@
-//! Remembers which senders have shown that they have the content of a blob, by sending all of it.
+//! Tracks which senders have proven that they possess a blob, by uploading all of it.
 //!
-//! The name of a blob is enough to mount it. A sender that must not reach the files of others therefore sends every byte, even of a blob
-//! that is here already. Proofs are kept in memory: after a restart the sender sends the blob again.
+//! Knowing a blob's name is enough to mount it. A sender that must not access other users' files therefore uploads
+//! every byte, even of a blob that already exists. Proofs are kept in memory, so after a restart the sender uploads the
+//! blob again.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,10 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use jaco_types::BlobId;
 use sha2::{Digest, Sha256};
 
-/// Maximum number of blobs of one sender; the oldest one goes first. A project has 256 at most.
+/// Maximum number of proofs per sender; the oldest is evicted first. A project has at most 256 blobs.
 const BLOBS_OF_SENDER: usize = 1024;
 
-/// The beginning of a blob that a sender has sent.
+/// The prefix of a blob that a sender has uploaded so far.
 #[derive(Clone, Default)]
 pub(crate) struct Proof {
     pub(crate) bytes: u64,
@@ -20,7 +21,7 @@ pub(crate) struct Proof {
 }
 
 impl Proof {
-    /// The proof after one more piece; `None` if that ends the blob, and the content is another one.
+    /// Extends the proof with one chunk. Returns `None` if that completes the blob and the content does not match.
     pub(crate) fn extended(mut self, blob: &BlobId, piece: &[u8]) -> Option<Proof> {
         self.hash.update(piece);
         self.bytes += piece.len() as u64;

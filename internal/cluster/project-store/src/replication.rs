@@ -1,4 +1,4 @@
-//! Brings blobs to the nodes. Each node fetches what it lacks from the others.
+//! Replicates blobs between nodes. Each node fetches its missing blobs from the others.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,13 +18,13 @@ use crate::proofs::{Proof, Proofs};
 
 /// Calls other nodes.
 pub trait BlobPeers: Send + Sync + 'static {
-    /// [`Blobs::read`] on that node.
+    /// Calls [`Blobs::read`] on another node.
     fn read<'a>(&'a self, node: &'a Node, blob: &'a BlobId, offset: u64) -> BoxFuture<'a, Result<Vec<u8>, UserError>>;
-    /// [`Blobs::fetch`] on that node.
+    /// Calls [`Blobs::fetch`] on another node.
     fn fetch<'a>(&'a self, node: &'a Node, blobs: &'a [BlobId]) -> BoxFuture<'a, Result<(), UserError>>;
 }
 
-/// The blobs of the cluster, as one node reaches them. A transfer that is cut off goes on where it was at the next call.
+/// One node's access to the cluster's blobs. An interrupted transfer resumes on the next call.
 pub struct Blobs {
     disk: Arc<BlobDisk>,
     quota: u64,
@@ -43,7 +43,8 @@ fn referenced(view: &View) -> BTreeSet<BlobId> {
 }
 
 impl Blobs {
-    /// `quota` limits the bytes on this node, but never keeps out a blob that a revision refers to.
+    /// Creates the blob store. `quota` limits the bytes on this node, but never blocks a blob that a revision
+    /// references.
     pub fn new(
         disk: BlobDisk,
         quota: u64,
@@ -66,7 +67,7 @@ impl Blobs {
         }
     }
 
-    /// The blobs of this node, for code that may block.
+    /// Returns this node's blob directory, for code that may block.
     pub fn disk(&self) -> &BlobDisk {
         &self.disk
     }
@@ -83,19 +84,20 @@ impl Blobs {
         tokio::task::spawn_blocking(move || work(&disk)).await.map_err(io::Error::from)?
     }
 
-    /// Those of the blobs that this node lacks. The others are kept for another day.
+    /// Returns the given blobs that are missing on this node. The others are retained for another day.
     pub async fn lacking(&self, blobs: &[BlobId]) -> Result<Vec<BlobId>, UserError> {
         let blobs = blobs.to_vec();
         let now = self.now();
         Ok(self.on_disk(move |disk| Ok(blobs.into_iter().filter(|blob| !disk.touch(blob, now)).collect())).await?)
     }
 
-    /// Stores a piece of an upload; see [`BlobDisk::write`].
+    /// Stores a chunk of an upload; see [`BlobDisk::write`].
     pub async fn write(&self, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
         Ok(self.write_within(self.quota, blob, offset, piece).await?)
     }
 
-    /// [`Blobs::write`] for a sender that must send every byte. Its answers are the same whether this node has the blob or not.
+    /// Like [`Blobs::write`], for a sender that must upload every byte. The responses do not reveal whether this node
+    /// already has the blob.
     pub async fn write_as(&self, sender: &str, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
         let _turn = self.proving.lock(&format!("{blob} {sender}")).await;
         let proof = self.proofs.get(sender, blob);
@@ -118,14 +120,14 @@ impl Blobs {
         }
     }
 
-    /// Adds the next piece to a proof, and stores the part of it that the disk lacks.
+    /// Adds the next chunk to a proof, and stores the part of it that is not on disk yet.
     async fn extend_proof(&self, proof: Proof, blob: &BlobId, piece: &[u8]) -> Result<Proof, BlobError> {
         let offset = proof.bytes;
         let proof = proof.extended(blob, piece).ok_or_else(|| BlobError::Mismatch(blob.clone()))?;
-        // Another upload may have ended within this piece.
+        // Another upload may have stopped in the middle of this chunk.
         let stored = self.write_within(self.quota, blob, offset, Vec::new()).await?;
         let Some(known) = stored.checked_sub(offset) else {
-            // The disk has lost earlier pieces, so the sender must begin again.
+            // Earlier chunks are missing on disk, so the sender must start over.
             return Ok(Proof::default());
         };
         if let Some(rest) = usize::try_from(known).ok().and_then(|known| piece.get(known..)) {
@@ -134,7 +136,7 @@ impl Blobs {
         Ok(proof)
     }
 
-    /// Whether this sender has sent the whole blob with [`Blobs::write_as`].
+    /// Returns whether this sender has uploaded the entire blob with [`Blobs::write_as`].
     pub fn was_sent_by(&self, sender: &str, blob: &BlobId) -> bool {
         self.proofs.get(sender, blob).is_whole(blob)
     }
@@ -149,12 +151,12 @@ impl Blobs {
         .await
     }
 
-    /// A piece for another node; empty if this node lacks the blob.
+    /// Returns a chunk for another node. It is empty if this node does not have the blob.
     pub async fn read(&self, blob: BlobId, offset: u64) -> Result<Vec<u8>, UserError> {
         Ok(self.on_disk(move |disk| disk.read(&blob, offset)).await?)
     }
 
-    /// Opens a checked blob of a revision. Fetches it first if it is missing or damaged.
+    /// Verifies and opens a revision's blob, fetching it first if it is missing or corrupt.
     pub async fn open(&self, blob: &BlobId) -> Result<File, UserError> {
         let open = |blob: BlobId| self.on_disk(move |disk| disk.open(&blob).ok_or(BlobError::Missing(blob)));
         if let Ok(file) = open(blob.clone()).await {
@@ -164,7 +166,7 @@ impl Blobs {
         Ok(open(blob.clone()).await?)
     }
 
-    /// Makes sure that this node has the blobs. `first` is asked before the other nodes.
+    /// Ensures that this node has the blobs. `first` is tried before the other nodes.
     pub async fn fetch(&self, blobs: &[BlobId], first: Option<NodeId>) -> Result<(), UserError> {
         for blob in self.lacking(blobs).await? {
             self.fetch_one(&blob, first, self.quota).await?;
@@ -177,11 +179,11 @@ impl Blobs {
         let view = self.store.view();
         let is_silent = |node: &Node| view.get(&node.id.to_string()).is_none_or(NodeStatus::is_silent);
         let mut others: Vec<&Node> = view.list::<Node>().filter(|node| node.id != self.node).collect();
-        // Each node has another order, so that they do not all ask the same one.
+        // Each node uses a different order, to spread the load.
         others.sort_by_key(|node| (Some(node.id) != first, is_silent(node), node.id.0 ^ self.node.0));
         for node in others {
             match self.fetch_from(node, blob, quota).await {
-                // The part from an earlier attempt may have been the wrong one, as after a power cut.
+                // The partial file from an earlier attempt may have been corrupt, for example after a power failure.
                 Err(BlobError::Mismatch(_)) => drop(self.fetch_from(node, blob, quota).await),
                 result => result?,
             }
@@ -189,7 +191,7 @@ impl Blobs {
         if self.disk.has(blob) { Ok(()) } else { Err(BlobError::Missing(blob.clone())) }
     }
 
-    /// Fetches as much as the other node gives. Errors are those of this node's disk.
+    /// Fetches as much as the other node provides. Returns only errors from this node's disk.
     async fn fetch_from(&self, node: &Node, blob: &BlobId, quota: u64) -> Result<(), BlobError> {
         let mut offset = self.write_within(quota, blob, 0, Vec::new()).await?;
         while offset < blob.bytes() {
@@ -202,7 +204,7 @@ impl Blobs {
         Ok(())
     }
 
-    /// Returns once a majority of the nodes has the blobs on disk.
+    /// Returns once a quorum of the nodes has the blobs on disk.
     pub async fn replicate(&self, blobs: &[BlobId]) -> Result<(), UserError> {
         if blobs.is_empty() {
             return Ok(());
@@ -225,8 +227,8 @@ impl Blobs {
         Ok(())
     }
 
-    /// Fetches the blobs of all revisions that this node lacks. A missing blob is an error only if an active revision needs it,
-    /// because backups omit the blobs of older revisions.
+    /// Fetches all revisions' blobs that are missing on this node. An unavailable blob is an error only if an active
+    /// revision needs it, because backups omit the blobs of older revisions.
     pub async fn fetch_missing(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let mut result = Ok(());
@@ -246,7 +248,7 @@ impl Blobs {
         result
     }
 
-    /// Deletes the blobs that have not been used for a day. Does nothing without a leader.
+    /// Deletes blobs that have been unused for a day. Does nothing without a leader.
     pub async fn collect_garbage(&self) -> Result<(), UserError> {
         if self.disk.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Tests the blobs on the disk of one node.
+//! Tests blob storage on one node's disk.
 
 mod replication;
 
@@ -79,7 +79,7 @@ fn a_blob_that_cannot_be_read_is_not_served_and_not_deleted() {
     let (folder, disk) = disk();
     let blob = id(b"a");
     disk.write(&blob, 0, b"a", QUOTA).unwrap();
-    // A link to a directory can be opened and deleted, but each read fails.
+    // A symlink to a directory can be opened and deleted, but every read fails.
     let path = folder.path().join(format!("blobs/{blob}"));
     std::fs::remove_file(&path).unwrap();
     std::os::unix::fs::symlink(folder.path(), &path).unwrap();

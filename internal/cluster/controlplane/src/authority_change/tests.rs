@@ -6,7 +6,7 @@ use jaco_types::{ClusterMeta, ErrorCode, Joiner, SealedValues};
 use super::*;
 use crate::testing::{Founded, NOW_MS, join_token};
 
-/// A cluster of three nodes at the present feature level, with one join token.
+/// Returns a three-node cluster at the current feature level, with one join token.
 fn cluster() -> (Founded, Arc<MemoryStore>, Enrolment) {
     let mut founded = Founded::new(1, "a");
     founded.join(2, "b");

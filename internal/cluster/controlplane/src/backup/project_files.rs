@@ -1,4 +1,4 @@
-//! Puts the project files of the active revisions into a backup, and back onto a node. They are sealed, because they may hold keys.
+//! Backs up and restores the project files of active revisions. They are encrypted, because they may contain keys.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -10,7 +10,7 @@ use jaco_types::{BlobId, Deployment, UserError};
 
 use crate::error::RestoreError;
 
-/// A piece of a blob: the file `blobs/<blob>/<offset>` of a backup.
+/// A chunk of a blob, stored in a backup as `blobs/<blob>/<offset>`.
 #[derive(Debug)]
 pub struct BlobPiece {
     blob: BlobId,
@@ -22,7 +22,7 @@ fn place(blob: &BlobId) -> SealedFor<'_> {
     SealedFor { kind: "Blob", key: blob.as_str() }
 }
 
-/// The blobs that belong into a backup.
+/// Returns the blobs to include in a backup.
 pub fn blobs_to_back_up(view: &View) -> BTreeSet<&BlobId> {
     view.list::<Deployment>()
         .filter_map(|deployment| view.active_spec(&deployment.name))
@@ -30,7 +30,8 @@ pub fn blobs_to_back_up(view: &View) -> BTreeSet<&BlobId> {
         .collect()
 }
 
-/// A blob that this node lacks is left out: the state must be saved even when files are lost.
+/// Encrypts the blobs in chunks. Blobs missing on this node are skipped, because the state must be backed up even if
+/// files are lost.
 pub(super) fn seal_pieces(
     view: &View,
     disk: &BlobDisk,
@@ -56,7 +57,7 @@ impl BlobPiece {
         format!("blobs/{}/{}", self.blob, self.offset)
     }
 
-    /// The piece with this file name, still without its content.
+    /// Parses a chunk's file name. The returned chunk has no content yet.
     pub(super) fn named(name: &str) -> Option<Self> {
         let (blob, offset) = name.strip_prefix("blobs/")?.split_once('/')?;
         Some(BlobPiece { blob: BlobId::new(blob).ok()?, offset: offset.parse().ok()?, sealed: Vec::new() })

@@ -1,4 +1,4 @@
-//! Reads a backup, and checks all of it before it returns anything.
+//! Reads a backup, and verifies all of it before returning anything.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -10,26 +10,26 @@ use serde::Deserialize;
 
 use super::{BACKUP_SCHEMA, BackupMeta, BlobPiece, META_NAME, SNAPSHOT_NAME};
 
-/// Maximum number of bytes of `meta.json`. A real one is far smaller; more means damage.
+/// Maximum size of `meta.json`. A real one is far smaller, so anything larger is corrupt.
 const MAX_META: u64 = 64 * 1024;
-/// Maximum number of bytes after the last file of a tar: its end mark, and the padding that some programs add.
+/// Maximum number of bytes after the last file in the archive: the end marker, and padding that some tools add.
 const MAX_TAIL: u64 = 64 * 1024;
 
-/// The version that reads a backup. A backup of a newer version is refused.
+/// The version of the daemon that reads a backup. Backups from newer versions are rejected.
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a> {
     /// Version of this daemon.
     pub version: &'a str,
-    /// Newest feature level that this daemon supports.
+    /// Highest feature level that this daemon supports.
     pub feature_level: u32,
 }
 
-/// A backup that was read and checked.
+/// A verified backup.
 #[derive(Debug)]
 pub struct Backup {
-    /// Its description.
+    /// The metadata.
     pub meta: BackupMeta,
-    /// The state in it.
+    /// The cluster state.
     pub machine: StateMachine,
     /// The project files.
     pub blobs: Vec<BlobPiece>,
@@ -41,13 +41,13 @@ pub enum ReadBackupError {
     /// The file could not be read.
     #[error("the backup cannot be read")]
     Io(#[source] io::Error),
-    /// The file is no backup, or it is damaged.
+    /// The file is not a backup, or is corrupt.
     #[error("this is no backup of JACO, or it is damaged: {reason}")]
     Damaged {
-        /// The defect.
+        /// What is wrong.
         reason: String,
     },
-    /// A newer version made it.
+    /// The backup was created by a newer version.
     #[error(
         "the backup has {what} {found}, and this jacod reads up to {supported}: restore it with the version that made it, or a newer one"
     )]
@@ -56,13 +56,13 @@ pub enum ReadBackupError {
         what: &'static str,
         /// The value in the backup.
         found: String,
-        /// The newest value that this daemon reads.
+        /// The newest value that this daemon supports.
         supported: String,
     },
 }
 
 impl ReadBackupError {
-    /// The error for the user: `backup_incompatible`, or `internal` when the disk failed.
+    /// Converts this to a user-facing error: `backup_incompatible`, or `internal` for a disk error.
     pub fn user_error(&self) -> UserError {
         match self {
             ReadBackupError::Io(source) => UserError::internal(self.to_string(), source),
@@ -82,7 +82,7 @@ fn damaged(reason: impl Into<String>) -> ReadBackupError {
     ReadBackupError::Damaged { reason: reason.into() }
 }
 
-/// The decoders report invalid data as errors of these kinds. Errors of other kinds come from the disk.
+/// Classifies an I/O error. The decoders report invalid data with these kinds; all others come from the disk.
 fn not_read(error: io::Error) -> ReadBackupError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => damaged("it is cut off"),
@@ -108,7 +108,7 @@ fn not_a_state(error: SnapshotError) -> ReadBackupError {
     }
 }
 
-/// Reads a backup to the end of the file. Blocks for as long as that takes.
+/// Reads and verifies an entire backup. Blocks.
 ///
 /// # Errors
 /// See [`ReadBackupError`].
@@ -168,7 +168,7 @@ fn check_cluster(machine: &StateMachine, meta: &BackupMeta, by: Reader<'_>) -> R
     Ok(())
 }
 
-/// The field that every schema has.
+/// The one field that every schema version has.
 #[derive(Deserialize)]
 struct Schema {
     schema_version: u32,
@@ -201,7 +201,7 @@ fn read_meta(file: impl Read, by: Reader<'_>) -> Result<BackupMeta, ReadBackupEr
     Ok(meta)
 }
 
-/// Reads the end of the tar and of the gzip stream, which compares its checksum. Refuses further bytes in the file.
+/// Reads the tar trailer and the end of the gzip stream, which verifies its checksum. Rejects trailing data.
 fn read_tail(decoder: GzDecoder<BufReader<impl Read>>) -> Result<(), ReadBackupError> {
     let mut tail = Vec::new();
     let mut limited = decoder.take(MAX_TAIL + 1);

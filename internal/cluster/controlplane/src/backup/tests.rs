@@ -1,7 +1,7 @@
-//! Tests backups, also with files that the first version wrote.
+//! Tests backups, including files written by the first release.
 //!
-//! `JACO_BLESS=1 cargo test` writes these files anew. Only a new schema is a reason for that, because existing backups
-//! must stay readable.
+//! `JACO_BLESS=1 cargo test` rewrites these files. Do that only for a new schema, because existing backups must stay
+//! readable.
 
 use std::fs;
 use std::path::PathBuf;
@@ -23,12 +23,12 @@ fn origin() -> BackupOrigin {
     BackupOrigin { version: "0.0.1".to_owned(), leader: "node-a".to_owned(), now_ms: 1_700_000_000_123 }
 }
 
-/// A state that is the same in every run.
+/// Returns a deterministic state.
 fn machine() -> StateMachine {
     let mut transaction = Transaction::new("test");
     transaction.put(cluster_meta()).put(claim(ClaimKind::Port, "tcp/8080", "shop"));
     let mut first = ready_node(1, "node-a");
-    // The nodes of the first version had no such address.
+    // Nodes had no cluster address in the first release.
     first.node.cluster_address.clear();
     first.put_into(&mut transaction);
     transaction.audit("apply", [("deployment", "shop")]);
@@ -51,7 +51,7 @@ fn archive(machine: &StateMachine) -> (Vec<u8>, BackupSummary) {
     (bytes, summary)
 }
 
-/// An archive with another `meta.json`.
+/// Returns an archive with a modified `meta.json`.
 fn with_meta(change: impl FnOnce(&mut serde_json::Value)) -> Vec<u8> {
     let machine = machine();
     let (_, summary) = archive(&machine);
@@ -120,9 +120,9 @@ fn a_backup_that_is_cut_off_is_refused() {
     assert!(read_backup(&bytes[..bytes.len() - 1], READER).is_err());
 }
 
-/// Some changes have no effect: bits for the time and system in the gzip header, and bytes that decode to the same
-/// content, such as another source for a run of zeros. A changed file that passes must have the content that was
-/// written. A change of the checksum at the end must always be refused.
+/// Some changes have no effect: the time and OS fields in the gzip header, and bytes that decode to the same content,
+/// such as a different back-reference for a run of zeros. A modified file that passes must have the original content. A
+/// change to the trailing checksum must always be rejected.
 #[test]
 fn a_changed_byte_is_refused_or_changes_nothing() {
     let machine = machine();

@@ -1,4 +1,4 @@
-//! Writes the state of the store as a backup.
+//! Writes the cluster state as a backup.
 
 use std::io::{self, Write};
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,36 +10,36 @@ use jaco_state::{View, write_snapshot};
 
 use super::{BACKUP_SCHEMA, BackupMeta, META_NAME, SNAPSHOT_NAME};
 
-/// The files in a tar begin at multiples of this many bytes.
+/// The tar block size.
 const BLOCK: u64 = 512;
 
-/// The origin of a backup, for its description.
+/// Where and when a backup was created, for its metadata.
 #[derive(Debug, Clone)]
 pub struct BackupOrigin {
     /// Version of the daemon.
     pub version: String,
-    /// Host name of the leader; empty when none is known.
+    /// Hostname of the leader, or empty if unknown.
     pub leader: String,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
-/// A backup that was written.
+/// Summary of a written backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSummary {
-    /// Its description.
+    /// The metadata.
     pub meta: BackupMeta,
-    /// Size of the archive, bytes.
+    /// Size of the archive in bytes.
     pub bytes: u64,
-    /// SHA-256 of the archive, lower-case hex.
+    /// SHA-256 of the archive, in lowercase hex.
     pub sha256: String,
 }
 
-/// Writes a view as a backup. Takes time with the size of the state: call it where blocking is allowed.
+/// Writes a view as a backup. Blocks for a time proportional to the size of the state.
 ///
 /// # Errors
-/// Those of the writer, and [`io::ErrorKind::InvalidInput`] for a view without a cluster. The bytes written before an
-/// error are useless.
+/// Errors from the writer, and [`io::ErrorKind::InvalidInput`] for a view without a cluster. Discard any output written
+/// before an error.
 pub fn write_backup(
     view: &View,
     origin: &BackupOrigin,
@@ -48,8 +48,8 @@ pub fn write_backup(
 ) -> io::Result<BackupSummary> {
     let missing = || io::Error::new(io::ErrorKind::InvalidInput, "there is no cluster to back up");
     let cluster = view.cluster().ok_or_else(missing)?;
-    // A tar has the size of a file before its content. The same state always gives the same bytes, so a first pass
-    // counts and hashes them.
+    // A tar header needs the file size before the content. Snapshots are deterministic, so a first pass computes the
+    // size and hash.
     let mut counted = Hashing::new(io::sink());
     let header = write_snapshot(view, &mut counted)?;
     let meta = BackupMeta {

@@ -1,20 +1,20 @@
-//! Turns the request counters of routes into the rates of their services, for the autoscaler. Pure.
+//! Converts route request counters into per-service request rates for the autoscaler. Performs no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
 use jaco_proto::v1;
 
-/// The counter of a route at one moment.
+/// A sample of a route's request counter.
 pub(super) struct Counted {
     pub(super) route: String,
     /// The key of the route's service.
     pub(super) service: String,
-    /// Requests that were answered since the ingress has the route.
+    /// Responses sent since the route was added to the ingress.
     pub(super) requests: u64,
 }
 
-/// The rate of each route between its last two counts, by the route's name.
+/// Each route's request rate between its last two samples, keyed by route.
 #[derive(Default)]
 pub(super) struct RequestRates(BTreeMap<String, RouteRate>);
 
@@ -26,11 +26,12 @@ struct RouteRate {
 }
 
 impl RequestRates {
-    /// Takes the counts of all routes, and forgets the routes that are not among them. A new route has the rate 0 until its second count.
+    /// Updates the rates from samples of all routes, and drops routes without a sample. A new route has rate 0 until
+    /// its second sample.
     pub(super) fn follow(&mut self, counts: impl Iterator<Item = Counted>, now: Instant) {
         let rates = counts.map(|Counted { route, service, requests }| {
             let per_second = self.0.get(&route).map_or(0.0, |before| {
-                // Two counts in quick succession must not turn a few requests into a high rate.
+                // Two samples in quick succession must not turn a few requests into a high rate.
                 let seconds = (now - before.counted_at).as_secs_f64().max(1.0);
                 requests.saturating_sub(before.requests) as f64 / seconds
             });
@@ -39,7 +40,7 @@ impl RequestRates {
         self.0 = rates.collect();
     }
 
-    /// The sums over the routes of each service. `in_flight` gives the open requests of a route.
+    /// Sums the routes of each service. `in_flight` returns a route's in-flight requests.
     pub(super) fn by_service(&self, in_flight: impl Fn(&str) -> u64) -> BTreeMap<String, v1::ServiceDemand> {
         let mut services = BTreeMap::<String, v1::ServiceDemand>::new();
         for (route, rate) in &self.0 {

@@ -1,4 +1,4 @@
-//! Counts the answers of each route before and since the last change of its deployment, for the leader. Pure.
+//! Counts each route's responses before and after the latest update of its deployment, for the leader. Performs no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -7,19 +7,20 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, ReplicaDesired, ReplicaObserved, Rollout};
 
-/// The time before a change is made of up to five such spans.
+/// The period before an update consists of up to five windows of this length.
 const SPAN: Duration = Duration::from_mins(1);
 const SPANS: usize = 5;
-/// If the share of errors was higher in this last part of it, that counts: the containers that fail go on for a while after a repair.
+/// If the error rate was higher in this final window before the update, that rate is used, because failing containers
+/// keep running for a while after a fix is applied.
 const LATELY: Duration = Duration::from_secs(10);
-/// A route is reported until this long after the last rollout of its deployment has ended.
+/// How long a route is still reported after the last rollout of its deployment ends.
 const AFTERWARDS: Duration = Duration::from_mins(1);
 
-/// The answers of a route in some time.
+/// A route's response counts over some period.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counts {
     pub(super) answers: u64,
-    /// Those of them with 5xx.
+    /// Responses with a 5xx status.
     pub(super) errors: u64,
 }
 
@@ -31,26 +32,27 @@ impl Counts {
         }
     }
 
-    /// Whether the share of errors is higher.
+    /// Returns whether the error rate is higher than that of `other`.
     fn is_worse_than(self, other: Counts) -> bool {
         u128::from(self.errors) * u128::from(other.answers) > u128::from(other.errors) * u128::from(self.answers)
     }
 }
 
-/// A route at one moment.
+/// A sample of a route's state.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Reading {
-    /// Since the ingress has the route.
+    /// Totals since the route was added to the ingress.
     counts: Counts,
-    /// The attempt of its deployment.
+    /// The deployment's attempt number.
     attempt: u64,
     is_rolling: bool,
-    /// A service is between its old container and its new one. The errors of that time say nothing about the new revision.
+    /// Whether a service has stopped its old container and is not yet serving from the new one. Errors in this gap say
+    /// nothing about the new revision.
     is_in_gap: bool,
 }
 
 impl Reading {
-    /// The state of a deployment, as the reading of a route without answers; `None` if the deployment is gone.
+    /// Returns a sample with the deployment's state and zero counts, or `None` if the deployment no longer exists.
     pub(super) fn of(view: &View, deployment: &DeploymentName) -> Option<Reading> {
         let open: Vec<&Rollout> =
             view.of_deployment::<Rollout>(deployment).filter(|rollout| rollout.is_open()).collect();
@@ -65,18 +67,18 @@ impl Reading {
         Some(Reading { counts: Counts::default(), attempt, is_rolling: !open.is_empty(), is_in_gap })
     }
 
-    /// The reading of a route of the same deployment.
+    /// Returns the sample for a route of the same deployment.
     pub(super) fn with(self, counts: Counts) -> Reading {
         Reading { counts, ..self }
     }
 }
 
-/// The memory of one route.
+/// The tracked state of one route.
 struct Tracked {
     last: Reading,
-    /// Counts at the beginning of each span, the oldest first.
+    /// Counts at the start of each window, oldest first.
     marks: VecDeque<Mark>,
-    /// The counts of the readings within [`LATELY`].
+    /// The counts sampled within [`LATELY`].
     late_marks: VecDeque<Mark>,
     change: Option<Change>,
 }
@@ -87,11 +89,11 @@ struct Mark {
 }
 
 struct Change {
-    /// The answers in the time before the change.
+    /// The responses in the period before the update.
     before: Counts,
-    /// The counts when the change began, or when its last gap ended.
+    /// The counts when the update started, or when its last gap ended.
     start: Counts,
-    /// When the reports end.
+    /// When reporting stops.
     until: Instant,
 }
 
@@ -99,7 +101,7 @@ struct Change {
 pub(super) struct AnswerCounter(BTreeMap<String, Tracked>);
 
 impl AnswerCounter {
-    /// Takes the readings of all routes, and returns the reports for those that have changed lately.
+    /// Records samples of all routes, and returns reports for those that were recently updated.
     pub(super) fn follow(
         &mut self,
         readings: impl Iterator<Item = (String, Reading)>,

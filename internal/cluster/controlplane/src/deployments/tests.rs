@@ -121,7 +121,7 @@ async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
     let view = f.store.view();
     assert_eq!(f.deployments.rehearse_rollback(&view, "shop", None, &deployer).unwrap().revision, 1);
 
-    // Meanwhile two applies make revision 3 the previous one. That one reaches the host.
+    // Meanwhile, two applies make revision 3 the previous one, and it requires host access.
     let apply_twice = |store: &MemoryStore| {
         for pid in [Some("host".to_owned()), None] {
             let mut web = service("a:3", 2);

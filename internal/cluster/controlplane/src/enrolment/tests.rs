@@ -6,13 +6,13 @@ use jaco_types::{ErrorCode, Hostname, NodeSchedulability, Tombstone};
 use super::*;
 use crate::testing::{Founded, NOW_MS, node_with_keys};
 
-/// A founded cluster behind a store without consensus.
+/// An initialized cluster on an in-memory store without Raft.
 struct Fixture {
     founded: Founded,
     store: Arc<MemoryStore>,
     clock: Arc<ManualClock>,
     enrolment: Enrolment,
-    /// Newest feature level that joining nodes support.
+    /// Highest feature level that joining nodes support.
     level: u32,
 }
 

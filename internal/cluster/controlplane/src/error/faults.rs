@@ -1,16 +1,18 @@
-//! Reports the steps that fail because of this node, for example its disk or its keys. The request is not to blame.
+//! Defines internal errors: failures caused by this node, such as its disk or keys, and not by the request.
 //!
-//! Every fault reaches the user with the code `internal`. The text of the [`Step`] is the message, and the cause is in `details.reason`:
+//! They reach the user with the code `internal`. The text of the [`Step`] is the message, and the cause is in
+//! `details.reason`:
 //!
 //! ```text
-//! Step::NodeKey.failed("permission denied")    message: "the node's key"    details.reason: "permission denied"
+//! Step::NodeKey.failed("permission denied")
+//!     message: "cannot read or create the node key"    details.reason: "permission denied"
 //! ```
 
 use std::fmt::Display;
 
 use jaco_types::UserError;
 
-/// A step that has failed, and why.
+/// A failed step and its cause.
 #[derive(Debug, thiserror::Error)]
 #[error("{step}")]
 pub(crate) struct Fault {
@@ -18,9 +20,7 @@ pub(crate) struct Fault {
     reason: String,
 }
 
-/// The steps that can fail. Each has the message that the user reads.
-///
-/// Some messages name only a thing, such as "the node's key". Then that thing could not be read, made or written.
+/// The steps that can fail, each with its user-facing message.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum Step {
     // The node's own files and keys.
@@ -28,14 +28,14 @@ pub(crate) enum Step {
     DataDirectory,
     #[error("the node's directory")]
     NodeDirectory,
-    /// Reading or making the node's id.
+    /// Reading or creating the node ID.
     #[error("the node's identity")]
     NodeIdentity,
     #[error("the node's key")]
     NodeKey,
     #[error("the node's sealing key")]
     SealingKey,
-    /// Making the request for the node's certificate.
+    /// Creating the CSR for the node certificate.
     #[error("the node's request")]
     CertificateRequest,
     #[error("the node's certificate")]
@@ -44,18 +44,18 @@ pub(crate) enum Step {
     KeepCertificate,
     #[error("the node's join record")]
     JoinRecord,
-    /// Reading the store from which a recovery begins.
+    /// Reading the state that a recovery starts from.
     #[error("the node's state")]
     NodeState,
-    /// Finding out, before a recovery, whether the node's data has gone back.
+    /// Checking, before a recovery, whether the node was restored from a snapshot.
     #[error("the node's mark")]
     NodeMark,
 
-    // Founding a cluster, and joining one.
-    /// The task that prepares the cluster has panicked or was cancelled.
+    // Initializing and joining a cluster.
+    /// The task that prepares the cluster panicked or was cancelled.
     #[error("the init was cut off")]
     Init,
-    /// A task of the join has panicked or was cancelled.
+    /// A join task panicked or was cancelled.
     #[error("the join was cut off")]
     Join,
     #[error("the cluster's certificate authority")]
@@ -65,19 +65,19 @@ pub(crate) enum Step {
     #[error("the member's answer holds no certificate")]
     JoinAnswer,
 
-    // The cluster's authority and its data key.
+    // The cluster CA and the data key.
     #[error("the certificate could not be signed")]
     Sign,
     #[error("the certificate authority cannot be replaced")]
     ReplaceAuthority,
     #[error("the cluster's data key cannot be changed")]
     ReplaceDataKey,
-    /// Opening a sealed value. A failure to seal one has this message, too.
+    /// Decrypting a value. Also used when encryption fails.
     #[error("what the cluster keeps sealed cannot be opened on this node")]
     OpenSealed,
 
-    // The commit of a command.
-    /// The plan of a command had no transaction to commit.
+    // Committing a command.
+    /// The command's plan produced no transaction.
     #[error("nothing was proposed")]
     Propose,
     #[error("the answer could not be encoded; nothing was written")]
@@ -85,12 +85,12 @@ pub(crate) enum Step {
     #[error("the change was made, but its answer cannot be read")]
     DecodeReply,
 
-    // A restore, a recovery, or the rehearsal of a restore.
+    // Restores, recoveries and restore dry runs.
     #[error("the backup")]
     ReadBackup,
     #[error("an earlier restore or recovery cannot be finished")]
     FinishEarlierRestore,
-    /// Reading the store that a restore finds in the data directory.
+    /// Reading the state that a restore finds in the data directory.
     #[error("the state that is there")]
     PresentState,
     /// Computing the first records of the new incarnation.
@@ -106,22 +106,22 @@ pub(crate) enum Step {
     PlaceRestored,
     #[error("the recovered state cannot be put in place")]
     PlaceRecovered,
-    /// Writing a backup into the data directory of a rehearsal.
+    /// Writing a backup into the temporary data directory of a dry run.
     #[error("the restored state cannot be written")]
     WriteRehearsal,
-    /// Reading the store that a rehearsal has written.
+    /// Reading the state that a dry run wrote.
     #[error("the restored state cannot be opened")]
     OpenRehearsal,
 }
 
 impl Step {
-    /// The fault of this step, with its cause.
+    /// Returns the error for this step with the given cause.
     pub(crate) fn failed(self, reason: impl Display) -> Fault {
         Fault { step: self, reason: reason.to_string() }
     }
 }
 
-/// Short for `Step::OpenSealed.failed(reason)`, to be passed to `map_err`.
+/// Shorthand for `Step::Decrypt.failed(reason)`, for use with `map_err`.
 pub(crate) fn cannot_open(reason: impl Display) -> Fault {
     Step::OpenSealed.failed(reason)
 }

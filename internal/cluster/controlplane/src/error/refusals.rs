@@ -1,10 +1,10 @@
-//! Says why a request for the cluster, a deployment, a secret, an upgrade or a restore is not carried out.
+//! Defines the errors for rejected cluster, deployment, secret, upgrade and restore requests.
 
 use std::path::PathBuf;
 
 use jaco_types::{DeploymentName, ErrorCode, Hostname, InvalidName, MAX_SECRET_BYTES, NodeId, SecretName, UserError};
 
-/// Why a cluster is not founded or joined, or its certificates and keys are not changed.
+/// Why a cluster cannot be initialized or joined, or its certificates and keys cannot be changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClusterError {
     #[error("this node does not belong to a cluster")]
@@ -51,7 +51,7 @@ impl From<ClusterError> for UserError {
     }
 }
 
-/// Why a deployment is not changed.
+/// Why a deployment cannot be changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DeploymentError {
     #[error("no deployment can have that name: {problem}")]
@@ -60,7 +60,7 @@ pub(crate) enum DeploymentError {
     CannotChangeServices,
     #[error("revision {revision} of {name} is not in the store")]
     LostRevision { name: DeploymentName, revision: u64 },
-    /// It has the code and the details of its cause.
+    /// Inherits the code and details of its cause.
     #[error("the secret is stored, but {name} was not restarted, so run the command again: {}", cause.message)]
     NotRestarted { name: String, cause: UserError },
 }
@@ -79,7 +79,7 @@ impl From<DeploymentError> for UserError {
     }
 }
 
-/// Why a secret or the login of a registry is not stored or removed.
+/// Why a secret or registry credentials cannot be stored or removed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
     #[error("deployment {user} uses the secret {secret}; apply it without the secret first, or delete it")]
@@ -107,7 +107,7 @@ impl From<SecretError> for UserError {
     }
 }
 
-/// Why a node does not get its turn for an upgrade.
+/// Why a node cannot acquire or keep the upgrade lock.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UpgradeError {
     #[error("a node runs a version without `jaco cluster upgrade`: install the release on each node by hand")]
@@ -131,16 +131,16 @@ impl From<UpgradeError> for UserError {
     }
 }
 
-/// Why a cluster is not restored or recovered.
+/// Why a cluster cannot be restored or recovered.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
-    /// The socket must stop as well: the next client would start the daemon again.
+    /// The socket unit must be stopped too, or the next client would restart the daemon.
     #[error(
         "jacod is running{holder} and uses {}; stop it first: systemctl stop jaco.socket jaco.service",
         path.display()
     )]
     DaemonRuns { holder: String, path: PathBuf },
-    /// `what` is the lock's own text.
+    /// `what` is the message of the lock error.
     #[error("{what}")]
     CannotLock { what: String, reason: String },
     #[error(

@@ -1,8 +1,8 @@
-//! Says why the leader refuses a write that another node has forwarded.
+//! Defines the errors with which the leader rejects a write forwarded by another node.
 
 use jaco_types::{DeploymentLimit, NodeId, Role, UserError};
 
-/// Why a forwarded write is refused. Only the text goes back to the node. `record` is a kind with a key.
+/// Why a forwarded write was rejected. Only the message is returned to the node. `record` is a record kind and key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteRefusal {
     #[error("node {node} may not write {record}")]

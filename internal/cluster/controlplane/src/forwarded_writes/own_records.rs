@@ -1,4 +1,4 @@
-//! Decides which records a node may write in its own name, without the identity of an operator. Pure.
+//! Decides which records a node may write on its own behalf, without an operator identity. Performs no I/O.
 
 use jaco_state::View;
 use jaco_types::{
@@ -8,9 +8,9 @@ use jaco_types::{
 
 use super::Change;
 
-/// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its addresses, its marks, what it finds of its volumes, the image of a first pull, the end of its sandboxes, and that it gives
-/// back its own exclusive slots.
+/// Returns whether a node may make this change on its own behalf. That covers its status, its observations of replicas
+/// that are or were assigned to it, its addresses, its sequence numbers, the state of its volumes, the image digest
+/// from a first pull, the termination of its sandboxes, and the release of its own exclusive slots.
 pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };
@@ -25,7 +25,7 @@ pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Chan
         Kind::VolumeCopy => is_own_copy(view, from, change),
         Kind::Preview => is_own_note_on_preview(view, from, change),
         Kind::Sandbox => is_end_of_own_sandbox(view, from, change),
-        // The time of the view stands still in an idle cluster, so the node's clock decides about the age.
+        // The view's time does not advance in an idle cluster, so the node's clock determines the age.
         Kind::PushedImage => {
             change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
         }
@@ -71,7 +71,8 @@ pub(super) fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Chan
     }
 }
 
-/// Only an operator accepts data that has gone back, and a node does not say itself whether it is ahead.
+/// Only an operator can accept data that was restored from a snapshot, and a node cannot change its own `is_ahead`
+/// flag.
 fn is_allowed_mark(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let Some(put) = change.put::<NodeMark>() else { return false };
     let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::unmarked(from));
@@ -88,7 +89,8 @@ fn is_own_observation(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     put.node == from && (observed_on == Some(from) || desired_on == Some(from))
 }
 
-/// A node adds only itself to those that began empty or, after the end, to those that have deleted the data.
+/// A node may only add itself to the nodes that started empty or, after the preview ends, to those that deleted the
+/// data.
 fn is_own_note_on_preview(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let Some(before) = view.get::<Preview>(change.key) else { return false };
     let mut noted = before.clone();
@@ -138,13 +140,13 @@ fn is_own_mesh_peer(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     peer.node == from && is_valid_peer(view, peer) && may_take(view, from, change, owner)
 }
 
-/// Whether a node may write a record of addresses that has this owner now. A command that expects the record to be absent passes, and is
-/// refused when it is applied.
+/// Returns whether a node may write an address record with this current owner. A command that expects the record to be
+/// absent passes here, and fails on apply if it exists.
 fn may_take(view: &View, from: NodeId, change: &Change<'_>, owner: Option<NodeId>) -> bool {
     change.is_new || owner.is_some_and(|owner| owner == from || view.get::<Node>(&owner.to_string()).is_none())
 }
 
-/// A node has one mesh address, and a key that no other node has.
+/// A node must have exactly one mesh address, and a unique key.
 fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
     let mut others = view.list::<MeshPeer>().filter(|other| other.address != peer.address);
     view.cluster().is_some_and(|cluster| cluster.mesh_cidr.contains(&peer.address))
@@ -153,7 +155,8 @@ fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
         && others.all(|other| other.node != peer.node && other.public_key != peer.public_key)
 }
 
-/// Every node routes a subnet to its owner. So it must be in a block that the command writes, or be fixed by a revision of its deployment.
+/// Every node routes a subnet to its owner, so the subnet must be in a block that the command writes, or be fixed by a
+/// revision of its deployment.
 fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
     let Some(cluster) = view.cluster() else { return false };
     if cluster.ipam_pool.contains(&subnet.cidr) {
@@ -167,7 +170,8 @@ fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
     fixed.any(|fixed| fixed.subnet == subnet.cidr)
 }
 
-/// A node never says that a copy is valid again, or whose data a named volume is. Only it knows the owners of its data without a name.
+/// A node may never mark a copy as valid again, or set the owner of a named volume. Only the node knows the owners of
+/// its anonymous volumes and writable file mounts.
 fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<VolumeCopy>(change.key);
     let Some(put) = change.put::<VolumeCopy>() else {
@@ -191,9 +195,9 @@ fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     }
 }
 
-/// Whether a claim is for the range of a subnet that the node takes or gives back in the same command, and that no
-/// other node has. Two nodes may want the same free range at once. The later command passes here and is refused when it
-/// is applied, so that the node learns that it was overtaken.
+/// Returns whether a claim is for the range of a subnet that the node allocates or releases in the same command, and
+/// that no other node holds. Two nodes may race for the same free range. The later command passes here and fails on
+/// apply, so that the node sees a conflict.
 fn is_own_range(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let claimed = |subnet: &Subnet| Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()) == change.key;
     if !change.is_new && view.list::<Subnet>().any(|subnet| subnet.node != from && claimed(subnet)) {
@@ -205,8 +209,8 @@ fn is_own_range(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_
     if change.is_delete { freed } else { taken && change.put::<Claim>().is_some() }
 }
 
-/// A node below feature level 2 renews its certificate with a new key, and writes the key into its record. It must be
-/// able to do so during a long upgrade.
+/// Below feature level 2, a node renews its certificate with a new key and writes that key to its record. This must
+/// keep working during a long upgrade.
 pub(super) fn is_new_key_of_old_node(view: &View, changes: &[Change<'_>]) -> bool {
     let [change] = changes else { return false };
     let is_old = view.cluster().is_some_and(|cluster| cluster.feature_level < 2);

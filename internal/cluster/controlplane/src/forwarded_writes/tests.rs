@@ -1,4 +1,4 @@
-//! Tests which writes of other nodes the leader accepts.
+//! Tests which forwarded writes the leader accepts.
 
 use jaco_state::{Store, Transaction};
 use jaco_testkit::{
@@ -87,7 +87,7 @@ fn scene() -> Scene {
     Scene { store, own, others }
 }
 
-/// Authorises a command of this actor that `FROM` sends.
+/// Authorizes a command from this actor, sent by `FROM`.
 fn judged(scene: &Scene, actor: &str, fill: impl FnOnce(&mut Transaction)) -> Result<(), String> {
     let mut transaction = Transaction::new(actor);
     fill(&mut transaction);
@@ -283,7 +283,7 @@ fn a_forwarded_apply_gets_no_more_access_to_the_host_than_its_requester_has() {
         assert_eq!(refused.is_ok(), may, "{actor}: {refused:?}");
     }
 
-    // A deployer cannot switch to such a revision either, although an admin has applied it.
+    // A deployer cannot roll back to such a revision either, even though an admin applied it.
     let mut stored = host.revision.clone();
     stored.revision = 7;
     scene.store.write(|t| done(t.put(stored))).unwrap();

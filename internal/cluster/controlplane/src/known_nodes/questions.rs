@@ -1,8 +1,8 @@
-//! Bounds the questions about unknown nodes, and remembers the answers for a while.
+//! Limits confirmation queries about unknown nodes, and caches the results.
 //!
-//! An attacker who can sign certificates can call in the name of any number of made-up nodes. These must neither fill
-//! the memory nor delay the question about a real node, which may be the new leader. So each address that unknown nodes
-//! call from has a limited share of the questions.
+//! An attacker who can sign certificates can connect as any number of fake nodes. These must neither exhaust memory nor
+//! delay the query about a real node, which may be the new leader. Concurrent queries are therefore limited per source
+//! address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,25 +12,26 @@ use std::time::Duration;
 use jaco_types::{NodeId, client_network};
 use tokio::time::Instant;
 
-/// Maximum number of questions under way at a time.
+/// Maximum number of concurrent queries.
 const MAX_QUESTIONS: usize = 64;
-/// Maximum number of questions under way about nodes that call from the same address. A real node has few calls under way, and
-/// repeats a refused one.
+/// Maximum number of concurrent queries per source address. A real node has few calls in flight, and retries a rejected
+/// one.
 const QUESTIONS_PER_ADDRESS: usize = 4;
-/// Maximum number of answers that are remembered. Confirmations are always remembered: there are at most as many as the cluster has nodes.
+/// Maximum number of cached negative results. Confirmations are always cached, since the cluster size bounds their
+/// number.
 const MAX_ANSWERS: usize = 64;
-/// How long an answer is remembered. That is short without a confirmation, as the node may have joined a moment ago.
+/// How long a result is cached. Negative results expire quickly, because the node may have just joined.
 const CONFIRMED: Duration = Duration::from_secs(60);
 const NOT_CONFIRMED: Duration = Duration::from_secs(1);
 
-/// A node as its certificate names it: its id, and the SHA-256 of its key.
+/// A node's identity in its certificate: its ID and the SHA-256 of its key.
 pub(super) type Named = (NodeId, String);
 
-/// The questions that this node asks, and their answers.
+/// This node's in-flight queries and cached results.
 #[derive(Default)]
 pub(super) struct Questions {
     answers: Mutex<BTreeMap<Named, Answer>>,
-    /// For each question under way, the address that the node in question calls from.
+    /// The source address of the node behind each in-flight query.
     under_way: Mutex<Vec<IpAddr>>,
 }
 
@@ -41,8 +42,8 @@ struct Answer {
 }
 
 impl Questions {
-    /// Whether a node that calls from `address` is confirmed: by a remembered answer, or by `question`. A question beyond the limits is not
-    /// asked, and the node is not confirmed.
+    /// Returns whether a node connecting from `address` is confirmed, using a cached result or else `query`. If a limit
+    /// is reached, the query is skipped and the node is not confirmed.
     pub(super) async fn ask(&self, node: Named, address: IpAddr, question: impl Future<Output = bool>) -> bool {
         if let Some(answer) = self.answers().get(&node) {
             return answer.confirmed;
@@ -50,7 +51,8 @@ impl Questions {
         let Some(_under_way) = self.begin(client_network(address)) else { return false };
         let confirmed = question.await;
         let mut answers = self.answers();
-        // Only refusals are limited: anonymous callers can cause any number of them, and confirmed nodes are as many as the cluster has.
+        // Only negative results are limited: anonymous callers can cause any number of them, whereas the cluster size
+        // bounds confirmations.
         let refusals = answers.values().filter(|answer| !answer.confirmed).count();
         if confirmed || refusals < MAX_ANSWERS {
             if !confirmed {
@@ -62,7 +64,7 @@ impl Questions {
         confirmed
     }
 
-    /// The answers that are still remembered.
+    /// Locks the cache and evicts expired results.
     fn answers(&self) -> MutexGuard<'_, BTreeMap<Named, Answer>> {
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -74,7 +76,7 @@ impl Questions {
         self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts a question as under way until the returned value is dropped; `None` when there are too many.
+    /// Counts a query as in flight until the returned guard is dropped. Returns `None` if a limit is reached.
     fn begin(&self, address: IpAddr) -> Option<UnderWay<'_>> {
         let mut under_way = self.under_way();
         let of_address = under_way.iter().filter(|caller| **caller == address).count();
@@ -86,7 +88,7 @@ impl Questions {
     }
 }
 
-/// A question under way.
+/// Guard for an in-flight query.
 struct UnderWay<'a> {
     questions: &'a Questions,
     address: IpAddr,
@@ -115,8 +117,8 @@ mod tests {
         (NodeId(u64::from(number)), "ab".repeat(32))
     }
 
-    /// Asks about `nodes` made-up nodes at once, each calling from the address that `from` gives. No question is
-    /// answered. Returns the questions that are under way.
+    /// Starts queries that never complete for `nodes` fake nodes, each connecting from the address that `from` returns.
+    /// Returns the queries in flight.
     fn flood(questions: &Questions, nodes: u32, from: impl Fn(u32) -> IpAddr) -> Vec<impl Future<Output = bool>> {
         let ask = |number| Box::pin(questions.ask(made_up(number), from(number), pending()));
         (0..nodes)

@@ -1,4 +1,4 @@
-//! Decides how raft's membership follows the records of nodes. Pure.
+//! Decides how to reconcile Raft membership with the node records. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,16 +11,16 @@ use crate::sessions::{NodeReport, is_heard};
 use jaco_consensus::RaftTarget;
 use jaco_consensus::Status;
 
-/// Maximum number of log entries that a learner may lack when it becomes a voter. Its lag decides, not the time since it joined.
+/// Maximum lag, in log entries, at which a learner can be promoted to voter. The time since it joined does not matter.
 pub(super) const CAUGHT_UP: u64 = 100;
-/// The leader does not wait for a voter that has not answered for this long.
+/// The leader does not wait for a voter that has been unresponsive for this long.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
-/// A sync of the log that takes longer is slow.
+/// A log sync that takes longer than this counts as slow.
 pub(super) const SLOW_SYNC: Duration = Duration::from_millis(500);
-/// A disk is slow when at least this many of the node's last heartbeats report a slow sync.
+/// A disk counts as slow when at least this many of the node's recent heartbeats report a slow sync.
 const SLOW_SYNCS: usize = 3;
 
-/// The nodes as the voter policy needs them, and raft's voters and learners that have no record.
+/// Returns the nodes in the form that the voter policy needs, and the Raft members that have no node record.
 pub(super) fn members(
     view: &View,
     status: &Status,
@@ -34,7 +34,7 @@ pub(super) fn members(
         let key = node.id.to_string();
         let state = view.get::<NodeStatus>(&key).map(|status| status.state);
         let was_heard = view.get::<NodeSchedulability>(&key).is_some();
-        // Until all nodes had time to reconnect to a new leader, those that were heard before its term count as live.
+        // Until all nodes have had time to reconnect to a new leader, those seen before its term count as live.
         let in_contact = match sessions.silent_for.contains_key(&node.id) {
             true => is_heard(sessions, node.id, down_after),
             false => was_heard && sessions.leading_for < down_after.saturating_add(jaco_scheduler::RECONNECT),
@@ -63,8 +63,9 @@ pub(super) fn members(
     (members, strangers.map(|member| (member.node_id, suffrage(member.voter))).collect())
 }
 
-/// Whether every voter that answers has the record of this node in its log. A voter accepts votes and entries only from nodes that
-/// it knows. If the node became a voter earlier and this leader died, the remaining voters might not be able to elect a leader.
+/// Returns whether every responsive voter has this node's record in its log. A voter accepts votes and entries only
+/// from nodes that it knows, so if the node were promoted sooner and this leader died, the remaining voters might be
+/// unable to elect a leader.
 fn is_known_to_voters(view: &View, status: &Status, own: NodeId, node: NodeId) -> bool {
     let version = view.version::<Node>(&node.to_string());
     let voters = status.members.iter().filter(|member| member.voter && member.node_id != own);
@@ -72,7 +73,7 @@ fn is_known_to_voters(view: &View, status: &Status, own: NodeId, node: NodeId) -
     answering.all(|voter| voter.matched.is_some_and(|matched| Some(matched) >= version))
 }
 
-/// The new address of a node that raft still has with an old one.
+/// Returns the new address of a node whose address in Raft is outdated.
 pub(super) fn moved(view: &View, status: &Status) -> Option<RaftTarget> {
     status.members.iter().find_map(|member| {
         let node = view.get::<Node>(&member.node_id.to_string())?;
@@ -82,19 +83,19 @@ pub(super) fn moved(view: &View, status: &Status) -> Option<RaftTarget> {
     })
 }
 
-/// The address at which raft reaches a node.
+/// Returns a node's Raft address.
 pub(super) fn target(view: &View, node: NodeId) -> Option<RaftTarget> {
     let address = &view.get::<Node>(&node.to_string())?.cluster_address;
     (!address.is_empty()).then(|| RaftTarget { node_id: node, address: address.clone() })
 }
 
-/// Whether so many syncs were slow that the disk counts as slow.
+/// Returns whether enough syncs were slow for the disk to count as slow.
 pub(super) fn is_slow(syncs: &VecDeque<Duration>) -> bool {
     syncs.iter().filter(|sync| **sync > SLOW_SYNC).count() >= SLOW_SYNCS
 }
 
-/// The node that should lead instead of this one, when this node's disk is slow or full: a voter that answers, has
-/// nearly all of the log, and whose disk is neither slow nor full.
+/// Returns a better leader if this node's disk is slow or full: a responsive voter that is nearly caught up and whose
+/// disk is neither slow nor full.
 pub(super) fn healthier(status: &Status, reports: &BTreeMap<NodeId, NodeReport>, own: NodeId) -> Option<NodeId> {
     let slow = reports.get(&own).is_some_and(|report| is_slow(&report.syncs));
     if !slow && !status.log.disk_full {

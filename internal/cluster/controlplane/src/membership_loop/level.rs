@@ -1,7 +1,7 @@
-//! Raises the cluster's feature level to the highest one that every node supports. Pure.
+//! Raises the cluster's feature level to the highest one that every node supports. Performs no I/O.
 //!
-//! The level never falls. A node that supports a lower level is refused when it joins and when it opens a session, and
-//! its own store refuses to work.
+//! The level never decreases. A node that supports only a lower level cannot join or open a session, and its own store
+//! stops working.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use jaco_types::{Actor, CLUSTER_KEY, ClusterMeta, DataKey, Node, NodeId, Stored,
 
 use crate::sessions::NodeReport;
 
-/// The transaction that raises the level, when every node has reported in this term that it supports a higher one.
-/// `None` until all nodes have reported, and while an upgrade is open.
+/// Returns the transaction that raises the level, once every node has reported in this term that it supports a higher
+/// one. Returns `None` until then, and while an upgrade is in progress.
 ///
-/// No node can join at the same time: every join writes the data keys and checks the record of the cluster. This
-/// transaction checks the data keys and writes the record of the cluster.
+/// A concurrent join conflicts with it: every join writes the data keys and checks the cluster record, while this
+/// transaction checks the data keys and writes the cluster record.
 pub(super) fn raise(view: &View, term: u64, reports: &BTreeMap<NodeId, NodeReport>) -> Option<Transaction> {
     let cluster = view.cluster()?;
     let levels = view.list::<Node>().map(|node| reports.get(&node.id).map(|report| report.hello.feature_level));
     let level = levels.collect::<Option<Vec<u32>>>()?.into_iter().min()?;
-    // The last node of an upgrade must be able to go back to its old version.
+    // The last node of an upgrade must be able to roll back to its old version.
     if level <= cluster.feature_level || view.get::<Upgrade>(CLUSTER_KEY).is_some_and(Upgrade::is_open) {
         return None;
     }

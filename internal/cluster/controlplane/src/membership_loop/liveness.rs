@@ -1,4 +1,5 @@
-//! Marks silent nodes as `unreachable` or `down`, evicts those that cannot serve, and publishes what nodes report in their sessions.
+//! Marks unresponsive nodes as `unreachable` or `down`, evicts those that cannot serve, and publishes what nodes report
+//! in their sessions.
 
 use std::sync::Arc;
 use std::time::Duration;

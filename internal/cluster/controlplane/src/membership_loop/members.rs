@@ -1,6 +1,6 @@
-//! Makes raft's membership follow the records of nodes, one step after the other.
+//! Reconciles Raft membership with the node records, one step at a time.
 //!
-//! Also raises the cluster's feature level, and hands leadership over when this node's disk is slow or full.
+//! Also raises the cluster's feature level, and transfers leadership when this node's disk is slow or full.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +15,15 @@ use super::{RaftMembership, decide, level};
 use crate::sessions::{NodeReport, SessionTable};
 use jaco_consensus::{MembershipError, Status};
 
-/// Maximum number of steps of one pass; the next pass follows soon.
+/// Maximum number of steps per pass. The next pass follows soon.
 const STEPS: usize = 32;
-/// A node that joined and never reported is removed after this time.
+/// A node that joined but never reported is removed after this timeout.
 const UNHEARD: Duration = Duration::from_secs(600);
 
 /// Why a pass failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MembershipPassError {
-    /// A step of raft's membership was not made.
+    /// A Raft membership change failed.
     #[error("{step:?} was not made: {source}")]
     Step {
         /// The step.
@@ -32,7 +32,7 @@ pub enum MembershipPassError {
         #[source]
         source: MembershipError,
     },
-    /// Raft did not take the new address of a node.
+    /// Raft did not accept a node's new address.
     #[error("the new address of node {node} was not taken: {source}")]
     Address {
         /// The node.
@@ -41,7 +41,7 @@ pub enum MembershipPassError {
         #[source]
         source: MembershipError,
     },
-    /// A change of voters that an earlier leader left half-done was not finished.
+    /// A voter change that a previous leader left unfinished could not be completed.
     #[error("a change of voters that was left half-done was not finished: {source}")]
     Unfinished {
         /// The cause.
@@ -58,10 +58,10 @@ pub struct MembershipPass {
     store: Arc<dyn Store>,
     table: SessionTable,
     raft: Arc<dyn RaftMembership>,
-    /// Nodes that joined and never reported, with the start of the wait for them in this term, on the table's clock.
+    /// Nodes that joined but never reported, and when this term started waiting for them, on the session table's clock.
     awaited_since: BTreeMap<NodeId, Duration>,
     term: u64,
-    /// The version of the upgrade's record, and when this loop first saw it, on the table's clock.
+    /// The version of the upgrade record, and when this loop first saw it, on the session table's clock.
     upgrade_seen: (Option<u64>, Duration),
 }
 
@@ -94,8 +94,8 @@ impl MembershipPass {
         made.map_err(|source| MembershipPassError::Step { step, source })
     }
 
-    /// The reports of the nodes that were heard after the last upgrade ended. An older one may be from a daemon that has failed its
-    /// probation.
+    /// Returns the reports received after the last upgrade ended. An older report may come from a daemon that failed
+    /// its post-upgrade health check.
     fn reports_since_upgrade(&mut self, view: &View) -> BTreeMap<NodeId, NodeReport> {
         let version = view.version::<Upgrade>(CLUSTER_KEY);
         if self.upgrade_seen.0 != version {
@@ -106,7 +106,7 @@ impl MembershipPass {
         reports
     }
 
-    /// Removes nodes that joined long ago and never reported.
+    /// Removes nodes that joined long ago but never reported.
     async fn remove_unheard(&mut self, view: &View, term: u64) -> Result<(), MembershipPassError> {
         let now = self.table.now();
         let reports = self.table.reports();
@@ -137,7 +137,7 @@ impl LoopBody for MembershipPass {
             let view = self.store.view();
             let status = self.raft.status();
             if let Some(voters) = &status.pending_voters {
-                // An earlier leader was lost in the middle of the change. Only the present leader can finish it.
+                // A previous leader failed in the middle of the change. Only the current leader can complete it.
                 let changed = self.raft.change_voters(voters.iter().copied().collect()).await;
                 changed.map_err(|source| MembershipPassError::Unfinished { source })?;
                 continue;

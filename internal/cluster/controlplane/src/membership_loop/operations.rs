@@ -1,4 +1,4 @@
-//! Runs the loop that carries out drains and removals of nodes.
+//! Runs the control loop that drains and removes nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use jaco_types::NodeOperation;
 use super::RaftMembership;
 use crate::sessions::SessionTable;
 
-/// Maximum number of passes in a row: each one builds on the commits of the one before.
+/// Maximum number of consecutive passes. Each builds on the commits of the previous one.
 const PASSES: usize = 16;
 
-/// The body of the loop for drains and removals. It remembers only times: the requests and their progress are records.
+/// The body of the drain and removal loop. It keeps only timers in memory; requests and their progress are records.
 pub struct OperationsPass {
     store: Arc<dyn Store>,
     table: SessionTable,
@@ -44,7 +44,7 @@ impl LoopBody for OperationsPass {
                 return Ok(());
             }
             let status = self.raft.status();
-            // Until a removal is committed, the node still belongs to raft, although the status no longer lists it.
+            // Until a removal is committed, the node is still a Raft member, although the status no longer lists it.
             if status.changing {
                 return Ok(());
             }

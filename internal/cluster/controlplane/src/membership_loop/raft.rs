@@ -1,4 +1,4 @@
-//! Gives the membership loops access to raft's membership.
+//! Defines the Raft membership interface used by the membership loops.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +9,17 @@ use jaco_consensus::RaftTarget;
 use jaco_consensus::Runtime;
 use jaco_consensus::{MembershipError, ReplicatedStore, Status};
 
-/// Reads and changes raft's membership. [`ReplicatedStore`] implements it.
+/// Reads and changes Raft membership. Implemented by [`ReplicatedStore`].
 pub trait RaftMembership: Send + Sync + 'static {
-    /// The present state of consensus.
+    /// Returns the current Raft status.
     fn status(&self) -> Status;
     /// Adds a learner, or sets the address of a voter or learner.
     fn add_learner(&self, target: RaftTarget) -> BoxFuture<'_, Result<u64, MembershipError>>;
-    /// Makes exactly these nodes the voters.
+    /// Replaces the set of voters.
     fn change_voters(&self, voters: BTreeSet<NodeId>) -> BoxFuture<'_, Result<u64, MembershipError>>;
     /// Removes a learner.
     fn remove_member(&self, node: NodeId) -> BoxFuture<'_, Result<u64, MembershipError>>;
-    /// Hands leadership over to another voter.
+    /// Transfers leadership to another voter.
     fn transfer_leadership(&self, to: NodeId) -> BoxFuture<'_, Result<(), MembershipError>>;
 }
 

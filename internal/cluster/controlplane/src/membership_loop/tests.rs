@@ -95,7 +95,7 @@ fn a_new_leader_counts_nodes_that_were_heard_before_as_live_and_no_others() {
     let mut transaction = Transaction::new("test");
     let second = store.view().get::<Node>(&NodeId(2).to_string()).cloned().unwrap();
     transaction.put(Node { cluster_address: "moved:7001".to_owned(), ..second });
-    // The fourth node has joined and never reported.
+    // The fourth node joined but never reported.
     transaction.put(NodeStatus {
         id: NodeId(4),
         state: NodeState::Joining,
@@ -124,7 +124,7 @@ fn a_new_leader_counts_nodes_that_were_heard_before_as_live_and_no_others() {
     assert_eq!((moved.node_id, moved.address.as_str()), (NodeId(2), "moved:7001"));
 }
 
-/// A cluster of so many ready nodes, at this feature level.
+/// Returns a cluster with this many ready nodes, at this feature level.
 fn cluster_of(members: u64, feature_level: u32) -> Arc<MemoryStore> {
     let store = MemoryStore::new(Arc::new(ManualClock::new(1)));
     let mut transaction = Transaction::new("test");
@@ -139,7 +139,7 @@ fn cluster_of(members: u64, feature_level: u32) -> Arc<MemoryStore> {
     Arc::new(store)
 }
 
-/// A raft in which each change succeeds at once, or fails if `fails` is set.
+/// A fake Raft in which every change succeeds immediately, or fails if `fails` is set.
 struct FakeRaft {
     status: Mutex<Status>,
     changes: Mutex<Vec<String>>,
@@ -182,7 +182,7 @@ impl RaftMembership for FakeRaft {
     }
 }
 
-/// Runs one pass on this raft. Returns the changes that it made, and its result.
+/// Runs one pass with this Raft status. Returns the changes that it made, and its result.
 async fn pass(status: Status, fails: bool) -> (Vec<String>, Result<(), MembershipPassError>) {
     let store: Arc<dyn Store> = cluster_of(3, 1);
     let table = SessionTable::new(SessionTableOptions {
@@ -199,7 +199,7 @@ async fn pass(status: Status, fails: bool) -> (Vec<String>, Result<(), Membershi
     (changes, ended)
 }
 
-/// A joint membership: the old voters and the new ones both count, and no leader finishes the change.
+/// Returns a joint configuration, in which both the old and new voters count and no leader is completing the change.
 fn pending_voters() -> Status {
     let members = vec![member(1, true, 0), member(2, true, 0), member(3, true, 0)];
     let goal = Some(vec![NodeId(1), NodeId(2), NodeId(3)]);

@@ -34,7 +34,7 @@ fn node(id: u64, address: IpAddr) -> Node {
     }
 }
 
-/// Other nodes. They sign once they have the authority.
+/// The other nodes, which sign once they have the CA.
 #[derive(Default)]
 struct FakeSigners {
     requests: AtomicUsize,
@@ -128,12 +128,12 @@ impl Fixture {
         self.store.view().audit().filter(|event| event.event == "cert_rotated").count()
     }
 
-    /// The moment that the certificate is due.
+    /// Returns the time at which renewal is due.
     fn due(&self) -> u64 {
         self.end() - u64::try_from(VALIDITY.as_millis()).unwrap() / 3
     }
 
-    /// The end of the certificate.
+    /// Returns the certificate's expiry.
     fn end(&self) -> u64 {
         self.renewal.credential.current().certificate().facts().not_after_ms
     }
@@ -142,7 +142,7 @@ impl Fixture {
         self.clock.set_wall(now_ms);
     }
 
-    /// A connection of the node with itself, made as between two nodes.
+    /// Connects the node to itself, as if between two nodes.
     async fn connect(&self) -> (TlsStream<DuplexStream>, TlsStream<DuplexStream>) {
         let clock = || {
             let clock = self.clock.clone();
@@ -177,7 +177,7 @@ async fn echo((server, client): &mut (TlsStream<DuplexStream>, TlsStream<DuplexS
     assert_eq!(&received, b"word");
 }
 
-/// At each renewal the key stays, and no record changes.
+/// Each renewal keeps the key and changes no record.
 #[tokio::test]
 async fn a_certificate_is_renewed_with_its_key_for_years_and_open_connections_go_on() {
     let fixture = fixture();
@@ -214,7 +214,8 @@ async fn a_renewal_needs_no_leader() {
     assert_eq!((fixture.rotations(), fixture.signers.requests.load(Ordering::Relaxed)), (0, 0));
 }
 
-/// The clock is wrong during a renewal and right afterwards: the certificate is valid at once, or after the next pass.
+/// If the clock is wrong during a renewal and then corrected, the certificate is valid immediately or after the next
+/// pass.
 #[tokio::test]
 async fn a_clock_that_was_wrong_for_a_while_locks_no_node_out() {
     const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -229,7 +230,7 @@ async fn a_clock_that_was_wrong_for_a_while_locks_no_node_out() {
         }
         echo(&mut fixture.connect().await).await;
     }
-    // Before the authority's own certificate begins, nothing can be signed, and nothing is replaced.
+    // Before the CA certificate is valid, nothing can be signed, and nothing is replaced.
     let fixture = fixture();
     let end = fixture.end();
     fixture.set(0);
@@ -289,18 +290,18 @@ async fn the_certificate_follows_the_names_in_the_record_and_not_those_of_the_ma
     assert_eq!(fixture.rotations(), 1);
 }
 
-/// Waits for a condition for less than the loop's tick, so that the loop must have been woken.
+/// Waits for a condition for less than the loop's interval, so that the loop must have been woken.
 async fn soon(holds: impl Fn() -> bool) {
     tokio::time::timeout(TICK / 2, eventually("the loop has run", async || holds())).await.unwrap();
 }
 
-/// Clients learn the new address of a node at once, and compare it with the certificate.
+/// Clients learn a node's new address immediately, and verify it against the certificate.
 #[tokio::test]
 async fn the_certificate_follows_a_move_at_once() {
     let fixture = fixture();
     let supervisor = jaco_task::Supervisor::new();
     fixture.renewal.clone().spawn(&supervisor);
-    // The first pass must be over: it would see the move without being woken.
+    // Wait for the first pass to finish, since it would see the new address without being woken.
     let has_run = |task: &jaco_task::TaskStatus| {
         task.name == CERTIFICATE && task.runs > 0 && task.state == jaco_task::TaskState::Idle
     };

@@ -1,4 +1,4 @@
-//! Builds the data directory of a node that begins a new incarnation of its cluster, alone.
+//! Builds the data directory of the only node of a new cluster incarnation.
 
 use std::path::Path;
 
@@ -18,11 +18,11 @@ use crate::signing::{NODE_CERTIFICATE_VALIDITY, sign_node};
 /// The first node of the new incarnation, and where its files are.
 pub(super) struct FirstNode<'a> {
     pub(super) directory: &'a NodeDirectory,
-    /// The node's key: a new one after a restore, its present one after a recovery.
+    /// The node's key: a new one for a restore, the current one for a recovery.
     pub(super) key: &'a PrivateKey,
     /// The data keys of the old incarnation.
     pub(super) keys: &'a Keyring,
-    /// Its node has no keys yet; [`FirstNode::build`] adds them.
+    /// The new incarnation, whose node has no keys yet; [`FirstNode::build`] adds them.
     pub(super) incarnation: NewIncarnation,
 }
 
@@ -67,7 +67,8 @@ impl FirstNode<'_> {
     }
 }
 
-/// Locks the data directory, so that no daemon runs on it, and finishes an earlier restore or recovery that was decided.
+/// Locks the data directory so that no daemon can use it, and completes any committed but unfinished restore or
+/// recovery.
 pub(super) fn lock(data_dir: &Path) -> Result<DataDirLock, UserError> {
     let lock = DataDirLock::acquire(data_dir).map_err(|error| match error {
         LockError::InUse { ref path, ref holder } => {

@@ -1,6 +1,6 @@
 //! Restores a backup into an empty data directory.
 //!
-//! The directory's node becomes the only one of a new incarnation of the cluster.
+//! That directory's node becomes the only member of a new cluster incarnation.
 
 use std::io::Read;
 use std::path::Path;
@@ -15,38 +15,38 @@ use super::staging::{Replaced, Staging};
 use crate::backup::{BackupMeta, Reader, read_backup};
 use crate::error::{RestoreError, Step};
 
-/// A restore that an operator asked for.
+/// The parameters of a restore.
 pub struct Restore<'a> {
-    /// Gets the cluster's state; it must not hold any yet.
+    /// The target directory. It must not contain cluster state yet.
     pub data_dir: &'a Path,
-    /// This version of JACO, which the backup must fit.
+    /// This JACO version, which must support the backup.
     pub reader: Reader<'a>,
     /// The key that `jaco cluster init` printed.
     pub recovery_key: &'a RecoveryKey,
-    /// Record of the new node. Its id and keys are made here.
+    /// The new node's record. Its ID and keys are generated here.
     pub node: Node,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// The operator says that no other node of the cluster runs: exclusive replicas may start.
+    /// Whether the operator confirmed that no other node of the cluster is running, so exclusive replicas may start.
     pub old_nodes_are_off: bool,
     /// The repository that the backup was read from.
     pub repository: Option<FoundRepository>,
 }
 
 impl Restore<'_> {
-    /// Checks the backup and the recovery key as a whole before it changes anything. Blocks.
+    /// Runs the restore. Verifies the entire backup and the recovery key before changing anything. Blocks.
     ///
     /// # Errors
-    /// `backup_incompatible`, `restore_not_empty`, `validation_failed` for the recovery key, `conflict` while the daemon runs; nothing has
-    /// changed on disk then.
+    /// `backup_incompatible`; `restore_not_empty`; `validation_failed` for a wrong recovery key; `conflict` while the
+    /// daemon is running. In these cases nothing has changed on disk.
     pub fn run(self, backup: impl Read) -> Result<BackupMeta, UserError> {
         self.run_with_images(backup, |_| Ok(()))
     }
 
-    /// The same for a backup set. `add_images` fills the image store of the folder that becomes the data directory.
+    /// Like [`Restore::run`], for a backup set. `add_images` populates the image store in the staging directory.
     ///
     /// # Errors
-    /// Those of [`Restore::run`] and of `add_images`.
+    /// Those of [`Restore::run`] and `add_images`.
     pub fn run_with_images(
         self,
         backup: impl Read,
@@ -84,14 +84,14 @@ impl Restore<'_> {
     }
 }
 
-/// Finds out before a restore whether it would be refused for the state in the data directory. Blocks.
+/// Checks in advance whether existing state in the data directory would prevent a restore. Blocks.
 ///
-/// A directory that cannot be looked at passes, such as that of a daemon which still runs. The restore itself reports that.
+/// A directory that cannot be inspected, such as that of a running daemon, passes. The restore itself reports that.
 ///
 /// # Errors
 /// `restore_not_empty`.
 pub fn foresee_not_empty(data_dir: &Path) -> Result<(), UserError> {
-    // The lock would make the directory.
+    // Locking would create the directory.
     if !data_dir.exists() {
         return Ok(());
     }
@@ -101,12 +101,12 @@ pub fn foresee_not_empty(data_dir: &Path) -> Result<(), UserError> {
     }
 }
 
-/// Finds out before a restore whether it would be refused for a daemon that uses the data directory. Blocks.
+/// Checks in advance whether a daemon that uses the data directory would prevent a restore. Blocks.
 ///
 /// # Errors
-/// `conflict`. The restore itself reports other failures of the lock.
+/// `conflict`. The restore itself reports other locking errors.
 pub fn foresee_in_use(data_dir: &Path) -> Result<(), UserError> {
-    // The lock would make the directory.
+    // Locking would create the directory.
     if !data_dir.exists() {
         return Ok(());
     }
@@ -116,7 +116,7 @@ pub fn foresee_in_use(data_dir: &Path) -> Result<(), UserError> {
     }
 }
 
-/// Refuses a data directory that holds the state of a cluster.
+/// Rejects a data directory that contains cluster state.
 fn refuse_state(lock: &DataDirLock) -> Result<(), UserError> {
     let data_dir = lock.path();
     let not_empty = || Err(RestoreError::NotEmpty { data_dir: data_dir.to_owned() }.into());
@@ -128,7 +128,7 @@ fn refuse_state(lock: &DataDirLock) -> Result<(), UserError> {
             return not_empty();
         }
     }
-    // A daemon that ran here before an init or join has left an empty state, which may be replaced.
+    // A daemon that ran here without an init or join leaves an empty state, which may be replaced.
     if !exists("raft")? {
         return Ok(());
     }

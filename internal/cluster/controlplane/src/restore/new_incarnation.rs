@@ -1,6 +1,6 @@
-//! Computes the first state of a new incarnation from the state of the old one.
+//! Computes the initial state of a new cluster incarnation from the state of the old one.
 //!
-//! Pure, except for the random numbers of keys and nonces.
+//! Pure, except for generating random keys and nonces.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,12 @@ use crate::error::{Fault, RestoreError, Step};
 use crate::rotation::plan_rotation;
 use crate::sealing::Sealing;
 
-/// Log indexes that are skipped, so that indexes of the old and the new incarnation never overlap.
+/// Number of log indexes to skip, so that the indexes of the old and new incarnations never overlap.
 pub(super) const INDEX_GAP: u64 = 1 << 32;
-/// Writes in each of the first transactions; far below a transaction's limits.
+/// Writes per initial transaction, well below the transaction limits.
 const CHUNK: usize = 1000;
-/// Steps of a key rotation besides those that seal revisions: a new key, sealing the authority again, dropping the old keys.
+/// Maximum key rotation steps other than encrypting revisions: creating the key, re-encrypting the CA key, and dropping
+/// the old keys.
 const MAX_ROTATION_STEPS: usize = 16;
 
 /// The source of a new incarnation's state.
@@ -34,12 +35,12 @@ pub(super) enum Origin {
     Backup,
     /// The state of one node.
     Node,
-    /// The state of a node that was put back with its data, and could not catch up.
+    /// The state of a node that was restored from a snapshot along with its data, and could not catch up.
     NodeWithOldData,
 }
 
 impl Origin {
-    /// Type of the audit event.
+    /// Returns the audit event type.
     fn audit_event(self) -> &'static str {
         match self {
             Origin::Backup => "restore_completed",
@@ -53,31 +54,32 @@ impl Origin {
 pub(super) struct NewIncarnation {
     /// Where its state comes from.
     pub origin: Origin,
-    /// Its only node, with the public parts of its keys.
+    /// Its only node, with its public keys.
     pub node: Node,
     /// The highest feature level that this node supports.
     pub feature_level: u32,
-    /// Its number: random, never used before.
+    /// The incarnation number, which is random and never reused.
     pub incarnation: u64,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// An operator says that no other node of the old incarnation runs, nor will before it has joined anew. Otherwise exclusive replicas
-    /// do not start.
+    /// Whether an operator confirmed that no other node of the old incarnation is running, or will run before it
+    /// rejoins. Otherwise exclusive replicas do not start.
     pub old_nodes_are_off: bool,
     /// The repository that its state was read from.
     pub repository: Option<FoundRepository>,
 }
 
-/// The way by which a restore has reached the repository of backups. It takes the place of the recorded one, whose disk or login may be gone.
+/// The backup repository as the restore accessed it. It replaces the recorded one, whose disk or credentials may be
+/// gone.
 #[derive(Debug, Clone)]
 pub struct FoundRepository {
-    /// As [`BackupSettings::repository`].
+    /// See [`BackupSettings::repository`].
     pub address: String,
-    /// Whether that is a directory of the restored node.
+    /// Whether the repository is a directory on the restored node.
     pub is_directory: bool,
-    /// As [`BackupSettings::secrets`], in clear.
+    /// The plaintext of [`BackupSettings::secrets`].
     pub secrets: SecretText,
-    /// The volumes that it has a backup of, by their names in the engine.
+    /// The Docker names of the volumes backed up in the repository.
     pub volumes: BTreeSet<String>,
 }
 
@@ -85,15 +87,16 @@ fn internal(reason: impl std::fmt::Display) -> Fault {
     Step::PlanIncarnation.failed(reason)
 }
 
-/// The first state of the new incarnation.
+/// Returns the initial state of the new incarnation.
 ///
-/// Only `new.node` remains. Every other node gets a tombstone, and loses its status, operations, subnets and observations, so that the
-/// scheduler places its replicas anew. Join tokens are deleted. Exclusive replicas of other nodes are held back, or freed when the old
-/// nodes are off. The cluster gets a new data key, with copies for the remaining node and the recovery key alone; `keys` are the old data
-/// keys, and `sealing` belongs to the remaining node.
+/// Only `new.node` remains. Every other node gets a tombstone and loses its status, operations, subnets and
+/// observations, so that the scheduler reschedules its replicas. Join tokens are deleted. Exclusive replicas of other
+/// nodes stay blocked, or are released if the old nodes are off. The cluster gets a new data key, with copies only for
+/// the remaining node and the recovery key. `keys` holds the old data keys, and `encryption` belongs to the remaining
+/// node.
 ///
 /// # Errors
-/// `cluster_uninitialized` for a state without a cluster, `internal` when a data key is missing in `keys`.
+/// `cluster_uninitialized` if the state has no cluster; `internal` if a data key is missing from `keys`.
 pub(super) fn begin_incarnation(
     mut machine: StateMachine,
     new: &NewIncarnation,
@@ -123,7 +126,8 @@ pub(super) fn begin_incarnation(
         }
         apply(&mut machine, &mut meta, transaction)?;
     }
-    // Each revision takes at most two steps: it may be stored in clear, and it is sealed with the new key.
+    // Each revision takes at most two steps: encrypting it if it is stored in plaintext, and re-encrypting it with the
+    // new key.
     let revisions = machine.view().count::<DeploymentRevision>();
     for _ in 0..revisions.saturating_mul(2).saturating_add(MAX_ROTATION_STEPS) {
         let Some(step) = plan_rotation(&machine.view(), sealing)? else { return Ok(machine) };
@@ -132,10 +136,10 @@ pub(super) fn begin_incarnation(
     Err(internal("the data key keeps changing").into())
 }
 
-/// Opens every data key of a state with the recovery key.
+/// Decrypts all data keys in a state with the recovery key.
 ///
 /// # Errors
-/// `validation_failed` for the recovery key of another cluster, `internal` for a damaged copy.
+/// `validation_failed` for another cluster's recovery key; `internal` for a corrupt key copy.
 pub fn open_with_recovery_key(view: &View, recovery: &RecoveryKey) -> Result<Keyring, UserError> {
     let cluster = view.cluster().ok_or(RestoreError::NoCluster)?;
     let expected = view.list::<RecoveryRecipient>().next().ok_or(RestoreError::NoCluster)?;
@@ -180,14 +184,14 @@ fn other_nodes(view: &View, own: NodeId) -> impl Iterator<Item = &Node> {
     view.list::<Node>().filter(move |node| node.id != own)
 }
 
-/// The writes that turn the old state into the new one.
+/// Returns the writes that turn the old state into the new one.
 fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>, UserError> {
     let cluster = view.cluster().ok_or(RestoreError::NoCluster)?;
     let own = new.node.id;
     let mut all = Transaction::new(Actor::System);
     let mut feature_level = cluster.feature_level;
     for copy in unrecorded_data(view, new) {
-        // The only node would raise the level anyway, but its scheduler could place the replica before that.
+        // The only node would raise the level anyway, but its scheduler could place the replica first.
         feature_level = ClusterMeta::VOLUME_COPIES_LEVEL;
         all.put(copy);
     }
@@ -201,7 +205,8 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<NodeStatus>(&mut all, view, |record| record.id != own);
     delete_all::<jaco_types::HostPaths>(&mut all, view, |_| true);
     delete_all::<jaco_types::Upgrade>(&mut all, view, |_| true);
-    // The new data directory has no mark, and must not look as if it was put back. Data that has gone back stays so.
+    // The new data directory has no sequence number, and must not look restored from a snapshot. Data already flagged
+    // as outdated stays flagged.
     let record = view.get::<NodeMark>(&own.to_string());
     let data_waits = new.origin == Origin::NodeWithOldData || record.is_some_and(|record| record.data_waits);
     if cluster.has_marks() && (record.is_some() || data_waits) {
@@ -217,7 +222,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<Subnet>(&mut all, view, |record| record.node != own);
     slots(&mut all, view, new);
     backups(&mut all, view, new, keys)?;
-    // The open alerts are those of the old cluster, which may still have their problems.
+    // Firing alerts belong to the old cluster, which may still have those problems.
     delete_all::<jaco_types::AlertState>(&mut all, view, |_| new.origin == Origin::Backup);
     all.put(new.node.clone());
     // The node reports `ready` itself.
@@ -231,13 +236,14 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     Ok(all.writes)
 }
 
-/// A record for each replica of another node that had anonymous volumes or changed files. Only its observation tells of those, which is
-/// deleted, and the replica must not start empty unasked.
+/// Returns a volume record for each replica on another node that had anonymous volumes or modified files. Only its
+/// observation, which is being deleted, shows this, and the replica must not start with empty data without
+/// confirmation.
 fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
     if view.records_volumes() || new.feature_level < ClusterMeta::VOLUME_COPIES_LEVEL {
         return Vec::new();
     }
-    // The observations of feature level 1 say nothing of anonymous volumes.
+    // At feature level 1, observations do not report anonymous volumes.
     let only_specs_tell = view.cluster().is_some_and(|cluster| cluster.feature_level == 1);
     let has_data = |replica: &&ReplicaDesired| {
         let seen = view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| seen.node == replica.node);
@@ -264,8 +270,8 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
     view.list::<ReplicaDesired>().filter(has_data).map(record).collect()
 }
 
-/// Pauses the backups of a restored cluster. It may be a rehearsal beside the living one, whose backups it must not push out.
-/// One that comes from a repository waits for all the data that is there.
+/// Pauses backups in a restored cluster. It may be a test restore running next to the live cluster, whose backups it
+/// must not displace. A cluster restored from a repository waits for all volume data in that repository to be restored.
 fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<(), Fault> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Ok(()) };
     if new.origin != Origin::Backup {
@@ -277,14 +283,14 @@ fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyr
         settings.node = found.is_directory.then(|| new.node.hostname.clone());
         settings.secrets = keys.seal_text::<BackupSettings>(CLUSTER_KEY, &found.secrets).map_err(internal)?;
         let awaited = BTreeSet::from_iter(copies_to_await(view, &found.volumes).into_iter().map(Stored::key));
-        // What is left of an earlier restore must not compete with newer data.
+        // Leftovers from an earlier restore must not compete with newer data.
         for copy in view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() != awaited.contains(&copy.key())) {
             let state = if copy.awaits_restore() { CopyState::Valid } else { CopyState::AwaitsRestore };
             all.put(VolumeCopy { state, ..copy.clone() });
         }
     }
     all.put(settings);
-    // The store was copied during the run that made this backup.
+    // The cluster state was copied during the run that created this backup.
     for result in view.list::<BackupResult>().filter(|result| result.is_running) {
         all.put(BackupResult { is_running: false, ..result.clone() });
     }
@@ -297,8 +303,8 @@ fn delete_all<T: Stored>(all: &mut Transaction, view: &View, which: impl Fn(&T) 
     }
 }
 
-/// The data key with a copy for the remaining node. The copies of the old nodes stay until the key is replaced; they
-/// are why it is replaced.
+/// Adds a copy of the data key for the remaining node. The old nodes' copies stay until the key is rotated; they are
+/// the reason for rotating it.
 fn with_copy(record: &DataKey, new: &NewIncarnation, keys: &Keyring, cluster_id: &str) -> Result<DataKey, Fault> {
     let missing = || internal(format!("data key {} is missing", record.epoch));
     let key = keys.get(record.epoch).ok_or_else(missing)?;
@@ -309,8 +315,8 @@ fn with_copy(record: &DataKey, new: &NewIncarnation, keys: &Keyring, cluster_id:
     Ok(record)
 }
 
-/// Holds exclusive replicas back, unless the old nodes are off: one of them may still run there. This includes the replicas of the
-/// remaining node, because the old cluster may have moved them after this state was taken.
+/// Blocks exclusive replicas unless the old nodes are off, since they may still be running there. This includes the
+/// remaining node's replicas, because the old cluster may have rescheduled them after this state was captured.
 fn slots(all: &mut Transaction, view: &View, new: &NewIncarnation) {
     let own = new.node.id;
     let held = view.list::<ExclusiveSlot>().filter(|slot| !slot.released);
@@ -325,7 +331,8 @@ fn slots(all: &mut Transaction, view: &View, new: &NewIncarnation) {
     }
     for record in view.list::<ReplicaDesired>().filter(|record| is_exclusive(view, record)) {
         let key = record.id.as_str();
-        // The runtime would start a replica that is desired on this node. Without the record it is placed again, which waits for the slot.
+        // The runtime would start a replica that is assigned to this node. Without the record, it is scheduled again,
+        // which waits for the slot.
         if record.node == own {
             all.delete::<ReplicaDesired>(key);
         }
@@ -345,6 +352,6 @@ fn slots(all: &mut Transaction, view: &View, new: &NewIncarnation) {
 fn is_exclusive(view: &View, record: &ReplicaDesired) -> bool {
     let key = DeploymentRevision::key_of(&record.deployment, record.revision);
     let revision = view.get::<DeploymentRevision>(&key);
-    // A service that was removed from the revision is not placed again.
+    // A service that was removed from the revision is not scheduled again.
     revision.and_then(|revision| revision.spec.services.get(&record.service)).is_some_and(|service| service.exclusive)
 }

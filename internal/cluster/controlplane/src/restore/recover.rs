@@ -1,7 +1,7 @@
-//! Recovers a cluster whose majority is lost for good: one node goes on alone, in a new incarnation.
+//! Recovers a cluster that has permanently lost its quorum: one node continues alone, in a new incarnation.
 //!
-//! The node's own state counts, including log entries that may never have been committed. Changes that only the lost nodes had are lost.
-//! The replaced state is kept beside the new one.
+//! The node's own state is authoritative, including log entries that may never have been committed. Changes that only
+//! the lost nodes had are lost. The replaced state is kept next to the new one.
 
 use std::error::Error;
 use std::fs;
@@ -19,37 +19,37 @@ use super::staging::{Replaced, Staging};
 use crate::error::{ClusterError, RestoreError, Step};
 use crate::sealing::Sealing;
 
-/// A recovery that an operator asked for.
+/// The parameters of a recovery.
 pub struct Recovery<'a> {
-    /// Data directory of a node of the cluster.
+    /// The data directory of a cluster member.
     pub data_dir: &'a Path,
     /// The highest feature level that this node supports.
     pub feature_level: u32,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// The operator says that no other node of the cluster runs: exclusive replicas may start.
+    /// Whether the operator confirmed that no other node of the cluster is running, so exclusive replicas may start.
     pub old_nodes_are_off: bool,
 }
 
-/// A cluster that was recovered.
+/// The result of a recovery.
 #[derive(Debug)]
 pub struct Recovered {
     /// UUID of the cluster.
     pub cluster_id: String,
     /// The last log index of the old incarnation on this node.
     pub state_index: u64,
-    /// This node.
+    /// This node's hostname.
     pub hostname: Hostname,
-    /// The other nodes of the old incarnation. They must join anew.
+    /// The other nodes of the old incarnation. They must rejoin.
     pub old_nodes: Vec<Hostname>,
 }
 
 impl Recovery<'_> {
-    /// Recovers. `before_change` is called once everything has been checked. Blocks.
+    /// Runs the recovery. Calls `before_change` once all checks have passed. Blocks.
     ///
     /// # Errors
-    /// `cluster_uninitialized` for a node without a cluster, `node_removed` for a removed one, `conflict` while the
-    /// daemon runs; nothing has changed on disk then.
+    /// `cluster_uninitialized` if the node has no cluster; `node_removed` if it was removed; `conflict` while the
+    /// daemon is running. In these cases nothing has changed on disk.
     pub fn run(self, before_change: impl FnOnce()) -> Result<Recovered, UserError> {
         let lock = lock(self.data_dir)?;
         let none = || ClusterError::Uninitialised;
@@ -65,7 +65,7 @@ impl Recovery<'_> {
         let seal_key = present.seal_key().map_err(|error| Step::SealingKey.failed(error))?;
         let keys = Sealing::new(id, seal_key).keyring(&view)?;
         let has_old_data = has_data_gone_back(self.data_dir, id, &view).map_err(|error| {
-            // The cause says what to do about a damaged file.
+            // The cause explains what to do about a corrupt file.
             let cause = error.source().map(ToString::to_string).unwrap_or_default();
             Step::NodeMark.failed(format!("{error}: {cause}"))
         })?;
@@ -101,7 +101,7 @@ impl Recovery<'_> {
     }
 }
 
-/// Copies the files of a directory with their modes.
+/// Copies the files in a directory, preserving their modes.
 fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).create(to)?;
     for entry in fs::read_dir(from)? {

@@ -1,4 +1,4 @@
-//! Restores a backup into a directory that is thrown away, to show that it can be restored.
+//! Restores a backup into a temporary directory to verify that it can be restored.
 
 use std::io::{Read, Seek};
 use std::path::Path;
@@ -13,10 +13,11 @@ use crate::error::Step;
 
 /// Restores a backup into the empty `data_dir`, and opens the result as a daemon would. Blocks.
 ///
-/// With the recovery key this is the very restore of an emergency. Without it, the state is written with its secrets still sealed.
+/// With the recovery key, this is exactly the restore used in an emergency. Without it, the state is written with its
+/// secrets still encrypted.
 ///
 /// # Errors
-/// `backup_incompatible`; `validation_failed` for the recovery key.
+/// `backup_incompatible`; `validation_failed` for a wrong recovery key.
 pub fn rehearse_restore(
     mut file: impl Read + Seek,
     reader: Reader<'_>,

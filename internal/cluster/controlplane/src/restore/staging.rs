@@ -1,10 +1,10 @@
-//! Replaces the state in a data directory, so that a crash leaves either the old state or the new one.
+//! Atomically replaces the state in a data directory, so that a crash leaves either the old state or the new one.
 //!
-//! The new state is built beside the old one, and one rename decides. If the process dies after that, the next start
-//! finishes. All functions block.
+//! The new state is built next to the old one, and a single rename is the commit point. If the process dies after that,
+//! the next start completes the replacement. All functions block.
 //!
-//! `new-life.part` is an unfinished state and is ignored. `new-life` is decided: its parts move to their places, and the old ones are
-//! deleted or kept under `before-recover-<n>`.
+//! `new-life.part` is an unfinished state and is ignored. `new-life` is committed: its parts are moved into place, and
+//! the old ones are deleted or kept under `before-recover-<n>`.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -16,26 +16,28 @@ use jaco_fs::{Owner, if_present, sync_directory};
 
 const PART: &str = "new-life.part";
 const DECIDED: &str = "new-life";
-/// Folder in the new state for the old one, when it is kept.
+/// Subdirectory of the new state that receives the old state, if it is to be kept.
 const KEPT: &str = "kept";
-/// Folder in the new state for the old one, when it is deleted.
+/// Subdirectory of the new state that receives the old state, if it is to be deleted.
 const DISCARDED: &str = "discarded";
 const BACKUP: &str = "before-recover";
-/// The parts of a state. The node's own files go first: the daemon takes the machine for a node because of them.
+/// The parts of a state. The node's own files move first, because they make the daemon treat the machine as a cluster
+/// member.
 const PARTS: [&str; 4] = ["node", "raft", "blobs", IMAGES];
-/// Its files are named after their content, so the old ones fit beside the new. They may be the last copies of built images.
+/// The image store is content-addressed, so old files can be merged with the new ones. They may be the last copies of
+/// built images.
 const IMAGES: &str = "images";
 
 /// What happens to the old state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Replaced {
-    /// Kept beside the new one.
+    /// Keep it next to the new state.
     Keep,
-    /// Deleted: it held no cluster.
+    /// Delete it, because it contained no cluster.
     Discard,
 }
 
-/// A new state under construction. Dropped without [`Staging::commit`], it leaves nothing behind.
+/// A new state under construction. Dropping it without [`Staging::commit`] leaves nothing behind.
 #[derive(Debug)]
 pub struct Staging<'a> {
     lock: &'a DataDirLock,
@@ -43,10 +45,10 @@ pub struct Staging<'a> {
 }
 
 impl<'a> Staging<'a> {
-    /// Creates the folder in the data directory itself, so that renames stay within one file system.
+    /// Creates the staging directory inside the data directory, so that renames stay on one file system.
     ///
     /// # Errors
-    /// The disk or the permissions.
+    /// I/O or permission errors.
     pub(super) fn begin(lock: &'a DataDirLock, replaced: Replaced) -> io::Result<Staging<'a>> {
         Staging::finish(lock)?;
         let path = lock.path().join(PART);
@@ -64,16 +66,16 @@ impl<'a> Staging<'a> {
         Ok(staging)
     }
 
-    /// The folder to build in. Its content becomes that of the data directory.
+    /// Returns the staging directory. Its contents become those of the data directory.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Puts the new state in place, with the owner of the data directory. An error before the rename that decides
-    /// changes nothing. After a later error, the next start finishes.
+    /// Moves the new state into place, owned by the data directory's owner. An error before the commit point changes
+    /// nothing. After a later error, the next start completes the replacement.
     ///
     /// # Errors
-    /// The disk or the permissions.
+    /// I/O or permission errors.
     pub(super) fn commit(self) -> io::Result<()> {
         let data_dir = self.lock.path();
         if self.path.join(IMAGES).try_exists()? && data_dir.join(IMAGES).try_exists()? {
@@ -85,10 +87,11 @@ impl<'a> Staging<'a> {
         Staging::finish(self.lock).map(|_| ())
     }
 
-    /// Finishes a replacement that was decided. Every start must call it before it reads the data directory. True if there was one.
+    /// Completes a committed replacement, and returns whether there was one. Must be called on every start before the
+    /// data directory is read.
     ///
     /// # Errors
-    /// The disk or the permissions; the next start tries again.
+    /// I/O or permission errors. The next start retries.
     pub fn finish(lock: &DataDirLock) -> io::Result<bool> {
         let data_dir = lock.path();
         let decided = data_dir.join(DECIDED);
@@ -141,7 +144,7 @@ fn free_name(data_dir: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("no free name is left"))
 }
 
-/// Adds to a tree the files of another that it lacks.
+/// Hard-links the files of `from` that are missing in `to`, recursively.
 fn link_missing(from: &Path, to: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     for entry in fs::read_dir(from)? {
@@ -157,7 +160,7 @@ fn link_missing(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a tree its owner and syncs it to disk.
+/// Recursively sets the owner of a tree and syncs it to disk.
 fn give_and_sync(path: &Path, owner: Owner) -> io::Result<()> {
     owner.apply_to_path(path)?;
     let kind = fs::symlink_metadata(path)?.file_type();

@@ -56,7 +56,7 @@ fn a_removed_node_cannot_open_values_that_are_sealed_after_its_removal() {
     assert_eq!(holders, [&founded.node.id.to_string(), &jaco_types::NodeId(3).to_string()]);
     let after = view.list::<Authority>().next().unwrap();
     assert_eq!((before.key.epoch, after.key.epoch), (1, 2));
-    // The nodes and the recovery key open the new key.
+    // The nodes and the recovery key can decrypt the new key.
     for sealing in [founded.sealing(), Sealing::new(jaco_types::NodeId(3), seal_c)] {
         assert_eq!(sealing.authority(&view).unwrap().key_pem().as_str(), founded.authority_key);
     }

@@ -12,7 +12,7 @@ use crate::{ApplyCommand, Deployments};
 
 const PLANTED: &str = "planted-hunter2";
 
-/// A spec with a secret in every field that may hold one.
+/// Returns a spec with a secret in every field that may contain one.
 fn secretive(image: &str) -> DeploymentSpec {
     let container: ContainerSpec = serde_json::from_value(serde_json::json!({
         "image": image,
@@ -51,14 +51,14 @@ fn stored(view: &View, number: u64) -> DeploymentRevision {
     view.get::<DeploymentRevision>(&key).unwrap().clone()
 }
 
-/// Whether the encoded transaction has the planted secret in clear.
+/// Returns whether the encoded transaction contains the planted secret in plaintext.
 fn has_planted(transaction: &Transaction) -> bool {
     let command = jaco_state::Command::new(transaction.clone()).unwrap();
     let bytes = command.encode_entry(jaco_state::Stamp { incarnation: 1, time_ms: 1 });
     String::from_utf8_lossy(&bytes).contains(PLANTED)
 }
 
-/// Commits every step that is left.
+/// Commits all remaining steps.
 fn finish(founded: &mut Founded) -> Vec<Transaction> {
     let mut steps = Vec::new();
     while let Some(step) = plan_rotation(&founded.view(), &founded.sealing()).unwrap() {
@@ -99,7 +99,7 @@ fn an_old_revision_is_read_in_clear_and_sealed_once_every_node_can_read_the_seal
 fn a_new_data_key_seals_revisions_again_in_steps_of_bounded_size() {
     let mut founded = Founded::new(1, "a");
     reach_level(&mut founded, SEALED_REVISIONS_LEVEL);
-    // Texts that cannot be compressed: 1.6 MB in all.
+    // Incompressible texts, 1.6 MB in total.
     let noise = |number: u64| {
         let bytes = (0..16_000u64).map(|at| (at * number).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40);
         bytes.map(|number| format!("{number:06x}")).collect::<String>()
@@ -153,7 +153,7 @@ fn a_revision_beyond_the_limit_of_a_transaction_is_refused_however_well_it_is_co
 #[tokio::test]
 async fn an_applied_revision_is_sealed_and_comes_back_with_a_rollback() {
     let mut founded = Founded::new(1, "a");
-    // A revision from before the level is in clear. A rollback to it seals it.
+    // A revision from before this feature level is in plaintext. Rolling back to it encrypts it.
     put(&mut founded, jaco_testkit::deployed(secretive("web:0")).deployment);
     put(&mut founded, revision(1));
     let deployment = jaco_testkit::deployment_name("shop");

@@ -1,6 +1,7 @@
-//! Reads the limits and the usage of a node that is itself a container, from the root of its cgroup v2 tree.
+//! Reads the limits and usage of a node that itself runs in a container, from the root of its cgroup v2 hierarchy.
 //!
-//! `/proc` would show the whole machine there. The root of a real machine has no limits, so both functions return `None` on one.
+//! In a container, `/proc` would show the whole machine. The root cgroup of a real machine has no limits, so both
+//! functions return `None` there.
 
 use std::path::Path;
 
@@ -12,14 +13,14 @@ fn read(root: &Path, file: &str) -> Option<String> {
     std::fs::read_to_string(root.join(file)).ok()
 }
 
-/// The limit in cores, and the processor time so far in microseconds.
+/// Returns the CPU limit in cores, and the cumulative CPU time in microseconds.
 pub(super) fn cpu(root: &Path) -> Option<(f64, u64)> {
     let limit = read(root, "cpu.max")?;
     let (quota, period) = limit.trim().split_once(' ')?;
     Some((quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?, number(&read(root, "cpu.stat")?, "usage_usec")?))
 }
 
-/// The limit in bytes, and the share of it that the kernel cannot simply take back.
+/// Returns the memory limit in bytes, and the fraction of it that is in use and not easily reclaimable.
 pub(super) fn memory(root: &Path) -> Option<(u64, f64)> {
     let limit: u64 = read(root, "memory.max")?.trim().parse().ok()?;
     let current: u64 = read(root, "memory.current")?.trim().parse().ok()?;

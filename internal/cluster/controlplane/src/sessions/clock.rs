@@ -1,12 +1,12 @@
-//! Reads the clock that leases are measured with.
+//! Provides the clock used to measure leases.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jaco_state::Clock;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Time since the boot of this machine, including sleep. All processes of the machine read the same value, so the guard
-/// can use the end of a lease as it is.
+/// Time since boot, including suspend. All processes on the machine read the same value, so the guard can use a lease's
+/// expiry without conversion.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BootClock;
 

@@ -1,4 +1,4 @@
-//! Confirms heartbeats: one read with a majority for all heartbeats that wait when it begins.
+//! Confirms heartbeats in batches, with one quorum read for all heartbeats that are pending when it starts.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -8,16 +8,17 @@ use jaco_task::TaskContext;
 
 use super::SessionTable;
 
-/// Heartbeats that arrive within this time are confirmed together. Their leases are shorter by as much.
+/// Heartbeats that arrive within this window are confirmed together. Their leases are correspondingly shorter.
 const GATHER: Duration = Duration::from_millis(50);
-/// A confirmation that takes longer counts as failed, because the leases would be nearly over.
+/// A slower confirmation counts as failed, because the leases would have nearly expired.
 const LIMIT: Duration = Duration::from_secs(2);
 
 impl SessionTable {
-    /// Confirms and answers heartbeats until `context` stops. This must run once on every node. Without it no heartbeat is answered.
+    /// Confirms and responds to heartbeats until `context` stops. Exactly one instance must run on every node, or
+    /// heartbeats get no response.
     ///
     /// # Errors
-    /// Never fails. All services have this return type.
+    /// Never fails; the return type is required of all services.
     pub async fn confirm(&self, context: TaskContext) -> Result<(), Infallible> {
         loop {
             tokio::select! {
@@ -34,12 +35,12 @@ impl SessionTable {
         }
     }
 
-    /// The term in which a majority confirms that this node leads, by a read that begins now.
+    /// Starts a quorum read, and returns the term in which it confirms that this node is the leader.
     async fn confirm_now(&self) -> Option<u64> {
         let term = self.leading_term()?;
         let read = tokio::time::timeout(LIMIT, self.inner.store.linearizable_view()).await;
         read.ok()?.ok()?;
-        // Another leader may have answered the read. Then this node no longer leads in its term.
+        // Another leader may have served the read, in which case this node no longer leads in its term.
         (self.inner.store.leadership() == Leadership::Leader { term }).then_some(term)
     }
 }

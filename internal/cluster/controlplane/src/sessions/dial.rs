@@ -8,19 +8,20 @@ use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::NodeId;
 
-/// A session could not be opened, or broke.
+/// A session could not be opened, or its connection was lost.
 ///
-/// An error does not show whether this node still belongs to the cluster: only the leader reports that, in a session.
+/// This says nothing about whether this node still belongs to the cluster: only the leader reports that, within a
+/// session.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct DialError(pub String);
 
-/// The messages of one side of a session, until the session breaks.
+/// The messages from one side of a session, until the session ends.
 pub type SessionStream<T> = Pin<Box<dyn Stream<Item = T> + Send>>;
 
 /// Opens sessions with other nodes.
 pub trait SessionDialer: Send + Sync + 'static {
-    /// Opens a session with a node. `address` is that of its port for other nodes. Dropping the stream of answers ends the session.
+    /// Opens a session with a node at its cluster address. Dropping the response stream ends the session.
     fn open<'a>(
         &'a self,
         node: NodeId,

@@ -1,8 +1,7 @@
-//! Compares the messages of sessions and joins with those that the first version sent.
+//! Checks session and join messages against golden files from the first release.
 //!
-//! Nodes of earlier versions must understand this version and the reverse, so today's code must read these bytes and
-//! send the same ones. `JACO_BLESS=1 cargo test` writes the files anew: after that, nothing shows that the versions no
-//! longer understand each other.
+//! Old and new nodes must interoperate, so the current code must decode these bytes and encode the same ones.
+//! `JACO_BLESS=1 cargo test` rewrites the files, after which an incompatibility would go undetected.
 
 use std::fs;
 use std::path::PathBuf;
@@ -88,7 +87,7 @@ fn responses() -> Vec<v1::SessionResponse> {
     ]
 }
 
-/// The messages one after the other, each preceded by its length.
+/// Concatenates the messages, each prefixed with its length.
 fn framed<M: Message>(messages: &[M]) -> Vec<u8> {
     messages.iter().flat_map(Message::encode_length_delimited_to_vec).collect()
 }

@@ -1,18 +1,19 @@
-//! Finds the exclusive slots that a transaction takes from their owners. [`super::lease_holdback`] says why they matter.
+//! Finds the exclusive slots that a transaction takes from their owners. See [`super::lease_holdback`] for why they
+//! matter.
 
 use jaco_state::{Transaction, View, Write};
 use jaco_types::{Entity, ExclusiveSlot, Kind, NodeId, Stored};
 
-/// A slot that a transaction takes from an owner that has not given it back.
+/// A slot that a transaction takes from an owner that has not released it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Handover {
     slot: String,
     pub(super) owner: NodeId,
-    /// Version of the slot's record that the decision was made by.
+    /// The version of the slot record that the decision was based on.
     version: Option<u64>,
 }
 
-/// The slots that a transaction takes from their owners. `view` is the view that it was planned by.
+/// Returns the slots that a transaction takes from their owners. `view` is the view that it was planned from.
 pub(crate) fn handovers(view: &View, transaction: &Transaction) -> Vec<Handover> {
     let taken = transaction.writes.iter().filter_map(|write| {
         let (key, next) = match write {
@@ -26,7 +27,8 @@ pub(crate) fn handovers(view: &View, transaction: &Transaction) -> Vec<Handover>
     taken.collect()
 }
 
-/// Whether a node gets no lease for now. Forgets the handovers whose slot was written since, because they are decided.
+/// Returns whether leases are currently withheld from a node. Drops handovers whose slot has since been written,
+/// because they are settled.
 pub(super) fn is_withheld(handovers: &mut Vec<Handover>, view: &View, node: NodeId) -> bool {
     handovers.retain(|handover| view.version::<ExclusiveSlot>(&handover.slot) == handover.version);
     handovers.iter().any(|handover| handover.owner == node)

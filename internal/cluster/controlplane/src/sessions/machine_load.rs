@@ -1,4 +1,4 @@
-//! Measures how busy the machine and its disk are, for heartbeats and usage reports.
+//! Measures machine load and disk latency for heartbeats and usage reports.
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,19 +14,20 @@ mod tests;
 
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// Reports each sync of the log at most once. Otherwise one slow sync, followed by none, would look like a slow disk.
+/// Reports each log sync at most once. Otherwise a single slow sync on an idle node would look like a slow disk.
 #[derive(Debug, Default)]
 pub struct SyncMeter(AtomicU64);
 
 impl SyncMeter {
-    /// Duration of the last sync since the previous sample, or of the call to the disk that is under way if that is longer.
+    /// Returns the duration of the last sync since the previous sample, or of the pending disk operation if that is
+    /// longer.
     pub fn sample(&self, usage: &LogUsage) -> Duration {
         let before = self.0.swap(usage.syncs, Ordering::Relaxed);
         usage.pending_io.max(if before == usage.syncs { Duration::ZERO } else { usage.last_sync })
     }
 }
 
-/// Samples the use of the processors and of the memory, once in each interval.
+/// Samples CPU and memory utilization once per interval.
 #[derive(Debug)]
 pub struct HostSampler {
     interval: Duration,
@@ -34,36 +35,36 @@ pub struct HostSampler {
     last: Mutex<Option<(Instant, Busy)>>,
 }
 
-/// Ticks of all processors since the boot.
+/// Cumulative ticks of all CPUs since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Busy {
     busy: u64,
     all: u64,
 }
 
-/// The resources that a machine has used so far.
+/// A machine's resource usage counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HostCounters {
-    /// Processor time, of all processors together.
+    /// CPU time, summed over all CPUs.
     pub busy: Duration,
-    /// Memory that is not available.
+    /// Memory in use (total minus available).
     pub memory_bytes: u64,
-    /// All memory.
+    /// Total memory.
     pub memory_total_bytes: u64,
-    /// Bytes that came in over its network interfaces.
+    /// Bytes received on the machine's network interfaces.
     pub received_bytes: u64,
-    /// Bytes that went out.
+    /// Bytes sent on the machine's network interfaces.
     pub sent_bytes: u64,
 }
 
 impl HostSampler {
-    /// A sampler whose interval is `node_status_interval`.
+    /// Creates a sampler. `interval` is the `node_status_interval` setting.
     pub fn new(interval: Duration) -> Self {
         HostSampler { created: Instant::now(), interval, last: Mutex::new(None) }
     }
 
-    /// Shares of the processors and of the memory in use, 0 to 1, if an interval has passed since the last sample. The
-    /// first call returns `None`, because the processors' share is the mean over the interval.
+    /// Returns CPU and memory utilization, from 0 to 1, if an interval has passed since the last sample. The first call
+    /// returns `None`, because CPU utilization is averaged over the interval.
     pub fn sample(&self) -> Option<(f64, f64)> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -81,13 +82,13 @@ impl HostSampler {
         Some((share(before, busy), memory))
     }
 
-    /// The resources that the machine has used since its boot, and the memory that is in use now.
+    /// Returns the machine's usage counters since boot, and its current memory usage.
     pub fn counters() -> Option<HostCounters> {
         let busy = busy(&fs::read_to_string("/proc/stat").ok()?)?.busy;
         let (total, share) = memory(&fs::read_to_string("/proc/meminfo").ok()?)?;
         let (received_bytes, sent_bytes) = network(&fs::read_to_string("/proc/net/dev").ok()?);
         Some(HostCounters {
-            // The kernel gives these times in hundredths of a second, whatever its own ticks are.
+            // The kernel reports these times in hundredths of a second, regardless of its own tick rate.
             busy: Duration::from_millis(busy.saturating_mul(10)),
             memory_bytes: (total as f64 * share) as u64,
             memory_total_bytes: total,
@@ -96,12 +97,12 @@ impl HostSampler {
         })
     }
 
-    /// The machine's memory in bytes, and the share of it that is not available.
+    /// Returns the machine's total memory in bytes, and the fraction in use.
     pub fn memory() -> Option<(u64, f64)> {
         own_memory()
     }
 
-    /// The machine's processors, in billionths of a core, and its memory, in bytes; 0 where that is not known.
+    /// Returns the machine's CPU capacity in nanocores and its memory in bytes. Unknown values are 0.
     pub fn capacity() -> (u64, u64) {
         let cores = std::thread::available_parallelism().map(std::num::NonZero::get).unwrap_or_default();
         let total = own_memory().map(|(total, _)| total);
@@ -109,8 +110,8 @@ impl HostSampler {
     }
 }
 
-/// The first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal (proc_pid_stat(5)); the guests' time is in
-/// the user's already.
+/// Parses the first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal (proc_pid_stat(5)).
+/// Guest time is already included in user.
 fn busy(stat: &str) -> Option<Busy> {
     let ticks: Vec<u64> = stat
         .lines()
@@ -136,7 +137,7 @@ fn own_memory() -> Option<(u64, f64)> {
     cgroup::memory(CGROUP_ROOT.as_ref()).or_else(|| memory(&fs::read_to_string("/proc/meminfo").ok()?))
 }
 
-/// All of the memory in bytes, and the share of it that is not available.
+/// Returns the total memory in bytes, and the fraction in use.
 fn memory(meminfo: &str) -> Option<(u64, f64)> {
     let field = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
@@ -148,14 +149,15 @@ fn memory(meminfo: &str) -> Option<(u64, f64)> {
     (total > 0).then(|| (total.saturating_mul(1024), used as f64 / total as f64))
 }
 
-/// Bytes received and sent by the interfaces that lead out of the machine. Those of containers and bridges carry the same bytes again.
+/// Returns the bytes received and sent on external interfaces. Container and bridge interfaces would count the same
+/// bytes twice.
 fn network(dev: &str) -> (u64, u64) {
     const INSIDE: [&str; 9] = ["lo", "veth", "br-", "docker", "virbr", "cni", "jaco", "tun", "tap"];
     let counted = dev.lines().filter_map(|line| {
         let (name, counters) = line.split_once(':')?;
         let counters: Vec<u64> = counters.split_whitespace().map_while(|count| count.parse().ok()).collect();
         let is_inside = INSIDE.iter().any(|inside| name.trim().starts_with(inside));
-        // Received bytes come first, sent ones after the eight counters of what was received.
+        // Received bytes come first; sent bytes follow the eight receive counters.
         (!is_inside).then_some((*counters.first()?, *counters.get(8)?))
     });
     counted.fold((0, 0), |(received, sent), (more_received, more_sent)| {

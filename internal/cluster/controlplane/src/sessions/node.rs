@@ -1,7 +1,7 @@
-//! Keeps this node's session with the leader: heartbeats up, leases down.
+//! Maintains this node's session with the leader: sends heartbeats and receives leases.
 //!
-//! Invariant: this node takes itself for removed only after a leader with a majority, in the same incarnation of the cluster,
-//! has reported that in a session. Any other node may have an old copy of the store, or one that was restored from a backup.
+//! Invariant: this node considers itself removed only when a leader with a quorum, in the same cluster incarnation,
+//! reports so in a session. Any other node may have stale cluster state, or state that was restored from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -23,100 +23,100 @@ use tokio::time::Instant;
 use super::dial::{DialError, SessionDialer, SessionStream};
 use super::{SessionTable, pauses, request};
 
-/// Maximum number of heartbeats that wait for the network. Further ones would arrive too late to be of use.
+/// Maximum number of heartbeats queued for sending. Any more would arrive too late to be useful.
 const QUEUE: usize = 4;
-/// How often this node looks for a leader while it knows none.
+/// How often this node checks for a leader while it knows none.
 const NO_LEADER: Duration = Duration::from_millis(100);
 
-/// The right to run exclusive replicas.
+/// A time-limited permission to run exclusive replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
-    /// Its end, on the boot-time clock.
+    /// The expiry, on the boot-time clock.
     pub until: Duration,
-    /// Every exclusive replica must be stopped within this time after the end.
+    /// Every exclusive replica must be stopped within this time after expiry.
     pub stop_within: Duration,
 }
 
-/// The facts that a node reports at the beginning of a session.
+/// What a node reports about itself at the start of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionIdentity {
-    /// Incarnation of its data directory.
+    /// The incarnation of the node's data directory.
     pub incarnation: u64,
-    /// Version of its daemon.
+    /// The daemon's version.
     pub version: String,
-    /// Newest feature level that it supports.
+    /// Highest feature level that the node supports.
     pub feature_level: u32,
-    /// Address at which other nodes reach it.
+    /// The address that other nodes connect to.
     pub address: String,
-    /// `host:port` of its API.
+    /// `host:port` of the API.
     pub grpc_address: String,
-    /// `host:port` of its port for other nodes.
+    /// `host:port` of the cluster port.
     pub cluster_address: String,
-    /// Other names and addresses that clients reach it by.
+    /// Additional names and addresses that clients connect to.
     pub public_names: Vec<PublicName>,
-    /// Its processors, in billionths of a core; 0 where that is not known.
+    /// CPU capacity in nanocores, or 0 if unknown.
     pub nano_cpus: u64,
-    /// Its memory, in bytes; 0 where that is not known.
+    /// Memory in bytes, or 0 if unknown.
     pub memory_bytes: u64,
-    /// Its further resources.
+    /// Generic resources.
     pub generic_resources: jaco_types::Amounts,
-    /// Time between two samples of its pressure.
+    /// Interval between utilization samples.
     pub pressure_interval: Duration,
-    /// Paths that every deployment may bind on it.
+    /// Host paths that any deployment may bind mount on this node.
     pub allowed_binds: BTreeSet<String>,
 }
 
 /// The measurements that a node reports with each heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct NodeSample {
-    /// No container runs on the node that should not run there.
+    /// Whether the node runs no containers that should not be running there.
     pub reconciled: bool,
-    /// Share of the processors in use, 0 to 1; given once in each `node_status_interval`.
+    /// CPU utilization, from 0 to 1. Reported once per `node_status_interval`.
     pub cpu: Option<f64>,
-    /// Share of the memory in use, given as often.
+    /// Memory utilization, reported at the same interval.
     pub memory: Option<f64>,
-    /// Duration of the last sync of the log, also an unfinished one; zero when there was none since the heartbeat before.
+    /// Duration of the last log sync, even if unfinished. Zero if there was none since the previous heartbeat.
     pub sync: Duration,
-    /// The disk of the log has no room for more.
+    /// Whether the disk that holds the log is full.
     pub disk_full: bool,
 }
 
-/// Provides the facts that a session reports.
+/// Provides the data that a session reports.
 pub trait SessionSource: Send + Sync + 'static {
-    /// The node's facts, read at the beginning of each session.
+    /// Returns the node's identity. Called at the start of each session.
     fn identity(&self) -> SessionIdentity;
-    /// The node's measurements, read for each heartbeat. Must not block.
+    /// Returns the node's measurements. Called for each heartbeat, and must not block.
     fn sample(&self) -> NodeSample;
-    /// The node's measurements of requests and containers, if it has any. Must not block.
+    /// Returns the node's request and container metrics, if any. Must not block.
     fn demand(&self) -> Option<v1::Demand> {
         None
     }
-    /// Fingerprints of the certificate authorities that the node trusts. The first one has signed its certificate.
+    /// Returns the fingerprints of the CAs that the node trusts, starting with the issuer of its certificate.
     fn authorities(&self) -> Vec<String> {
         Vec::new()
     }
-    /// The public addresses of the node's interfaces. Must not block.
+    /// Returns the public addresses of the node's interfaces. Must not block.
     fn public_addresses(&self) -> Vec<Ipv4Addr> {
         Vec::new()
     }
 }
 
-/// Receives the events of a session. No method may block.
+/// Receives session events. No method may block.
 pub trait SessionEvents: Send + Sync + 'static {
-    /// The leader has answered a heartbeat, with or without a lease. So a majority has confirmed the leader since the
-    /// heartbeat was sent.
+    /// Called when the leader responds to a heartbeat, with or without a lease. This means that a quorum has confirmed
+    /// the leader since the heartbeat was sent.
     fn confirmed(&self) {}
-    /// A new lease, which ends later than the one before.
+    /// Called with each lease that expires later than the previous one.
     fn lease(&self, lease: Lease);
-    /// The leader has reported that this node was removed from the cluster. The node must wipe its state. May be called
-    /// more than once.
+    /// Called, possibly more than once, when the leader reports that this node was removed from the cluster. The node
+    /// must wipe its state.
     fn removed(&self);
 }
 
-/// Keeps this node's session with the leader.
+/// Maintains this node's session with the leader.
 pub struct SessionClient {
     store: Arc<dyn Store>,
-    /// Serves this node's own session while it leads.
+    /// Serves this node's own session while it is the leader.
     own: SessionTable,
     clock: Arc<dyn Clock>,
     dialer: Arc<dyn SessionDialer>,
@@ -130,18 +130,18 @@ pub struct SessionClient {
 enum End {
     Stopping,
     Removed,
-    /// The session worked, but another node leads now.
+    /// The session worked, but the leader has changed.
     Moved,
-    /// The peer does not lead. It may know the leader and its address.
+    /// The peer is not the leader. It may name the leader and its address.
     NotLeader(Option<(NodeId, String)>),
     Failed(String),
 }
 
-/// A session that is open.
+/// An open session.
 struct Open {
     with: NodeId,
     heartbeats: mpsc::Sender<v1::SessionRequest>,
-    /// When each heartbeat that has no answer yet was sent.
+    /// The send time of each heartbeat that is awaiting a response.
     sent: BTreeMap<u64, Duration>,
     sequence: u64,
     acked: u64,
@@ -149,7 +149,7 @@ struct Open {
 }
 
 impl SessionClient {
-    /// A client for the node with this store. `own` is the node's table, and `clock` its clock.
+    /// Creates a client for the node with this store. `own` is the node's own session table.
     pub fn new(
         store: Arc<dyn Store>,
         own: SessionTable,
@@ -162,17 +162,17 @@ impl SessionClient {
         SessionClient { store, own, clock, dialer, source, events, jitter }
     }
 
-    /// Multiplies waits by these numbers in `0.0..1.0` instead of random ones.
+    /// Replaces the random jitter, a factor in `0.0..1.0` that scales delays.
     #[must_use]
     pub fn with_jitter(mut self, jitter: impl Fn() -> f64 + Send + Sync + 'static) -> Self {
         self.jitter = Arc::new(jitter);
         self
     }
 
-    /// Keeps a session with the leader until `context` stops.
+    /// Maintains a session with the leader until `context` stops.
     ///
     /// # Errors
-    /// Never fails. All services have this return type.
+    /// Never fails; the return type is required of all services.
     pub async fn run(&self, context: TaskContext) -> Result<(), Infallible> {
         let (mut lease, mut failures): (Option<Lease>, u32) = (None, 0);
         let mut leaderless_since: Option<Instant> = None;
@@ -185,8 +185,8 @@ impl SessionClient {
                 leaderless_since = None;
             }
             let since = *leaderless_since.get_or_insert(begun);
-            // Raft sends nothing to a node that was removed while it was away. So the node asks any other node, which
-            // names the leader, and the leader reports the removal.
+            // Raft sends nothing to a node that was removed while it was offline. The node therefore contacts any other
+            // node, which names the leader, and the leader reports the removal.
             let any_other =
                 || (begun.duration_since(since) > UNREACHABLE_AFTER).then(|| self.any_other_node(attempt)).flatten();
             let target = named_leader.take().or(leader).or_else(any_other);
@@ -227,7 +227,7 @@ impl SessionClient {
         Ok(())
     }
 
-    /// The leader and its address. The address is empty when this node leads, as it needs none.
+    /// Returns the leader and its address. The address is empty if this node is the leader.
     fn leader(&self) -> Option<(NodeId, String)> {
         match self.store.leadership() {
             Leadership::Leader { .. } => Some((self.own.own(), String::new())),
@@ -239,7 +239,7 @@ impl SessionClient {
         }
     }
 
-    /// One of the other nodes in the store, another one for each `number`.
+    /// Returns one of the other known nodes, in round-robin order by `number`.
     fn any_other_node(&self, number: usize) -> Option<(NodeId, String)> {
         let view = self.store.view();
         let own = self.own.own();
@@ -284,7 +284,7 @@ impl SessionClient {
         self.dialer.open(with, address, messages).await
     }
 
-    /// Sends heartbeats and takes answers until the session ends.
+    /// Sends heartbeats and handles responses until the session ends.
     async fn beat(
         &self,
         mut open: Open,
@@ -294,7 +294,7 @@ impl SessionClient {
         let mut next = Instant::now();
         loop {
             tokio::select! {
-                // An answer that has arrived must not wait for a heartbeat.
+                // Handle a received response before sending the next heartbeat.
                 biased;
                 answer = answers.next() => {
                     if let Some(end) = self.take(&mut open, answer, lease) {
@@ -321,7 +321,7 @@ impl SessionClient {
         let sample = self.source.sample();
         let applied_index = self.store.view().index();
         open.sequence += 1;
-        // Read before the heartbeat is sent, so that the lease ends too early rather than too late.
+        // Read the clock before sending, so that the lease expires too early rather than too late.
         let now = self.clock.monotonic();
         open.sent.insert(open.sequence, now);
         let heartbeat = v1::Heartbeat {
@@ -343,7 +343,7 @@ impl SessionClient {
         queued.is_err().then(|| End::Failed("the connection takes no heartbeats".to_owned()))
     }
 
-    /// Handles a message of the leader. Returns the reason when the session has ended.
+    /// Handles a message from the leader. Returns the reason if the session has ended.
     fn take(
         &self,
         open: &mut Open,
@@ -358,7 +358,7 @@ impl SessionClient {
         open.answered = Instant::now();
         match message {
             Some(Response::Answer(answer)) => self.answered(open, &answer, lease),
-            // `None` is a message of a newer version.
+            // `None` is a message type from a newer version.
             Some(Response::Welcome(_)) | None => {}
             Some(Response::NotLeader(peer)) => {
                 let leader = peer.leader.map(NodeId).filter(|leader| *leader != open.with && !peer.address.is_empty());
@@ -373,7 +373,8 @@ impl SessionClient {
         None
     }
 
-    /// Whether a refusal says that this node was removed, and comes from a leader with a majority in this node's incarnation.
+    /// Returns whether a rejection reports this node's removal, and comes from a leader with a quorum in this node's
+    /// incarnation.
     fn is_removal(&self, refused: &v1::SessionRefused) -> bool {
         refused.code == ErrorCode::NodeRemoved.as_str()
             && refused.term > 0

@@ -1,26 +1,29 @@
-//! Decides when a node sends its next heartbeat, and when it opens its next session. Pure.
+//! Computes the delays before a node's next heartbeat and next session. Performs no I/O.
 
 use std::time::Duration;
 
 use super::{HEARTBEAT, millis};
 
-/// Longest wait before the next session if the last one did not fail. It doubles with each failure, up to [`LONGEST_WAIT`].
+/// Maximum delay before the next session if the last one did not fail. It doubles with each failure, up to
+/// [`LONGEST_WAIT`].
 const FIRST_WAIT: Duration = Duration::from_millis(250);
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// A timer may end this long before the full second that it was set for, since the wall clock is another clock.
+/// A timer may fire this much before the full second that it was set for, since timers do not use the wall clock.
 const EARLY: Duration = Duration::from_millis(10);
 
-/// The time until the next full second of the wall clock. So the heartbeats of all nodes arrive together, and one round of raft confirms
-/// them. A wrong clock only costs the leader a further round.
+/// Returns the time until the next full wall-clock second, so that the heartbeats of all nodes arrive together and one
+/// Raft round confirms them. A wrong clock only costs the leader an extra round.
 pub(super) fn until_heartbeat(now_ms: u64) -> Duration {
     let until_second = HEARTBEAT.saturating_sub(Duration::from_millis(now_ms % millis(HEARTBEAT)));
     if until_second > EARLY { until_second } else { HEARTBEAT }
 }
 
-/// The wait after this many failures in a row, of which the last one `took` its time. `jitter` is a random number from 0 to 1.
+/// Returns the backoff after this many consecutive failures. `took` is the duration of the last attempt, and `jitter` a
+/// random number from 0 to 1.
 pub(super) fn until_session(failures: u32, took: Duration, jitter: f64) -> Duration {
     let wait = FIRST_WAIT.saturating_mul(1 << failures.min(8)).min(LONGEST_WAIT).mul_f64(jitter.clamp(0.0, 1.0));
-    // A node without a cable has waited already, for a connection that did not come. Sessions that worked end on all nodes at once.
+    // A disconnected node has already waited for its connection timeout. Healthy sessions, in contrast, end on all
+    // nodes at once and need the full jitter.
     if failures > 1 { wait.saturating_sub(took) } else { wait }
 }
 

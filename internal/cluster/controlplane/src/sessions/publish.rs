@@ -1,6 +1,7 @@
-//! Plans how a node's records change to match what the node reports in its session. Pure.
+//! Plans the updates that make a node's records match its session report. Performs no I/O.
 //!
-//! The report has the node's addresses, names, allowed binds and version, and shows whether its clock is off or its disk is full or stalled.
+//! The report contains the node's addresses, names, allowed bind mounts and version, and shows whether its clock is
+//! skewed or its disk is full or stalled.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,14 +21,15 @@ use crate::feature_level::{ALLOWED_BINDS_LEVEL, PUBLIC_NAMES_LEVEL};
 pub(crate) const CLOCK_SKEW_CONDITION: &str = jaco_types::CLOCK_SKEW_DETAIL;
 pub(crate) const DISK_FULL_CONDITION: &str = jaco_types::DISK_FULL_DETAIL;
 
-/// Text of the condition for a full disk.
+/// Message of the disk-full condition.
 const DISK_FULL: &str = "the disk of the data directory has no room for the raft log; free some";
 const DISK_STALLED: &str = "a write to the disk of the data directory hangs; `dmesg` shows whether the disk has failed";
-/// A disk counts as stalled when one write takes this long, and until those of several heartbeats are fast.
+/// A disk counts as stalled from the time one write takes this long until several consecutive heartbeats report fast
+/// writes.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 const RECOVERED_BELOW: Duration = Duration::from_secs(1);
 
-/// The transaction that brings a node's records in line with its newest report; `None` when they already are.
+/// Returns the transaction that updates a node's records from its latest report, or `None` if they are up to date.
 pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) -> Option<Transaction> {
     let key = node.id.to_string();
     let mut transaction = Transaction::new(Actor::System);
@@ -75,7 +77,8 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
     (!transaction.writes.is_empty()).then_some(transaction)
 }
 
-/// The public names that a node's record must have. A node of a lower feature level would drop them when it writes the record.
+/// Returns the public names for a node's record. They are updated only at a feature level where no node would drop them
+/// when writing the record.
 fn public_names(view: &View, node: &Node, hello: &v1::SessionHello) -> Vec<PublicName> {
     if view.cluster().is_none_or(|cluster| cluster.feature_level < PUBLIC_NAMES_LEVEL) {
         return node.public_names.clone();
@@ -84,7 +87,7 @@ fn public_names(view: &View, node: &Node, hello: &v1::SessionHello) -> Vec<Publi
     names.take(Node::MAX_PUBLIC_NAMES).collect()
 }
 
-/// The paths that every deployment may bind on the node, by the same rule.
+/// Returns the host paths that any deployment may bind mount on the node, with the same feature level rule.
 fn allowed_binds(view: &View, node: &Node, hello: &v1::SessionHello) -> BTreeSet<String> {
     if view.cluster().is_none_or(|cluster| cluster.feature_level < ALLOWED_BINDS_LEVEL) {
         return node.allowed_binds.clone();
@@ -92,13 +95,14 @@ fn allowed_binds(view: &View, node: &Node, hello: &v1::SessionHello) -> BTreeSet
     hello.allowed_binds.iter().take(MAX_ALLOWED_BINDS).cloned().collect()
 }
 
-/// The node's architecture, by the same rule.
+/// Returns the node's architecture, with the same feature level rule.
 fn architecture(view: &View, hello: &v1::SessionHello) -> String {
     let is_stored = view.cluster().is_some_and(|cluster| cluster.pins_images());
     if is_stored { hello.architecture.clone() } else { String::new() }
 }
 
-/// The resources that replicas can reserve on the node. They are stored, so that a new leader and `jaco explain` know them.
+/// Returns the resources that replicas can reserve on the node. They are stored so that a new leader and `jaco explain`
+/// can use them.
 fn resources(view: &View, hello: &v1::SessionHello) -> Amounts {
     let generic = hello
         .generic_resources
@@ -110,7 +114,7 @@ fn resources(view: &View, hello: &v1::SessionHello) -> Amounts {
     all.filter(|(_, amount)| *amount > 0 && view.cluster().is_some_and(|cluster| cluster.has_rollouts())).collect()
 }
 
-/// What happens to a condition among the details of a node's status.
+/// How a condition in a node's status details changes.
 enum Change {
     Keep,
     Set(String),
@@ -123,21 +127,21 @@ impl Change {
     }
 }
 
-/// The change of the condition for a wrong clock. The condition ends only when the clock is well within the limit. Otherwise a clock
-/// near the limit would cause one write after another.
+/// Returns the change to the clock skew condition. It clears only when the clock is well within the limit, so that a
+/// clock near the limit does not cause constant writes.
 fn skew(status: &NodeStatus, offset_ms: i64) -> Change {
     let off = offset_ms.unsigned_abs();
     let limit = super::millis(CLOCK_SKEW);
     let known = status.details.contains_key(CLOCK_SKEW_CONDITION);
     if off > limit && !known {
         let direction = if offset_ms > 0 { "ahead of" } else { "behind" };
-        // In whole seconds: the text is not updated while the condition lasts, so it can only be a rough value.
+        // Use whole seconds: the text is not updated while the condition lasts, so it is only approximate.
         return Change::Set(format!("its clock is about {} s {direction} the leader's", off.div_ceil(1000)));
     }
     if known && off < limit / 2 { Change::Clear } else { Change::Keep }
 }
 
-/// Whether the leader has heard a node in this term, and less than `limit` ago.
+/// Returns whether the leader has heard from a node in this term, less than `limit` ago.
 pub(crate) fn is_heard(sessions: &Sessions, node: jaco_types::NodeId, limit: Duration) -> bool {
     sessions.silent_for.get(&node).is_some_and(|silence| *silence < limit)
 }

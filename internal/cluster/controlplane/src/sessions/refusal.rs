@@ -1,10 +1,10 @@
-//! Decides whether the leader refuses the session of a node. Pure.
+//! Decides whether the leader accepts a node's session. Performs no I/O.
 
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{ErrorCode, Node, NodeId, NodeMark, NodeText, Tombstone};
 
-/// The reason why the leader of this term refuses a node's session; `None` when it accepts.
+/// Returns why the leader of this term rejects a node's session, or `None` if it accepts the session.
 pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionHello) -> Option<v1::SessionRefused> {
     let cluster = view.cluster()?;
     if hello.node_id != node.0 {
@@ -23,7 +23,7 @@ pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionH
         let incarnation = cluster.incarnation;
         return Some(v1::SessionRefused { term, incarnation, ..refused(ErrorCode::NodeRemoved, text.to_owned()) });
     }
-    // It gets no entries any more, so it must not count as a node that can take replicas.
+    // The node no longer receives log entries, so it must not count as schedulable.
     if view.get::<NodeMark>(&key).is_some_and(|record| record.is_ahead) {
         let hostname = view.get::<Node>(&key).map_or("this node", |node| node.hostname.as_str());
         return Some(refused(ErrorCode::Conflict, NodeMark::why_left_out(hostname)));
@@ -41,7 +41,7 @@ pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionH
         ("cluster_address", NodeText::Endpoint, &hello.cluster_address),
         ("version", NodeText::Version, &hello.version),
     ];
-    // An empty text means that the node's record stays as it is.
+    // An empty value leaves the node record unchanged.
     texts.into_iter().filter(|(_, _, text)| !text.is_empty()).find_map(|(field, kind, text)| {
         let error = kind.check(text).err()?;
         Some(refused(ErrorCode::ValidationFailed, format!("{field}: {error}")))

@@ -1,4 +1,4 @@
-//! Serves the sessions of all nodes on the leader, and remembers what each node reported, and when.
+//! Serves all nodes' sessions on the leader, and tracks what each node reported and when.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -20,36 +20,37 @@ use super::handover::{Handover, is_withheld};
 use super::refusal::{refusal, refused};
 use super::{HEARTBEAT, millis, response};
 
-/// Maximum number of heartbeats without an acknowledged answer. With more of them, a node counts as not receiving the leader's answers.
+/// Maximum number of heartbeats whose responses are unacknowledged. Beyond that, the node is considered not to be
+/// receiving the leader's responses.
 const UNACKED: u64 = 3;
-/// Number of sync times that are kept for each node.
+/// Number of log sync durations kept per node.
 const SYNCS: usize = 5;
-/// Maximum number of answers that wait for a node to take them.
+/// Maximum number of responses queued for a node.
 const ANSWERS: usize = 8;
-/// A session without a heartbeat for this long is ended: its node has opened another one, or is gone.
+/// A session without a heartbeat for this long is closed: its node has opened another session, or is gone.
 const IDLE: Duration = Duration::from_secs(10);
-/// Maximum number of certificate authorities that a node can trust at a time.
+/// Maximum number of CAs that a node can trust at once.
 const MAX_AUTHORITIES: usize = 4;
-/// Maximum number of sessions of one node at a time. A node needs one, but earlier ones may not have ended yet.
+/// Maximum number of concurrent sessions per node. A node needs only one, but earlier ones may not have closed yet.
 const SESSIONS_PER_NODE: usize = 16;
-/// Maximum number of nodes with sessions at a time, far more than a cluster has.
+/// Maximum number of nodes with open sessions, far more than any cluster has.
 const MAX_NODES: usize = 4_096;
 
-/// The parts of a table.
+/// The dependencies and settings of a [`SessionTable`].
 pub struct SessionTableOptions {
     /// The store.
     pub store: Arc<dyn Store>,
-    /// Reports how long the previous leader has been silent.
+    /// Reports how long the previous leader has been unresponsive.
     pub predecessor: Arc<dyn Predecessor>,
     /// This node.
     pub own: NodeId,
-    /// The clock of leases; [`super::BootClock`] outside tests.
+    /// The clock for leases; [`super::BootClock`] outside tests.
     pub clock: Arc<dyn Clock>,
-    /// Durations of leases.
+    /// Lease durations.
     pub terms: LeaseTerms,
 }
 
-/// The sessions of this node's term as leader. Cheap to clone; all clones are the same table.
+/// The sessions of this node's term as leader. Cheap to clone; clones share the table.
 #[derive(Clone)]
 pub struct SessionTable {
     pub(super) inner: Arc<Inner>,
@@ -62,16 +63,16 @@ pub(super) struct Inner {
     clock: Arc<dyn Clock>,
     terms: LeaseTerms,
     pub(super) state: Mutex<State>,
-    /// Notified when a heartbeat waits for its confirmation.
+    /// Notified when a heartbeat is waiting for confirmation.
     pub(super) arrived: Notify,
     returns: Notify,
 }
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The term in which this node leads. At a new term the fields below start anew, except `waiting` and `sessions`.
+    /// The term in which this node is the leader. A new term resets the fields below, except `waiting` and `sessions`.
     term: u64,
-    /// When this node began to lead in the term, or when its last pause ended, if that was later.
+    /// When this node became the leader in this term, or when it last resumed from a pause, whichever is later.
     since: Duration,
     pub(super) elected: Duration,
     ticked: Option<Duration>,
@@ -84,46 +85,46 @@ pub(super) struct State {
     sessions: BTreeMap<NodeId, usize>,
 }
 
-/// A heartbeat that waits to be answered.
+/// A heartbeat that is waiting for a response.
 pub(super) struct Waiting {
     node: NodeId,
     sequence: u64,
-    /// The node receives the leader's answers, as far as is known: it may get a lease.
+    /// Whether the node appears to receive the leader's responses, and so may be granted a lease.
     receives_answers: bool,
     offset_ms: i64,
     answers: mpsc::Sender<v1::SessionResponse>,
 }
 
-/// The newest report of a node in this term.
+/// A node's latest report in this term.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeReport {
-    /// Its hello.
+    /// The hello message that opened the session.
     pub hello: v1::SessionHello,
-    /// Time of its last heartbeat that showed that it receives the leader's answers, on the table's clock.
+    /// Time of the last heartbeat showing that the node receives the leader's responses, on the table's clock.
     pub heard: Duration,
-    /// How far its wall clock is ahead of this node's, milliseconds.
+    /// How far the node's wall clock is ahead of this node's, in milliseconds.
     pub clock_offset_ms: i64,
-    /// No container runs on it that should not run there.
+    /// Whether the node runs no containers that should not be running there.
     pub reconciled: bool,
-    /// Its lease had ended when it sent the heartbeat.
+    /// Whether the node's lease had expired when it sent the heartbeat.
     pub lease_lapsed: bool,
-    /// Last log index that it had applied.
+    /// The node's last applied log index.
     pub applied_index: u64,
-    /// Its newest sample: shares of the processors and of the memory in use, and when it came.
+    /// The latest sample: CPU utilization, memory utilization, and the time it arrived.
     pub pressure: Option<(f64, f64, Duration)>,
-    /// Sync times of its log in its last heartbeats, newest last.
+    /// Log sync durations from recent heartbeats, newest last.
     pub syncs: VecDeque<Duration>,
-    /// The disk of its log had no room for more.
+    /// Whether the disk that holds the node's log was full.
     pub disk_full: bool,
-    /// Its measurements of requests and containers.
+    /// The node's request and container metrics.
     pub demand: Option<v1::Demand>,
-    /// Fingerprints of the certificate authorities that it trusts; the first one has signed its certificate.
+    /// Fingerprints of the CAs that the node trusts, starting with the issuer of its certificate.
     pub authorities: Vec<String>,
-    /// The public addresses of its interfaces.
+    /// The public addresses of the node's interfaces.
     pub public_addresses: BTreeSet<Ipv4Addr>,
 }
 
-/// A session that has begun with a hello.
+/// A session whose hello has been accepted.
 struct Session {
     node: NodeId,
     hello: v1::SessionHello,
@@ -131,7 +132,7 @@ struct Session {
 }
 
 impl SessionTable {
-    /// An empty table.
+    /// Creates an empty table.
     pub fn new(options: SessionTableOptions) -> Self {
         let SessionTableOptions { store, predecessor, own, clock, terms } = options;
         let state = Mutex::default();
@@ -141,28 +142,28 @@ impl SessionTable {
         }
     }
 
-    /// This node.
+    /// Returns this node's ID.
     pub fn own(&self) -> NodeId {
         self.inner.own
     }
 
-    /// Resolves when a node is heard that the store has as silent.
+    /// Resolves when a heartbeat arrives from a node that is recorded as unresponsive.
     pub(crate) async fn node_returned(&self) {
         self.inner.returns.notified().await;
     }
 
-    /// The table's clock.
+    /// Returns the current time on the table's clock.
     pub fn now(&self) -> Duration {
         self.inner.clock.monotonic()
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        // The state is complete after a panic, too: no statement that could panic comes in the middle of a change.
+        // The state stays consistent after a panic, because nothing can panic in the middle of an update.
         self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The term in which this node leads with a majority; `None` when it does not. In a new term it first forgets the
-    /// state of the earlier one.
+    /// Returns the term in which this node is the leader with a quorum, or `None` if it is not. In a new term, first
+    /// discards the previous term's state.
     pub(super) fn leading_term(&self) -> Option<u64> {
         let Leadership::Leader { term } = self.inner.store.leadership() else { return None };
         let now = self.now();
@@ -175,7 +176,7 @@ impl SessionTable {
         Some(term)
     }
 
-    /// Serves a session until either side ends it. The connection has proved that the caller is `node`.
+    /// Serves a session until either side closes it. The connection has already authenticated the caller as `node`.
     pub fn serve(
         &self,
         node: NodeId,
@@ -198,7 +199,7 @@ impl SessionTable {
         ))
     }
 
-    /// The next answer of a session, and the stage after it; `None` when the session has ended.
+    /// Returns a session's next response and the following stage, or `None` if the session has ended.
     async fn step(
         &self,
         stage: Stage,
@@ -274,7 +275,7 @@ impl SessionTable {
         let sample = heartbeat.cpu.zip(heartbeat.memory).map(|(cpu, memory)| (share(cpu), share(memory), now));
         let report = NodeReport {
             hello: session.hello.clone(),
-            // A node that has never received an answer counts as silent since the term began.
+            // A node that has never received a response counts as unresponsive since the start of the term.
             heard: if receives_answers { now } else { heard.unwrap_or(state.since) },
             clock_offset_ms: offset_ms,
             reconciled: heartbeat.reconciled,
@@ -305,8 +306,8 @@ impl SessionTable {
         Ok(())
     }
 
-    /// Answers heartbeats that waited. `confirmed` is the term that a majority has confirmed meanwhile; `None` means
-    /// that this node may not lead any more.
+    /// Responds to pending heartbeats. `confirmed` is the term that a quorum has confirmed in the meantime; `None`
+    /// means that this node may no longer be the leader.
     pub(super) fn answer(&self, waiting: Vec<Waiting>, confirmed: Option<u64>) {
         let view = self.inner.store.view();
         for waiting in waiting {
@@ -318,7 +319,7 @@ impl SessionTable {
                         continue;
                     }
                     let gets_lease = waiting.receives_answers && !is_withheld(&mut state.withheld, &view, waiting.node);
-                    // Recorded before the answer is sent, so that the table knows of every lease.
+                    // Record the lease before responding, so that the table knows about every lease.
                     if gets_lease {
                         state.leased_at.insert(waiting.node, self.now());
                     }
@@ -332,15 +333,15 @@ impl SessionTable {
                     }))
                 }
             };
-            // If the queue is full, the node takes no answers, and a late one would be useless. If it is closed, the
-            // session has ended.
+            // If the queue is full, the node is not reading responses, and a late one would be useless. If it is
+            // closed, the session has ended.
             let _undelivered = waiting.answers.try_send(message);
         }
     }
 
-    /// How long nodes have been silent, for [`jaco_scheduler::judge`], with the term; `None` on a node that does not
-    /// lead. Must be called regularly: a long gap between two calls shows that this node was paused. Then every node
-    /// gets its full time again, because the leader could not hear any.
+    /// Returns the term and how long each node has been unresponsive, for [`jaco_scheduler::judge`], or `None` on a
+    /// follower. Must be called regularly: a long gap between calls means that this node was paused. Every node's
+    /// timeout then restarts, because the leader could not receive any heartbeats.
     pub fn tick(&self) -> Option<(u64, Sessions)> {
         self.leading_term()?;
         let now = self.now();
@@ -354,7 +355,7 @@ impl SessionTable {
         self.silences()
     }
 
-    /// The same for callers that do not call regularly: it does not look for a pause.
+    /// Like [`SessionTable::tick`], but without pause detection, for callers that do not call regularly.
     pub(crate) fn silences(&self) -> Option<(u64, Sessions)> {
         let term = self.leading_term()?;
         let now = self.now();
@@ -369,7 +370,7 @@ impl SessionTable {
         Some((term, Sessions { leading_for: now.saturating_sub(since), silent_for, predecessor, wall_ms }))
     }
 
-    /// The facts that the scheduler needs besides the view.
+    /// Returns the inputs that the scheduler needs in addition to the view.
     pub fn facts(&self) -> Facts {
         let now = self.now();
         let wall_ms = self.inner.clock.now_ms();
@@ -395,7 +396,7 @@ impl SessionTable {
         }
     }
 
-    /// The newest report of each node in this term.
+    /// Returns each node's latest report in this term.
     pub fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
         match self.leading_term() {
             Some(_) => self.state().reports.clone(),
@@ -404,7 +405,7 @@ impl SessionTable {
     }
 }
 
-/// Limits a reported share to 0 to 1.
+/// Clamps a reported utilization to the range 0 to 1.
 fn share(value: f64) -> f64 {
     if value.is_finite() { value.clamp(0.0, 1.0) } else { 1.0 }
 }
@@ -415,14 +416,15 @@ enum Stage {
     Ended,
 }
 
-/// Counts an open session of a node until it is dropped.
+/// Counts a node's session as open until it is dropped.
 struct OpenSession {
     table: SessionTable,
     node: NodeId,
 }
 
 impl OpenSession {
-    /// `None` for a node that has too many sessions: a removed node could otherwise use up the sessions of all others.
+    /// Returns `None` if the node has too many sessions. Otherwise a removed node could exhaust the sessions available
+    /// to all others.
     fn take(table: &SessionTable, node: NodeId) -> Option<Self> {
         let mut state = table.state();
         let count = state.sessions.entry(node).or_default();

@@ -62,7 +62,7 @@ impl Wire {
         self.send(Request::Heartbeat(heartbeat)).await;
     }
 
-    /// The next message, if one has arrived.
+    /// Returns the next message, if one has arrived.
     fn received(&mut self) -> Option<Response> {
         self.down.next().now_or_never().flatten()?.message
     }
@@ -225,7 +225,7 @@ async fn a_node_that_knows_more_than_the_only_voter_gets_no_session() {
     assert!(refused.message.contains("`jaco node remove --force n2`"), "{refused:?}");
 }
 
-/// An old copy of the store, or one that was restored from a backup, must not make healthy nodes leave.
+/// Stale cluster state, or state restored from a backup, must not make healthy nodes leave.
 #[tokio::test]
 async fn only_a_leader_of_the_same_incarnation_reports_a_removal() {
     let (table, store, _clock) = table();

@@ -1,4 +1,4 @@
-//! Tests the turns of upgrades, up to their expiry.
+//! Tests the upgrade lock, including its expiry.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -44,7 +44,7 @@ async fn one_node_has_its_turn_at_a_time_and_each_step_may_be_repeated() {
         (begin(3, 1), Err(ErrorCode::Conflict)),
         (begin(1, 1), Ok(())),
         (begin(4, 2), Err(ErrorCode::Conflict)),
-        // The node takes over the turn of its own dead program.
+        // The node takes over the lock from its own dead process.
         (begin(5, 1), Ok(())),
         (done(1), Err(ErrorCode::Conflict)),
         (done(5), Ok(())),

@@ -1,4 +1,4 @@
-//! Runs nodes with stores in memory, all loops of the leader, and sessions that can be cut in each direction.
+//! Runs test nodes with in-memory stores, all leader loops, and sessions that can be partitioned in either direction.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use jaco_testkit::{INCARNATION, MemoryCluster, ReadyNode, SeededStore, ready_nod
 use jaco_types::{Hostname, Node, NodeId, NodeState, NodeStatus};
 use tokio::time::Instant;
 
-/// A clock of one node. Its monotonic time is the same on all nodes, and its wall time can be shifted.
+/// A node's clock. Monotonic time is the same on all nodes, while wall time can be shifted.
 struct LabClock {
     start: Instant,
     shift_ms: AtomicI64,
@@ -40,7 +40,7 @@ impl Clock for LabClock {
 #[derive(Default)]
 struct Wires {
     tables: Mutex<BTreeMap<NodeId, SessionTable>>,
-    /// For each node, whether its messages to others get lost, and whether their answers to it do.
+    /// For each node, whether its outgoing messages are dropped, and whether the responses to it are.
     cuts: Mutex<BTreeMap<NodeId, (bool, bool)>>,
     generations: Mutex<BTreeMap<NodeId, u64>>,
 }
@@ -171,7 +171,7 @@ impl Lab {
         lab
     }
 
-    /// Adds a node as a join does, except that it is ready at once.
+    /// Adds a node as a join would, except that it is ready immediately.
     pub(crate) async fn join(&mut self, id: u64) {
         self.cluster.open(NodeId(id)).await.unwrap();
         let mut transaction = Transaction::new("test");
@@ -233,12 +233,12 @@ impl Lab {
         self.hosts.insert(id, Host { store, table, clock, daemon, supervisor });
     }
 
-    /// Drops the messages of a node to others (`up`), and their answers to it (`down`).
+    /// Drops a node's outgoing messages (`up`) and the responses to it (`down`).
     pub(crate) fn cut(&mut self, id: u64, up: bool, down: bool) {
         self.wires.cuts.lock().unwrap().insert(NodeId(id), (up, down));
     }
 
-    /// Cuts a node off altogether, its store included.
+    /// Partitions a node completely, including its Raft traffic.
     pub(crate) fn cut_store(&mut self, id: u64) {
         self.cut(id, true, true);
         self.cluster.network.isolate(NodeId(id), self.hosts.keys().map(|other| NodeId(*other)));

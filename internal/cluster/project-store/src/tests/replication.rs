@@ -1,4 +1,4 @@
-//! Tests one node among others that have a blob, lack it, damage it or fail.
+//! Tests one node against peers that have a blob, lack it, corrupt it or fail.
 
 use std::collections::BTreeMap;
 use std::io::read_to_string;
@@ -12,10 +12,10 @@ use super::*;
 use crate::{BlobPeers, Blobs};
 
 const CONTENT: &[u8] = b"0123456789";
-/// The other nodes send this much at a time.
+/// The chunk size that the other nodes send.
 const PIECE: usize = 4;
 
-/// The other nodes, by host name. One without content is down.
+/// The other nodes, by hostname. A node without content is down.
 struct Others {
     content: BTreeMap<&'static str, &'static [u8]>,
     /// Each read as `host@offset`.
@@ -39,7 +39,7 @@ impl BlobPeers for Others {
     }
 }
 
-/// The node `a` of four. It asks the others in the order c, b, d.
+/// Node `a` of four. It queries the others in the order c, b, d.
 struct Rig {
     blobs: Blobs,
     cluster: TestStore,
@@ -175,7 +175,7 @@ async fn a_blob_is_deleted_only_without_a_revision_and_with_a_leader() {
     for (has_revision, has_leader, stays) in [(false, true, false), (true, true, true), (false, false, true)] {
         let rig = Rig::new(QUOTA, &[]);
         rig.upload(CONTENT).await;
-        // The file's time is in the future of the store's clock, until this pass corrects it.
+        // The file's modification time is ahead of the store's clock until this pass corrects it.
         rig.collect_after(0).await;
         if has_revision {
             rig.apply();

@@ -1,4 +1,4 @@
-//! Searches the log, snapshots and backups for every secret of a cluster. None may be found.
+//! Checks that no cluster secret appears in the log, snapshots or backups.
 
 use std::fs;
 use std::path::Path;
@@ -22,7 +22,7 @@ fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     haystack.windows(needle.len()).any(|window| window == needle)
 }
 
-/// Every file below a directory.
+/// Returns all files under a directory, recursively.
 fn files(directory: &Path) -> Vec<(String, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).unwrap() {
@@ -39,7 +39,7 @@ fn files(directory: &Path) -> Vec<(String, Vec<u8>)> {
 /// A secret that a user has written into a manifest.
 const PLANTED: &str = "planted-in-a-manifest";
 
-/// Texts that must not be found: the authority's key, also in part, the tokens, and the planted secret.
+/// Returns the strings that must not be found: the CA key or part of it, the tokens, and the planted secret.
 fn secrets(founded: &Founded) -> Vec<Vec<u8>> {
     let body: Vec<&str> = founded.authority_key.lines().filter(|line| !line.starts_with("-----")).collect();
     let first_line = body.first().unwrap().as_bytes().to_vec();
@@ -83,7 +83,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
         nodes_without_data: Default::default(),
     };
     deployments.apply(apply.clone()).await.unwrap();
-    // The search must cover the log before and after a snapshot, and a data key that was replaced.
+    // The search must cover the log before and after a snapshot, and a rotated data key.
     let rotation: Transaction = crate::rotation::rotate(&store.view(), &founded.sealing(), "alice").unwrap();
     store.propose(rotation).await.unwrap();
     store.compact().await.unwrap();

@@ -14,7 +14,7 @@ use crate::testing::{Founded, NOW_MS, join_token, node_ids, node_with_keys, toke
 
 const NEW: u64 = 50;
 
-/// Three nodes, with an ordinary and an exclusive replica on each of the first two.
+/// Returns a three-node cluster with one ordinary and one exclusive replica on each of the first two nodes.
 fn old_cluster() -> Founded {
     let mut founded = Founded::new(1, "a");
     let (b, _) = founded.join(2, "b");
@@ -48,7 +48,7 @@ fn old_cluster() -> Founded {
         };
         transaction.put(claim).put(subnet);
     }
-    // The slot of the other exclusive replica was not written yet when the state was taken.
+    // The other exclusive replica's slot had not been written when the state was captured.
     let id = replica_desired(&deployed.revision, "db", 0, &founded.node).id;
     transaction.put(ExclusiveSlot {
         replica: id,
@@ -173,7 +173,7 @@ fn exclusive_replicas_wait_until_an_operator_says_that_the_old_nodes_are_off() {
     let expected = |owner: NodeId| vec![("shop-db-0".to_owned(), owner, false), ("shop-db-1".to_owned(), owner, false)];
     assert_eq!(slots(&restored(&old, false).view), expected(held));
     assert_eq!(slots(&restored(&old, true).view), [("shop-db-0".to_owned(), NodeId(1), true)]);
-    // The remaining node's own replicas wait as well: the old cluster may have moved them to another node.
+    // The remaining node's own replicas wait too, because the old cluster may have rescheduled them to another node.
     let view = recovered(&old, false);
     assert_eq!(slots(&view), expected(held));
     assert!(view.get::<ReplicaDesired>("shop-db-0").is_none());

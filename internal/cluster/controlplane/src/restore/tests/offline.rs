@@ -1,4 +1,4 @@
-//! Tests reading and writing the state in real data directories, with the real store before and after.
+//! Tests offline reads and writes of real data directories against the real store.
 
 use std::path::Path;
 
@@ -36,7 +36,7 @@ async fn a_data_directory_is_read_as_its_store_had_it() {
     let store = open(folder.path(), id, None).await;
     let meta = founded.view().cluster().unwrap().clone();
     let mut first = founded.first.clone();
-    // The store adds the record of the cluster itself.
+    // The store adds the cluster record itself.
     first.writes.retain(|write| !matches!(write, jaco_state::Write::Put(jaco_types::Entity::ClusterMeta(_))));
     first.checks.clear();
     store.initialise(meta, first).await.unwrap();
@@ -52,7 +52,7 @@ async fn a_data_directory_is_read_as_its_store_had_it() {
     let state = read_state(folder.path(), id).unwrap().unwrap();
     assert_eq!(state.incarnation, view.incarnation());
     assert_eq!(bytes(&state.machine.view()), bytes(&view));
-    // Another node's directory is refused.
+    // Another node's directory is rejected.
     assert!(read_state(folder.path(), NodeId(99)).is_err());
 }
 
@@ -92,7 +92,7 @@ async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
         assert_eq!(store.view().count::<Claim>(), start as usize + 1);
         store.shutdown().await;
     }
-    // A certificate of the old incarnation does not open the new state.
+    // The new state cannot be opened with a certificate from the old incarnation.
     let opened =
         ReplicatedStore::open(Options { incarnation: Some(1), ..Options::new(folder.path(), old.node.id) }).await;
     assert!(opened.is_err());

@@ -21,7 +21,7 @@ fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-/// Makes a data directory with an old state, and replaces that by a new one.
+/// Creates a data directory with an old state, and replaces it with a new one.
 fn replace_state(folder: &Path, lock: &DataDirLock, replaced: Replaced) {
     write(&folder.join("node/id"), "old");
     write(&folder.join("raft/identity"), "old");
@@ -85,7 +85,7 @@ fn a_state_that_is_not_committed_leaves_nothing() {
     assert_eq!(read(folder.path().join("node/id")), "old");
 }
 
-/// Makes by hand every state in which a process can die: the first `moves` of the four renames are done.
+/// Recreates every point at which the process can die: the first `moves` of the four renames are done.
 #[test]
 fn a_decided_replacement_is_finished_wherever_it_stopped() {
     for replaced in [Replaced::Keep, Replaced::Discard] {
@@ -127,7 +127,7 @@ fn a_lock_that_root_took_belongs_to_the_owner_of_the_data_directory() {
         println!("SKIPPED a_lock_that_root_took_belongs_to_the_owner_of_the_data_directory: not root ({error})");
         return;
     }
-    // A command that is refused only takes the lock.
+    // A rejected command only acquires the lock.
     drop(DataDirLock::acquire(folder.path()).unwrap());
     let metadata = fs::metadata(folder.path().join("lock")).unwrap();
     assert_eq!((metadata.uid(), metadata.gid()), (1234, 1235));

@@ -1,8 +1,8 @@
 //! Tests that a node gets no lease while an exclusive slot is being taken from it.
 //!
-//! The simulation found the reason: the leader decided to take a slot from a node that had been away. The node came
-//! back, got a lease, read that the slot was still its own, and started the replica. Then the decision was committed,
-//! and the next owner started the replica as well.
+//! This prevents a race found by the simulation: the leader decides to take a slot from a node that was offline. The
+//! node returns, gets a lease, reads that it still owns the slot, and starts the replica. Then the decision commits,
+//! and the next owner starts the replica too.
 
 use jaco_scheduler::Leases;
 use jaco_state::View;
@@ -15,7 +15,7 @@ fn slot(owner: NodeId) -> ExclusiveSlot {
     ExclusiveSlot { replica, owner, epoch: 1, stop_within: None, released: false }
 }
 
-/// A table with an open session of the other node, which owns a slot.
+/// Returns a table with an open session of the other node, which owns a slot.
 async fn setting() -> (SessionTable, Arc<MemoryStore>, Wire) {
     let (table, store, _clock) = table();
     let mut transaction = Transaction::new("test");
@@ -27,7 +27,7 @@ async fn setting() -> (SessionTable, Arc<MemoryStore>, Wire) {
     (table, store, wire)
 }
 
-/// The lease that the answer to this heartbeat gives, milliseconds.
+/// Sends a heartbeat, and returns the granted lease in milliseconds.
 async fn lease(table: &SessionTable, wire: &mut Wire, sequence: u64) -> u64 {
     wire.send_heartbeat(sequence, sequence - 1).await;
     assert_eq!(wire.received(), None, "it waits to be confirmed");
