@@ -1,4 +1,5 @@
-//! Finds the nodes that a service may not run on, because of its constraints, its image, a path that they lack, or an older copy of its volume.
+//! Finds the nodes that a service is excluded from by its constraints, its image architecture, a missing host path or
+//! an outdated volume copy.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +13,17 @@ use crate::data::is_left_behind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exclusion<'a> {
     Constraint(&'a Constraint),
-    /// The image has no variant for its processor.
+    /// The image has no variant for the node's CPU architecture.
     Architecture,
     MissingPath(&'a str),
-    /// It has an older copy of the volume with this source.
+    /// The node has an outdated copy of the volume with this source.
     OlderCopy(&'a str),
-    /// It was put back, so new data would wait there with the old.
+    /// The node was restored from a snapshot, so new data would be blocked there along with the old data.
     DataWaits,
-    /// It has not found the name of this preview free of data. What the preview made there would never be deleted.
+    /// The node has not confirmed that it has no data under this preview's name. Data that the preview created there
+    /// would never be deleted.
     BeforePreview,
-    /// Another node has not looked for a path yet. Without this wait the fastest node would get all replicas.
+    /// Some node has not checked a host path yet. Without this wait, the fastest node would receive all replicas.
     Undecided,
 }
 
@@ -33,14 +35,14 @@ pub(crate) fn excluded<'a>(
     spec: &'a DeploymentSpec,
     service: &'a ServiceSpec,
 ) -> Excluded<'a> {
-    // Without a choice of nodes the replica itself reports a missing path.
+    // If there is no choice of nodes, the replica itself reports a missing path.
     let has_choice = service.placement != Placement::Global && view.count::<Node>() > 1;
     let paths: Vec<&String> = if has_choice { spec.host_paths(service).collect() } else { Vec::new() };
     let mut excluded = Excluded::new();
     for key in service.container.volumes() {
         let copies =
             Vec::from_iter(view.copies_of(&spec.engine_volume(key)).filter(|copy| cluster.get(copy.node).is_some()));
-        // These become older in the pass that gives the valid copy up.
+        // These copies become outdated in the pass that abandons the valid copy.
         let is_given_up = service.reschedule != Reschedule::Always
             && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.gives_up_volumes(copy.node));
         let older = copies.iter().filter(|copy| copy.is_superseded() || (is_given_up && is_left_behind(view, copy)));
@@ -56,7 +58,7 @@ pub(crate) fn excluded<'a>(
         excluded.extend(unfit);
         return excluded;
     }
-    // A node of an older version has no record.
+    // A node that runs an older version has no record.
     let has =
         |node: NodeId, path: &str| view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |known| known.has(path));
     let is_undecided = cluster.eligible().any(|node| paths.iter().any(|path| has(node.id, path).is_none()));
@@ -76,8 +78,8 @@ pub(crate) fn excluded<'a>(
     excluded
 }
 
-/// Whether a node that lacks a path makes it. That is only for its first use: later a missing path may be a disk that is not mounted, or
-/// the data of a node that is gone.
+/// Whether a node may create a missing host path. This is allowed only on first use, because a path that is missing
+/// later may be an unmounted disk or the data of a lost node.
 fn may_make(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: NodeId, path: &str) -> bool {
     let is_lacked =
         |node: &Node| view.get::<HostPaths>(&node.id.to_string()).is_some_and(|known| known.has(path) == Some(false));
@@ -85,14 +87,14 @@ fn may_make(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: Nod
         !view.copies_of(&VolumeCopy::name_of_host_path(path)).any(|copy| copy.is_written)
             && view.list::<Node>().all(is_lacked)
     };
-    // Each of several named hosts has a path of its own.
+    // With several named hosts, each host has its own path.
     spec.paths_to_make.contains(path)
         && view.is_first_use(path, service, node)
         && (matches!(service.placement, Placement::Hosts(_)) || is_nowhere())
 }
 
 impl Exclusion<'_> {
-    /// The beginning of a sentence that ends with host names.
+    /// Returns the start of a sentence that the caller completes with hostnames.
     pub(crate) fn described(self) -> String {
         match self {
             Exclusion::Constraint(constraint) => format!("`{constraint}` is not true of"),

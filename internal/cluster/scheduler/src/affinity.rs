@@ -1,8 +1,8 @@
-//! Chooses the node for services of a deployment that must run together.
+//! Chooses the node for the services of a deployment that must be co-located.
 //!
-//! A volume is on one node, so services that mount the same volume must share that node. So must those that bind the same path.
-//! A running replica is never
-//! moved for that: the choice counts only for replicas that need a node anyway.
+//! A volume is local to one node, so services that mount the same volume or bind-mount the same host path must share
+//! that node. A running replica is never rescheduled for this reason: the choice applies only to replicas that need a
+//! node anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,17 +17,17 @@ use crate::data::{engine_name, follows_paths};
 use crate::dependencies::companions;
 use crate::resources::Need;
 
-/// Something that two services can share.
+/// A resource that two services can share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Common<'a> {
-    /// Namespaces or volumes of each other's containers. The service is the first of those that are connected in this
+    /// Each other's container namespaces or volumes. Identified by the first of the services that are connected in this
     /// way.
     Containers(&'a ServiceName),
     /// A volume, by its [`engine_name`].
     Volume(&'a str),
-    /// A path of the node that a service writes to.
+    /// A host path that a service writes to.
     Path(&'a str),
-    /// A network with a fixed subnet, or any network while a node runs a version without the mesh.
+    /// A network with a fixed subnet, or any network while a node runs a version without mesh support.
     Network(&'a NetworkName),
 }
 
@@ -36,8 +36,8 @@ enum Common<'a> {
 pub(crate) struct SharedNodes<'a>(BTreeMap<&'a ServiceName, NodeId>);
 
 impl<'a> SharedNodes<'a> {
-    /// Chooses a node for each group of services. `existing` are the desired replicas of the deployment. `data` has the
-    /// service and the node of data whose replicas are still to be created.
+    /// Chooses a node for each group of services. `existing` lists the deployment's desired replicas. `data` lists the
+    /// service and node of data whose replicas do not exist yet.
     pub(crate) fn choose(
         spec: &'a DeploymentSpec,
         cluster: &Cluster<'_>,
@@ -59,7 +59,7 @@ impl<'a> SharedNodes<'a> {
             let node = current.get(group).copied().or_else(|| pinned_node(&services, cluster));
             let Some(node) = node.or_else(|| roomiest_node(&services, cluster, excluded)) else { continue };
             let is_active = cluster.availability(node) == Availability::Active;
-            // With `reschedule: always` a service runs without the others rather than wait for their node.
+            // A service with `reschedule: always` runs apart from the others instead of waiting for their node.
             let waits = |service: &ServiceSpec| {
                 is_active || service.reschedule != Reschedule::Always || has_fixed_subnet(spec, service)
             };
@@ -69,7 +69,7 @@ impl<'a> SharedNodes<'a> {
         SharedNodes(chosen)
     }
 
-    /// A group goes only where all of its services may run, so each gets the exclusions of the others.
+    /// Merges the exclusions within each group, because a group can be placed only where all of its services may run.
     pub(crate) fn share_exclusions(
         spec: &'a DeploymentSpec,
         cluster: &Cluster<'_>,
@@ -98,21 +98,21 @@ impl<'a> SharedNodes<'a> {
         }
     }
 
-    /// The node of a service; `None` when the service need not share one.
+    /// Returns the node chosen for a service, or `None` if the service does not need to share one.
     pub(crate) fn of(&self, service: &ServiceName) -> Option<NodeId> {
         self.0.get(service).copied()
     }
 }
 
-/// The services that must share a node with others, each with the first service of its group. Global services are left
-/// out: they run on every node, so they tie no other service to one.
+/// Maps each service that must share a node to the first service of its group. Global services are omitted: they run on
+/// every node, so they do not constrain other services.
 pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&ServiceName, &ServiceName> {
     let services = || {
         let has_replicas = |service: &ServiceSpec| service.placement != Placement::Global && service.replicas > 0;
         spec.services.iter().filter(move |(_, service)| has_replicas(service))
     };
-    // Companions follow each other replica by replica, whatever the node. So they count as one unit, and only a group
-    // of several units needs a node of its own.
+    // Services that share namespaces or use `volumes_from` are co-located replica by replica, on any node. They
+    // therefore count as one unit, and only a group of several units needs a common node.
     let units = first_of_group(services().map(|(name, service)| {
         let companions = companions(service);
         let companions = companions.iter().filter_map(|name| spec.services.get_key_value(name)).map(|(name, _)| name);
@@ -161,7 +161,8 @@ fn volumes<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Itera
     })
 }
 
-/// Each service with the first service of its group. A group shares something, directly or through other services.
+/// Maps each service to the first service of its group. Services are in one group if they share a resource, directly or
+/// transitively.
 fn first_of_group<'a>(
     services: impl Iterator<Item = (&'a ServiceName, BTreeSet<Common<'a>>)>,
 ) -> BTreeMap<&'a ServiceName, &'a ServiceName> {
@@ -178,7 +179,7 @@ fn first_of_group<'a>(
         while let Some(name) = next.pop() {
             if !first_of.contains_key(name) {
                 first_of.insert(name, first);
-                // Removed, so that each shared thing is visited once, however many services use it.
+                // Remove the entry so that each shared resource is visited once, however many services use it.
                 next.extend(services.get(name).into_iter().flatten().filter_map(|thing| users.remove(thing)).flatten());
             }
         }
@@ -186,7 +187,7 @@ fn first_of_group<'a>(
     first_of
 }
 
-/// The node where each group is already: the one with its data or its pinned replicas, else the one with most of its
+/// Returns the current node of each group: the node with its data or pinned replicas, or else the node with most of its
 /// replicas.
 fn current_nodes<'a>(
     spec: &DeploymentSpec,
@@ -195,7 +196,8 @@ fn current_nodes<'a>(
     existing: &[&ReplicaDesired],
     data: &[(&ServiceName, NodeId)],
 ) -> BTreeMap<&'a ServiceName, NodeId> {
-    /// What a node has of a group: replicas that are bound to it, if it is alive; the same, alive or not; all replicas.
+    /// A group's presence on a node: bound replicas if the node is alive, bound replicas regardless of liveness, and
+    /// all replicas.
     type Weight = (usize, usize, usize);
     let mut weights: BTreeMap<&ServiceName, BTreeMap<NodeId, Weight>> = BTreeMap::new();
     for record in existing.iter().filter(|record| !record.is_old_copy()) {
@@ -232,8 +234,8 @@ fn current_nodes<'a>(
     weights.into_iter().filter_map(|(group, nodes)| Some((group, heaviest(nodes)?))).collect()
 }
 
-/// The node of a pinned service of the group: the first of its hosts that takes replicas now, else the first that may
-/// do so again. In the second case the whole group waits for that host.
+/// Returns the node of a pinned service in the group: the first of its hosts that is eligible, or else the first that
+/// may become eligible again. In the second case, the whole group waits for that host.
 fn pinned_node(services: &[(&ServiceName, &ServiceSpec)], cluster: &Cluster<'_>) -> Option<NodeId> {
     services.iter().find_map(|(_, service)| {
         let Placement::Hosts(hosts) = &service.placement else { return None };
@@ -244,7 +246,7 @@ fn pinned_node(services: &[(&ServiceName, &ServiceSpec)], cluster: &Cluster<'_>)
     })
 }
 
-/// The least loaded node with room for the whole group; when no node has that, the least loaded node.
+/// Returns the least loaded node with capacity for the whole group or, if there is none, the least loaded node.
 fn roomiest_node(
     services: &[(&ServiceName, &ServiceSpec)],
     cluster: &Cluster<'_>,
@@ -253,7 +255,7 @@ fn roomiest_node(
     let need = Need::of_all(services.iter().map(|(_, service)| *service));
     let is_excluded =
         |node| services.iter().any(|(name, _)| excluded.get(name).is_some_and(|nodes| nodes.contains_key(&node)));
-    // Of equal nodes `min_by_key` keeps the first: nodes come in the order of their host names.
+    // On a tie, `min_by_key` returns the first node, and nodes are sorted by hostname.
     cluster
         .eligible()
         .min_by_key(|node| (is_excluded(node.id), !node.can_take(&need), node.load.replicas))

@@ -1,7 +1,8 @@
-//! Chooses the number of replicas of autoscaled services from the usage that nodes report. Pure.
+//! Chooses the replica count of autoscaled services from the usage that nodes report. Pure.
 //!
-//! A number changes only when every measurement of a whole window has asked for that, and only as far as all of them agree. The windows are
-//! in the leader's memory, so a new leader waits a full window. A request for a sleeping service does not wait for any window.
+//! A count changes only if every measurement in a full window recommended the change, and only as far as all of them
+//! agree. The windows are kept in the leader's memory, so a new leader waits for a full window. A request to a sleeping
+//! service wakes it immediately.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -16,20 +17,20 @@ use jaco_types::{
 use crate::service::observed;
 use crate::usage::Usage;
 
-/// Replicas are added above 110 % of a target, and removed when the rest would stay below 90 %.
+/// Replicas are added above 110% of a target, and removed if the remaining replicas would stay below 90%.
 const TOLERANCE: f64 = 0.1;
 
-/// The autoscaler of one term.
+/// The autoscaler state for one leader term.
 #[derive(Debug, Default)]
 pub struct Autoscaler {
     trends: BTreeMap<String, Trend>,
 }
 
-/// An unbroken row of measurements that asked for more replicas, for fewer, or for no change.
+/// Consecutive measurements that all recommended scaling up, scaling down, or no change.
 #[derive(Debug, Clone, Copy)]
 struct Trend {
     from: u32,
-    /// Of the numbers asked for, the nearest to `from`.
+    /// The recommended count that is closest to `from`.
     to: u32,
     since: Duration,
 }
@@ -58,7 +59,7 @@ impl Autoscaler {
         !self.trends.is_empty()
     }
 
-    /// Returns the changes that are due at `now`, on the leader's monotonic clock.
+    /// Returns the scaling transactions that are due at `now`, which is on the leader's monotonic clock.
     pub fn pass(&mut self, view: &View, term: u64, now: Duration, usage: &Usage) -> Vec<Transaction> {
         let before = std::mem::take(&mut self.trends);
         let mut transactions = Vec::new();
@@ -98,14 +99,14 @@ fn scale(view: &View, term: u64, deployment: &Deployment, due: Vec<(&ServiceName
     transaction
 }
 
-/// The load of a whole service.
+/// The total load of a service.
 #[derive(Debug, Clone, Copy, Default)]
 struct Demand {
     nano_cpus: f64,
     memory: f64,
     requests_per_second: f64,
     has_requests: bool,
-    /// The number below which the service must not shrink now, whatever its load.
+    /// The count below which the service must not currently scale down, regardless of its load.
     floor: u32,
 }
 
@@ -129,10 +130,10 @@ impl Demand {
                     (demand.nano_cpus, demand.memory) =
                         (demand.nano_cpus + used.nano_cpus as f64, demand.memory + used.memory as f64)
                 }
-                // A missing measurement is no proof of idleness.
+                // A missing measurement does not prove that the replica is idle.
                 None => is_uncertain |= seen.is_none_or(|seen| seen.state != ReplicaState::Failed),
             }
-            // The service would go on without the data in its anonymous volumes.
+            // Removing the replica would leave the service without the data in its anonymous volumes.
             if seen.is_some_and(|seen| seen.has_anonymous_volumes) {
                 demand.floor = demand.floor.max(replica.index.number().unwrap_or(0) + 1);
             }
@@ -140,7 +141,8 @@ impl Demand {
         Demand { floor: if is_uncertain { u32::MAX } else { demand.floor }, ..demand }
     }
 
-    /// The services of a preview sleep and wake together, as one without a route could not be woken alone. `None` for another deployment.
+    /// Returns the combined demand of a preview, or `None` for any other deployment. A preview's services sleep and
+    /// wake together, because no request could wake a service without a route.
     fn of_preview(view: &View, deployment: &Deployment, usage: &Usage) -> Option<Self> {
         let spec = view.active_spec(&deployment.name).filter(|spec| spec.preview.is_some())?;
         let mut requests = spec.services.keys().filter_map(|name| usage.requests.get(&service_key(&spec.name, name)));
@@ -150,7 +152,7 @@ impl Demand {
         Some(Demand { has_requests, floor: u32::from(is_changing || has_run), ..Demand::default() })
     }
 
-    /// The number of replicas for this load, and the reason.
+    /// Returns the recommended replica count for this load, and the reason.
     fn recommendation(&self, service: &ServiceSpec, settings: Autoscale, current: u32) -> (u32, String) {
         let resources = &service.container.resources;
         let share = |percent: u32, whole: u64| whole as f64 * f64::from(percent) / 100.0;
@@ -163,7 +165,7 @@ impl Demand {
             ),
             ("requests_per_second", self.requests_per_second, settings.requests_per_second.map(f64::from)),
         ];
-        // `exact` is the fractional number of replicas at which the tightest target is just met.
+        // `exact` is the fractional replica count that just meets the tightest target.
         let needs = targets.into_iter().filter_map(|(name, used, target)| Some((name, used / target?)));
         let (target, exact) = needs.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or(("load", 0.0));
         let by_load = if exact > f64::from(current) * (1.0 + TOLERANCE) {

@@ -1,6 +1,6 @@
-//! Compares the active revision of a deployment with its baseline, the last revision whose rollouts completed.
+//! Compares a deployment's active revision with its last stable revision, the last one whose rollouts all completed.
 //!
-//! The top of `rollout.rs` explains rollouts as a whole.
+//! The header of `rollout.rs` describes rollouts end to end.
 
 use jaco_state::View;
 use jaco_types::{
@@ -12,18 +12,19 @@ use crate::cluster::{Availability, Cluster};
 use crate::intent::{AllowedBinds, judge_host_access};
 use crate::resources::Need;
 
-/// The change from the baseline to the active revision.
+/// The update from the last stable revision to the active revision.
 pub(crate) struct Changeover<'a> {
     baseline: Option<&'a DeploymentSpec>,
-    /// The active revision is the baseline itself.
+    /// Whether the active revision is the last stable revision.
     is_baseline: bool,
-    /// The active revision is an earlier one, after an abort or `jaco rollback`.
+    /// Whether the active revision is an earlier one, after an abort or `jaco rollback`.
     is_returning: bool,
-    /// The identity that made the active revision may not reach the host.
+    /// Whether the identity that created the active revision lacks the host access permission.
     is_unprivileged: bool,
-    /// One of its rollouts repairs a broken service, and so may stay open for any time.
+    /// Whether one of the rollouts repairs a broken service, and may therefore stay open indefinitely.
     has_open_repair: bool,
-    /// The active revision comes from a command such as `jaco scale`, and not from an apply, a rollback or an abort.
+    /// Whether the active revision was created by a command such as `jaco scale`, rather than by an apply, a rollback
+    /// or an abort.
     pub(crate) is_from_command: bool,
 }
 
@@ -44,15 +45,17 @@ impl<'a> Changeover<'a> {
         }
     }
 
-    /// Whether there is a baseline, and it is another revision than the active one.
+    /// Whether a last stable revision exists and differs from the active revision.
     pub(crate) fn has_way_back(&self) -> bool {
         self.baseline.is_some() && !self.is_baseline
     }
 
-    /// Whether a replica that the changeover removes stays until the changeover has completed, so that an abort finds it still running.
+    /// Whether a replica that the update removes is kept until the update completes, so that it is still running after
+    /// an abort.
     ///
-    /// It goes at once if a new container may need its name or its ports, or its room unless it has anonymous volumes. It also goes if
-    /// its node is not active, or if the changeover repairs a broken service and so may never complete.
+    /// The replica is removed immediately if a new container may need its name or ports, or its reserved resources
+    /// unless it has anonymous volumes. It is also removed if its node is not active, or if the update repairs a broken
+    /// service and may therefore never complete.
     pub(crate) fn keeps(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
         let is_harmless = |service: &ServiceSpec| {
             service.overlap_obstacle().is_none()
@@ -65,7 +68,7 @@ impl<'a> Changeover<'a> {
             && self.before(&replica.service).is_some_and(is_harmless)
     }
 
-    /// Whether a new service gets a route or a published port that the baseline serves.
+    /// Whether a new service takes over a route or a published port from the last stable revision.
     pub(crate) fn takes_over(&self, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
         let Some(baseline) = self.baseline else { return false };
         if baseline.services.contains_key(name) {
@@ -81,11 +84,11 @@ impl<'a> Changeover<'a> {
         routes.any(takes_route) || old_ports.any(is_taken)
     }
 
-    /// The pace of the service's rollout: its `update_config`, or on the way back its `rollback_config`.
+    /// Returns the service's rollout policy: its `update_config`, or its `rollback_config` during a rollback.
     pub(crate) fn policy(&self, service: &ServiceSpec) -> RolloutPolicy {
         let update = service.update_config;
         let rollback = service.rollback_config;
-        // A service that must not overlap on the way there must not overlap on the way back.
+        // A service whose containers must not overlap in an update must not overlap in a rollback either.
         let inherited = RolloutPolicy {
             order: rollback.order.or(update.order),
             monitor: rollback.monitor.or(update.monitor),
@@ -94,7 +97,7 @@ impl<'a> Changeover<'a> {
         if self.is_returning { inherited } else { update }
     }
 
-    /// The reason why only an operator may go back from `spec` to the baseline, if there is one.
+    /// Returns the reason, if any, why only an operator may roll back from `spec` to the last stable revision.
     pub(crate) fn forbids_abort(&self, view: &View, spec: &DeploymentSpec) -> Option<String> {
         let mut stopped = spec.services.iter().filter(|(_, service)| service.stopped.is_some()).map(|(name, _)| name);
         if let Some(name) = stopped.find(|name| self.before(name).is_some_and(|before| before.stopped.is_none())) {
@@ -108,8 +111,9 @@ impl<'a> Changeover<'a> {
         None
     }
 
-    /// Whether the baseline reaches the host, while the identity that made the active revision may not. The failed containers may have put
-    /// code into a volume, which the baseline would run with its rights.
+    /// Whether the last stable revision has host access while the identity that created the active revision lacks that
+    /// permission. The failed containers may have written code to a volume, which the last stable revision would then
+    /// run with its privileges.
     fn would_regain_host_access(&self, view: &View) -> bool {
         if !self.is_unprivileged {
             return false;
@@ -119,17 +123,17 @@ impl<'a> Changeover<'a> {
         judge_host_access(baseline, &deployer, &AllowedBinds::of(view)).is_err()
     }
 
-    /// The service in the baseline.
+    /// Returns the service's spec in the last stable revision.
     pub(crate) fn before(&self, name: &ServiceName) -> Option<&'a ServiceSpec> {
         self.baseline?.services.get(name)
     }
 
-    /// Whether the service is new, or its container has other settings.
+    /// Whether the service is new or its container settings changed.
     pub(crate) fn changes(&self, name: &ServiceName, service: &ServiceSpec) -> bool {
         !self.is_baseline && self.before(name).is_none_or(|before| before.container_hash() != service.container_hash())
     }
 
-    /// The ports that an existing service publishes only since this changeover.
+    /// Returns the ports that this update newly publishes for an existing service.
     pub(crate) fn new_ports<'s>(
         &self,
         name: &ServiceName,
@@ -139,7 +143,8 @@ impl<'a> Changeover<'a> {
         service.ports.iter().filter(move |port| before.is_some_and(|before| !before.ports.contains(port)))
     }
 
-    /// Whether the `pre_deploy` jobs must run. They do not run on the way back, because old migrations do not know a newer schema.
+    /// Whether the `pre_deploy` jobs must run. A rollback skips them, because old migrations do not know a newer
+    /// schema.
     pub(crate) fn needs_pre_deploy(&self, spec: &DeploymentSpec) -> bool {
         !self.is_baseline
             && !self.is_returning
@@ -156,7 +161,7 @@ pub(crate) fn have_same_containers(a: &DeploymentSpec, b: &DeploymentSpec) -> bo
     a.eq(b)
 }
 
-/// A rollout to the active revision that begins now.
+/// Returns a new rollout to the active revision that starts at `now_ms`.
 pub(crate) fn new_rollout(deployment: &Deployment, name: &ServiceName, service: &ServiceSpec, now_ms: u64) -> Rollout {
     Rollout {
         deployment: deployment.name.clone(),

@@ -1,4 +1,4 @@
-//! Collects the nodes for one planning pass, and counts the replicas that the pass places on them.
+//! Collects the nodes for one planning pass, and tracks the load that the pass places on them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,24 +12,24 @@ use jaco_types::{
 use crate::facts::Facts;
 use crate::resources::{Lack, Load, Need};
 
-/// The time for which a node must be back before replicas return to it, in units of `node_down_after`.
+/// How long a node must stay up before replicas return to it, as a multiple of `node_down_after`.
 const HOLD_DOWN: u32 = 2;
 
-/// Whether a node keeps the replicas that it has.
+/// Whether a node keeps its current replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Availability {
-    /// It keeps them, also during a short silence or a problem with its engine.
+    /// The node keeps its replicas, even while it is briefly unresponsive or has a Docker problem.
     Active,
-    /// Its replicas are to move to other nodes.
+    /// The node's replicas must be rescheduled on other nodes.
     Draining,
-    /// It was silent for so long that its replicas count as lost.
+    /// The node has been unresponsive for so long that its replicas are considered lost.
     Down,
-    /// It is not in the cluster any more.
+    /// The node is no longer in the cluster.
     Removed,
 }
 
 impl Availability {
-    /// Whether the node counts as alive: its containers go on running, and it reports when one has stopped.
+    /// Whether the node is considered alive: its containers keep running, and it reports when one stops.
     pub(crate) fn is_alive(self) -> bool {
         match self {
             Availability::Active | Availability::Draining => true,
@@ -38,52 +38,55 @@ impl Availability {
     }
 }
 
-/// A node, with the load that it has at this point of the pass.
+/// A node and its load at this point of the pass.
 #[derive(Debug)]
 pub(crate) struct ClusterNode<'a> {
     pub(crate) id: NodeId,
     pub(crate) hostname: &'a Hostname,
     pub(crate) labels: &'a BTreeMap<String, String>,
-    /// It may take new replicas: it is ready and schedulable, and no operator has it drained or removed.
+    /// Whether the node accepts new replicas: it is ready and schedulable, and is not being drained or removed.
     pub(crate) eligible: bool,
     availability: Availability,
-    /// The operation that an operator has forced on it. Replicas with data do not hold that up.
+    /// The operation that an operator requested with `--force`. Stateful replicas do not block it.
     forced: Option<NodeOperationKind>,
     pub(crate) state: NodeState,
     pub(crate) is_cordoned: bool,
-    /// An operator has it drained or removed.
+    /// Whether an operator has requested a drain or removal.
     pub(crate) has_operation: bool,
-    /// An operator has it removed, or drained with `--force`. Work that is under way there is not waited for.
+    /// Whether an operator has requested a removal or a drain with `--force`. The scheduler does not wait for work in
+    /// progress on such a node.
     pub(crate) is_abandoned: bool,
-    /// It is heard and has caught up, so its observations describe the present.
+    /// Whether the node is responsive and has caught up, so that its observations are current.
     pub(crate) is_reporting: bool,
     /// See [`jaco_types::ShortSilences`].
     pub(crate) unsteady_until_ms: Option<u64>,
-    /// It has only just come back, or is flapping.
+    /// Whether the node has only just returned or is flapping.
     is_held_down: bool,
-    /// See [`NodeStatus::is_healthy`]. Another node gets only replicas that can go nowhere else.
+    /// See [`NodeStatus::is_healthy`]. An unhealthy node receives only replicas that cannot be placed anywhere else.
     pub(crate) is_healthy: bool,
     /// See [`NodeStatus::is_being_evicted`].
     pub(crate) is_evicted: bool,
     /// See [`jaco_types::NodeConditions::can_run`].
     pub(crate) can_run: bool,
     pub(crate) capacity: Cow<'a, Amounts>,
-    /// Desired replicas of all deployments, those of this pass included.
+    /// The desired replicas of all deployments, including those placed in this pass.
     pub(crate) load: Load,
 }
 
 impl ClusterNode<'_> {
-    /// Whether it is evicted for its engine, and so cannot report the end of a container.
+    /// Whether the node is evicted because Docker is unavailable, and therefore cannot report that a container has
+    /// exited.
     pub(crate) fn has_lost_engine(&self) -> bool {
         self.is_evicted && !self.can_run
     }
 
-    /// Whether work may come here only because its load is low. A node that keeps failing has a low load too.
+    /// Whether the node may receive replicas merely because its load is low. A node that keeps failing also has a low
+    /// load.
     pub(crate) fn is_fit_for_balancing(&self) -> bool {
         self.is_healthy && self.unsteady_until_ms.is_none() && !self.is_held_down
     }
 
-    /// Whether the node may take one more replica with this need.
+    /// Whether the node can accept another replica with these resource requirements.
     pub(crate) fn can_take(&self, need: &Need) -> bool {
         self.eligible && self.lack(need).is_none()
     }
@@ -93,23 +96,24 @@ impl ClusterNode<'_> {
     }
 }
 
-/// All nodes, in the order of their host names.
+/// All nodes, sorted by hostname.
 #[derive(Debug)]
 pub(crate) struct Cluster<'a> {
     nodes: Vec<ClusterNode<'a>>,
     positions: BTreeMap<NodeId, usize>,
     view: &'a View,
-    /// The unreachable node, if no other is silent. When several are, the fault may well be the leader's.
+    /// The unreachable node, if it is the only unresponsive one. If several nodes are unresponsive, the fault may be
+    /// the leader's.
     pub(crate) only_unreachable: Option<NodeId>,
     pub(crate) has_rollouts: bool,
-    /// Whether networks reach from node to node.
+    /// Whether networks span nodes.
     pub(crate) has_mesh: bool,
 }
 
 impl<'a> Cluster<'a> {
-    /// Reads the nodes from a view. `load` has the load of each node that has desired replicas.
+    /// Reads the nodes from a view. `load` contains the load of each node that has desired replicas.
     pub(crate) fn new(view: &'a View, load: &BTreeMap<NodeId, Load>, facts: &Facts) -> Self {
-        // Only a pass after a return reads the audit log.
+        // Read the audit log lazily, because it is needed only after a node has returned.
         let flapping = std::cell::LazyCell::new(|| view.flapping_hosts(facts.wall_ms));
         let mut nodes: Vec<ClusterNode<'a>> = view
             .list::<Node>()
@@ -121,7 +125,7 @@ impl<'a> Cluster<'a> {
         nodes.sort_by_key(|node| (node.hostname, node.id));
         let positions = nodes.iter().enumerate().map(|(position, node)| (node.id, position)).collect();
         let has_rollouts = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-        // A drained node is switched off on purpose.
+        // A drained node is shut down deliberately.
         let mut silent = nodes.iter().filter(|node| {
             node.state == NodeState::Unreachable || (node.state == NodeState::Down && !node.has_operation)
         });
@@ -139,7 +143,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// The same outside a planning pass. It reads every replica.
+    /// Like [`Cluster::new`], for use outside a planning pass. Reads every replica to compute the load.
     pub(crate) fn with_load(view: &'a View) -> Self {
         let mut load: BTreeMap<NodeId, Load> = BTreeMap::new();
         view.list::<ReplicaDesired>()
@@ -147,21 +151,22 @@ impl<'a> Cluster<'a> {
         Cluster::new(view, &load, &Facts { wall_ms: view.now_ms(), ..Facts::default() })
     }
 
-    /// Whether a replica keeps data on its node: in volumes of its service's settings, or in anonymous volumes of its
-    /// container.
+    /// Whether a replica stores data on its node, either in volumes that its service declares or in its container's
+    /// anonymous volumes.
     pub(crate) fn keeps_data(&self, service: &ServiceSpec, record: &ReplicaDesired) -> bool {
         service.is_stateful() || self.has_anonymous_volumes(record)
     }
 
-    /// Whether the replica has anonymous volumes or changed files, also if they have no records yet.
+    /// Whether the replica has anonymous volumes or modified project files, even if they have no records yet.
     pub(crate) fn has_anonymous_volumes(&self, record: &ReplicaDesired) -> bool {
         self.view
             .get::<ReplicaObserved>(record.id.as_str())
             .is_some_and(|seen| seen.has_anonymous_volumes && seen.node == record.node)
     }
 
-    /// Whether an eviction of this node takes a replica from the volumes that its image declares. A volume that the manifest mounts
-    /// holds it there even under `reschedule: always`, as the node and the data are not lost.
+    /// Whether evicting this node separates a replica from the volumes that its image declares. A volume that the
+    /// manifest mounts keeps the replica on the node even with `reschedule: always`, because neither the node nor the
+    /// data is lost.
     pub(crate) fn evicts_from_image_volumes(&self, service: &ServiceSpec, node: NodeId) -> bool {
         service.reschedule == Reschedule::Always
             && !service.is_stateful()
@@ -172,7 +177,7 @@ impl<'a> Cluster<'a> {
         self.positions.get(&id).and_then(|position| self.nodes.get(*position))
     }
 
-    /// The node's position in the order of host names, which decides between nodes that are otherwise equal.
+    /// Returns the node's position in hostname order, which breaks ties between nodes.
     pub(crate) fn position(&self, id: NodeId) -> Option<usize> {
         self.positions.get(&id).copied()
     }
@@ -198,39 +203,40 @@ impl<'a> Cluster<'a> {
         self.get(id).map_or(Availability::Removed, |node| node.availability)
     }
 
-    /// Whether an operator accepts that replicas move off this node without their data.
+    /// Whether an operator has allowed replicas to leave this node without their data.
     pub(crate) fn is_forced(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.forced.is_some())
     }
 
-    /// Whether an operator has chosen that its replicas start on empty volumes. To remove a node is no such choice.
+    /// Whether an operator has chosen to start the node's replicas on empty volumes. Removing a node does not imply
+    /// this choice.
     pub(crate) fn gives_up_volumes(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.forced == Some(NodeOperationKind::Drain))
     }
 
-    /// Whether a node has left the cluster, or is about to with the volumes that it has.
+    /// Whether a node has left the cluster, or is about to leave with its volumes.
     pub(crate) fn is_leaving(&self, id: NodeId) -> bool {
         self.get(id).is_none_or(|node| node.forced == Some(NodeOperationKind::Remove))
     }
 
-    /// Whether a node is down, and no operator has abandoned it. Its containers may well be running.
+    /// Whether a node is down and no operator has abandoned it. Its containers may still be running.
     pub(crate) fn is_missed(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.availability == Availability::Down && !node.is_abandoned)
     }
 
-    /// Whether an operator has said that the containers of a silent node do not count any more.
+    /// Whether an operator has declared that the containers of an unresponsive node no longer count.
     pub(crate) fn is_given_up(&self, id: NodeId) -> bool {
         self.get(id).is_none_or(|node| node.is_abandoned && node.availability == Availability::Down)
     }
 
-    /// Counts one more replica on a node.
+    /// Adds a replica to a node's load.
     pub(crate) fn add_load(&mut self, id: NodeId, need: &Need) {
         if let Some(node) = self.get_mut(id) {
             node.load.add(need);
         }
     }
 
-    /// Counts one replica fewer on a node.
+    /// Removes a replica from a node's load.
     pub(crate) fn remove_load(&mut self, id: NodeId, need: &Need) {
         if let Some(node) = self.get_mut(id) {
             node.load.remove(need);
@@ -253,7 +259,7 @@ fn read_node<'a>(
     let state = status.map_or(NodeState::Joining, |status| status.state);
     let is_schedulable = view.get::<NodeSchedulability>(&key).is_some_and(|record| record.schedulable);
     let operation = view.get::<NodeOperation>(&key);
-    // A drain that has timed out moves nothing more until an operator asks again.
+    // A drain that has timed out reschedules nothing more until an operator requests it again.
     let is_drained = operation.is_some_and(|operation| !operation.timed_out);
     let availability = match state {
         NodeState::Down => Availability::Down,
@@ -302,8 +308,8 @@ fn read_node<'a>(
     }
 }
 
-/// Whether a replica may move when its node is drained or down. A replica with data of its own stays with the data,
-/// unless the manifest or an operator allows the move.
+/// Whether a replica may be rescheduled when its node is drained or down. A stateful replica stays with its data unless
+/// the manifest or an operator allows rescheduling.
 pub(crate) fn may_move(cluster: &Cluster<'_>, spec: &ServiceSpec, record: &ReplicaDesired) -> bool {
     cluster.is_forced(record.node)
         || match spec.reschedule {

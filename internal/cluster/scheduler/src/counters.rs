@@ -1,30 +1,30 @@
-//! Removes the revision counter of a deployment a month after the deployment was deleted.
+//! Removes a deployment's revision counter a month after the deployment was deleted.
 //!
-//! Without that, names that were used only once would fill the store.
+//! Otherwise, names that were used only once would fill the cluster state.
 
 use std::collections::BTreeSet;
 
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{Actor, Deployment, DeploymentName, RevisionCounter};
 
-/// How long a counter outlives its deployment, milliseconds. A deployment that is created again within this time
+/// How long a counter outlives its deployment, in milliseconds. A deployment that is recreated within this time
 /// continues the old revision numbers.
 pub(crate) const KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
-/// Maximum number of counters that one transaction writes; the next pass writes the rest.
+/// Maximum number of counters that one transaction writes. The next pass writes the rest.
 const AT_ONCE: usize = 500;
 
-/// The revision counters without a deployment. Kept up to date from view to view, so that a pass need not search all
-/// counters.
+/// The revision counters that have no deployment. Updated incrementally from view to view, so that a pass does not scan
+/// all counters.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OrphanedCounters {
-    /// Counters whose record does not have the time of the delete yet.
+    /// Counters whose record has no deletion time yet.
     undated: BTreeSet<DeploymentName>,
-    /// All others, by the cluster time of the delete.
+    /// All other counters, ordered by deletion time on the cluster clock.
     dated: BTreeSet<(u64, DeploymentName)>,
 }
 
 impl OrphanedCounters {
-    /// Takes note of a changed counter.
+    /// Handles a changed counter.
     pub(crate) fn follow_counter(&mut self, change: &Change, view: &View) {
         if let Some(RevisionCounter { deployment, deleted_at_ms, .. }) = change.before() {
             self.undated.remove(deployment);
@@ -35,7 +35,7 @@ impl OrphanedCounters {
         }
     }
 
-    /// Takes note of a deployment that was created, changed or deleted.
+    /// Handles a created, changed or deleted deployment.
     pub(crate) fn follow_deployment(&mut self, change: &Change, view: &View) {
         let [before, after] =
             [change.before(), change.after()].map(|record: Option<&Deployment>| record.map(|record| &record.name));
@@ -55,7 +55,7 @@ impl OrphanedCounters {
         }
     }
 
-    /// Writes the cluster's time into the undated counters, and deletes those that are due.
+    /// Stamps undated counters with the cluster time, and deletes expired counters.
     pub(crate) fn plan(&self, view: &View, term: u64) -> Option<Transaction> {
         let now_ms = view.now_ms();
         let is_due = |deleted_at_ms: u64| deleted_at_ms.saturating_add(KEPT_MS) <= now_ms;

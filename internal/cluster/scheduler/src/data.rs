@@ -1,8 +1,8 @@
-//! Binds each replica to the node with its data, and makes it wait when that is out of reach.
+//! Binds each replica to the node that stores its data, and makes the replica wait if that data is unavailable.
 //!
-//! Volumes stay on their node when a service is stopped or deleted. Its next replicas must go there, as on any other
-//! node they would start with empty volumes. Each node has a volume of its own under a name, so two replicas may have their
-//! data on different nodes.
+//! Volumes stay on their node when a service is stopped or deleted. The service's next replicas must be placed there,
+//! because they would start with empty volumes on any other node. A volume name refers to a separate volume on each
+//! node, so two replicas may have their data on different nodes.
 
 pub(crate) mod awaited;
 mod binding;
@@ -38,14 +38,15 @@ pub use self::unassigned::question_about_copies;
 pub(crate) use self::writers::record;
 use crate::dependencies::{companions, planning_order};
 
-/// Binds companions to the data of the replicas that follow them: those go wherever their companion goes.
+/// Binds each co-located service to the data of its followers, the replicas that share its namespaces or volumes and
+/// must run on the same node.
 pub(crate) fn bind_companions<'a>(
     spec: &'a DeploymentSpec,
     data: &mut BTreeMap<&'a ServiceName, BTreeMap<u32, ReplicaData>>,
 ) {
     let free =
         |name: &ServiceName| spec.services.get_key_value(name).filter(|(_, service)| service.placement.is_free());
-    // Followers come first, so that their data binds a whole chain of companions.
+    // Visit followers first, so that their data binds a whole chain of co-located services.
     for name in planning_order(spec).into_iter().rev() {
         let Some(follower) = spec.services.get(name) else { continue };
         let mut bound = Vec::new();
@@ -61,7 +62,7 @@ pub(crate) fn bind_companions<'a>(
     }
 }
 
-/// The service and the node of data whose replicas are still to be created. `data` has the data of each service's
+/// Returns the service and node of data whose replicas do not exist yet. `data` contains the data of each service's
 /// replicas.
 pub(crate) fn without_replica<'a>(
     spec: &'a DeploymentSpec,
@@ -81,7 +82,8 @@ pub(crate) fn without_replica<'a>(
     missing
 }
 
-/// The services that are stopped or scaled to 0 and have data on a node, as `deployment/service`. Without the node they could not start again.
+/// Returns the services that are stopped or scaled to 0 and have data on a node, as `deployment/service`. They could
+/// not start again without that node.
 pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
     let mut services = BTreeSet::new();
     for deployment in view.list::<Deployment>() {
@@ -109,8 +111,8 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
     services
 }
 
-/// Whether a replica would wait on its node, with its data, when the `hosts` of this spec leave that node out. It does not if it ends, or
-/// if it takes over the copies of a replica that ends.
+/// Whether a replica would wait on its node with its data if this spec's `hosts` exclude that node. It does not wait if
+/// it is removed, or if it takes over the copies of a removed replica.
 pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
     let Some(service) = spec.services.get(&replica.service) else { return false };
     let Some(number) = replica.index.number().filter(|number| *number < service.replicas) else { return false };
@@ -126,7 +128,8 @@ pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesi
         && (has_unnamed || data_mounts(spec, service).any(is_kept_by))
 }
 
-/// The written copies that a service of this spec would mount, also those from a former name or a deleted deployment.
+/// Returns the written copies that a service of this spec would mount, including those from a former service name or a
+/// deleted deployment.
 pub(crate) fn written_copies<'a>(
     view: &'a View,
     spec: &'a DeploymentSpec,
@@ -136,7 +139,8 @@ pub(crate) fn written_copies<'a>(
     view.list::<VolumeCopy>().filter(has_data).filter(|copy| view.has_data_in(spec, name, &copy.volume))
 }
 
-/// The volumes, files and paths that a replica writes to on its node, by the names that commands take. With `reschedule: always` a path or a share is the same on all nodes, and is left out.
+/// Returns the volumes, files and host paths that a replica writes to on its node, by the names that commands accept.
+/// With `reschedule: always`, host paths and network shares are the same on all nodes and are omitted.
 pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return Vec::new() };
     let sees_shares = spec.services.get(&replica.service).is_some_and(|own| own.reschedule == Reschedule::Always);

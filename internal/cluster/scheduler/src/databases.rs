@@ -4,11 +4,11 @@ use std::path::Path;
 
 use jaco_types::repository_and_tag;
 
-/// The last part of the repository of images that keep a database in their volume.
+/// The last repository path component of images that store a database in their volume.
 const DATABASE_IMAGES: &str = "cassandra clickhouse clickhouse-server cockroach couchdb elasticsearch etcd influxdb keydb mariadb \
     meilisearch minio mongo mongodb mysql neo4j opensearch percona percona-server pgvector postgis postgres postgresql qdrant \
     rabbitmq redis timescaledb valkey";
-/// A volume at or below one of these paths has a database, whatever the image is called.
+/// A volume mounted at or below one of these paths contains a database, regardless of the image name.
 const DATABASE_DIRECTORIES: &str = "/bitnami/mariadb /bitnami/mongodb /bitnami/mysql /bitnami/postgresql /bitnami/redis /data/db \
     /usr/share/elasticsearch/data /usr/share/opensearch/data /var/lib/cassandra /var/lib/clickhouse /var/lib/influxdb2 \
     /var/lib/mysql /var/lib/postgresql /var/lib/rabbitmq /var/lib/redis /var/opt/mssql";

@@ -6,8 +6,8 @@ use jaco_types::{Dependency, DependencyCondition, DeploymentSpec, NetworkMode, S
 
 use crate::service_plan::{PlannedReplica, ServicePlan};
 
-/// The companions of a service: the services whose containers its own containers share namespaces or volumes with. Such
-/// containers must run on one node.
+/// Returns the services whose namespaces or volumes this service shares. Their containers must be co-located on one
+/// node.
 pub(crate) fn companions(service: &ServiceSpec) -> BTreeSet<ServiceName> {
     let container = &service.container;
     let mut names = BTreeSet::new();
@@ -24,7 +24,7 @@ pub(crate) fn companions(service: &ServiceSpec) -> BTreeSet<ServiceName> {
     names
 }
 
-/// The services that one depends on, directly or through others.
+/// Returns the direct and transitive dependencies of a service.
 pub(crate) fn all_dependencies<'s>(
     services: &'s BTreeMap<ServiceName, ServiceSpec>,
     name: &'s ServiceName,
@@ -37,8 +37,8 @@ pub(crate) fn all_dependencies<'s>(
     found
 }
 
-/// The services in an order in which each comes after its dependencies and companions. Otherwise they are in the order
-/// of their names, also in a cycle, which the manifest refuses anyway.
+/// Returns the services sorted so that each comes after its dependencies and co-located services. Ties are broken by
+/// name, as are cycles, which manifest validation rejects anyway.
 pub(crate) fn planning_order(spec: &DeploymentSpec) -> Vec<&ServiceName> {
     let needs: BTreeMap<&ServiceName, BTreeSet<ServiceName>> = spec
         .services
@@ -64,12 +64,13 @@ pub(crate) fn planning_order(spec: &DeploymentSpec) -> Vec<&ServiceName> {
     order
 }
 
-/// The required dependencies of a service that are not met yet, in the order of their names.
+/// Returns the required dependencies of a service that are not met yet, sorted by name.
 ///
-/// A dependency is met when one of its replicas has the active revision and the required state, on a node that is not
-/// lost. A dependency that has no replicas at all never blocks, as waiting for it would never end.
+/// A dependency is met when one of its replicas runs the active revision in the required state, on a node that is not
+/// lost. A dependency without any replicas never blocks, because the wait would never end.
 ///
-/// `serves` says that the service has a container to lose. That one stays until the dependency has passed its trial.
+/// `serves` indicates that the service has a running container. That container is kept until the dependency passes
+/// health verification.
 pub(crate) fn unmet(
     spec: &DeploymentSpec,
     service: &ServiceSpec,
@@ -87,12 +88,13 @@ pub(crate) fn unmet(
     names
 }
 
-/// Whether all replicas of a service wait for a node that has failed.
+/// Whether all replicas of a service are waiting for a failed node.
 pub(crate) fn is_stranded(plan: &ServicePlan<'_>) -> bool {
     !plan.replicas.is_empty() && plan.replicas.iter().all(|replica| replica.node_lost || replica.is_unobserved)
 }
 
-/// The dependencies with `restart: true` whose rollout is open. A restart before their last replica is replaced would meet an old one again.
+/// Returns the dependencies with `restart: true` whose rollout is open. A service that restarted before their last
+/// replica is replaced would connect to an old replica again.
 pub(crate) fn unsettled(service: &ServiceSpec, planned: &BTreeMap<&ServiceName, ServicePlan<'_>>) -> Vec<ServiceName> {
     let restarting = service.depends_on.iter().filter(|(_, dependency)| dependency.required && dependency.restart);
     let is_open =
@@ -104,7 +106,8 @@ fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool 
     let condition = dependency.condition;
     let meets = |replica: &&PlannedReplica<'_>| {
         if replica.awaits_health {
-            // Its health may depend on the service that waits, so its trial could never pass.
+            // The dependency's health may depend on the waiting service, in which case its verification could never
+            // pass.
             return condition.is_met_before_health() && !(replica.is_on_trial && serves);
         }
         !replica.is_on_trial && replica.state.is_some_and(|state| condition.is_met_by(state))
@@ -114,7 +117,7 @@ fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool 
     plan.is_skipped || (reached > 0 && (condition != DependencyCondition::Completed || reached >= all))
 }
 
-/// The services that get new containers only because of `depends_on.restart`, when `spec` follows `before`.
+/// Returns the services that get new containers only because of `depends_on.restart` when `spec` replaces `before`.
 pub(crate) fn to_restart(before: &DeploymentSpec, spec: &DeploymentSpec) -> Vec<ServiceName> {
     let runs = |service: &ServiceSpec| service.replicas > 0 || service.placement == jaco_types::Placement::Global;
     let mut replaced = BTreeSet::new();

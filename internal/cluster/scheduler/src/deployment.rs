@@ -1,4 +1,4 @@
-//! Plans one deployment: its services, its jobs, its status, and the fate of its revisions.
+//! Plans one deployment: its services, jobs and status, and the pruning of its old revisions.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,28 +22,28 @@ use crate::service_plan::{Change, Obstacle, PlannedReplica, ServicePlan};
 use crate::ties::{Ties, by_service};
 use crate::{data, dependencies, draft, failure, intent, one_shots, status};
 
-/// The newest revisions of a deployment, which are kept whether or not anything refers to them.
+/// Number of newest revisions that a deployment keeps even if nothing refers to them.
 const REVISIONS_KEPT: usize = 10;
 
-/// The result for one deployment.
+/// The planning result for one deployment.
 #[derive(Default)]
 pub(crate) struct Planned {
     pub(crate) transactions: Vec<Transaction>,
-    /// Something is left to do that a change of another deployment or node may make possible.
+    /// Whether work remains that a change to another deployment or node may unblock.
     pub(crate) open: bool,
-    /// When a lease will have ended, on the clock of [`crate::Facts::now`].
+    /// When a lease expires, on the clock of [`crate::Facts::now`].
     pub(crate) again_at: Option<Duration>,
     /// The earliest timer, on the clock of [`crate::Facts::wall_ms`].
     pub(crate) wake_at_ms: Option<u64>,
-    /// For a dry run: why the nodes refuse replicas, by service.
+    /// For a dry run: why replicas cannot be placed, by service.
     pub(crate) unplaced: BTreeMap<ServiceName, String>,
-    /// For a dry run: the `pre_deploy` jobs that must still succeed.
+    /// For a dry run: the `pre_deploy` jobs that have yet to succeed.
     pub(crate) awaited_jobs: Vec<ServiceName>,
 }
 
 type ServicePlans<'a> = BTreeMap<&'a ServiceName, ServicePlan<'a>>;
 
-/// Plans one deployment. `existing` are its desired replicas in the view.
+/// Plans one deployment. `existing` lists its desired replicas in the view.
 pub(crate) fn plan_deployment(
     pass: &Pass<'_>,
     cluster: &mut Cluster<'_>,
@@ -53,7 +53,7 @@ pub(crate) fn plan_deployment(
     let Some(revision) =
         pass.view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
     else {
-        // The revision is lost, or this version cannot read it: leave the running replicas alone.
+        // The revision is missing, or this version cannot read it, so leave the running replicas alone.
         let (status, status_details) = status::pending(ErrorCode::RevisionNotFound.as_str());
         let record = Deployment { status, status_details, ..deployment.clone() };
         if record == *deployment {
@@ -115,8 +115,8 @@ impl<'a> DeploymentPlanner<'a> {
         if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
             of_data.push(Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
         }
-        // These come first: a replica that gives up its data must not be deleted before that is stored. Otherwise the next pass could
-        // create it beside its old data again.
+        // Data changes come first: a replica that abandons its data must not be deleted before that is stored.
+        // Otherwise, the next pass could recreate it on the node with its old data.
         changes.splice(..0, of_data);
         let record = self.updated_record(cluster, &services);
         let awaited_jobs = self.pre_deploy.awaited.iter().copied().cloned().collect();
@@ -138,12 +138,12 @@ impl<'a> DeploymentPlanner<'a> {
         Planned { transactions: self.transactions(&changes, &jobs.changes, record), ..planned }
     }
 
-    /// Removes the replicas and rollouts of services that the active revision does not have.
+    /// Removes the replicas and rollouts of services that are not in the active revision.
     fn remove_dropped_services(&self, cluster: &mut Cluster<'_>, replicas: &[&ReplicaDesired]) -> Vec<Change> {
         let view = self.pass.view;
         let is_dropped = |service: &ServiceName| !self.spec.services.contains_key(service);
-        // A failed migration must have changed nothing. But if it needs a new service, that may be a renamed database, whose
-        // predecessor must make way.
+        // A failed migration must leave everything unchanged. However, if the migration needs a new service, that
+        // service may be a renamed database, whose predecessor must be removed first.
         let keeps_until_migrated =
             !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.changeover);
         let stays = |record: &ReplicaDesired| {
@@ -221,7 +221,8 @@ impl<'a> DeploymentPlanner<'a> {
         planned
     }
 
-    /// Fails the rollouts that wait while a dependency from this changeover cannot start. That dependency may have no rollout of its own.
+    /// Fails the rollouts that are waiting for a dependency that this update changed and that cannot start. The
+    /// dependency may have no rollout of its own.
     fn fail_blocked_rollouts(&self, services: &mut ServicePlans<'_>) {
         let is_dependency = |name: &ServiceName| {
             self.spec
@@ -260,10 +261,11 @@ impl<'a> DeploymentPlanner<'a> {
         }
     }
 
-    /// The return to the baseline, if a rollout or a `pre_deploy` job has failed.
+    /// Returns the transaction that rolls back to the last stable revision if a rollout or a `pre_deploy` job has
+    /// failed.
     ///
-    /// The way back is closed when another deployment has taken a route, port or name of the baseline. The failed rollouts are paused then,
-    /// and also when only an operator may go back.
+    /// A rollback is impossible if another deployment has claimed a route, port or name of that revision. In that case,
+    /// and also if only an operator may roll back, the failed rollouts are paused instead.
     fn abort(&self, services: &mut ServicePlans<'_>) -> Option<Transaction> {
         let Pass { view, term, facts } = *self.pass;
         let failed: Vec<&mut Rollout> = services
@@ -295,16 +297,16 @@ impl<'a> DeploymentPlanner<'a> {
         aborted.ok()
     }
 
-    /// Whether the changeover has completed, so that the active revision becomes the baseline.
+    /// Whether the update has completed, so that the active revision becomes the last stable revision.
     fn has_completed(&self, services: &ServicePlans<'_>) -> bool {
-        // The failing repair of a broken service must not make a later abort undo the changeovers of the others.
+        // A failing repair of a broken service must not cause a later abort to undo the updates of the other services.
         let is_failed_repair = |rollout: &Rollout| {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
         let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
         let is_under_way =
             |plan: &ServicePlan<'_>| plan.rollout.as_ref().is_some_and(is_undecided) || plan.has_no_eligible_node;
-        // The replicas that a changeover scales away go only when its revision is the baseline.
+        // Replicas that an update scales away are removed only after its revision becomes the last stable revision.
         let has_nothing_to_run = |plan: &ServicePlan<'_>| {
             plan.replicas.is_empty() && plan.obstacle.is_none() && (!plan.has_leftovers || plan.wanted == Some(0))
         };
@@ -313,7 +315,7 @@ impl<'a> DeploymentPlanner<'a> {
         has_run && self.pre_deploy.awaited.is_empty() && !services.values().any(is_under_way)
     }
 
-    /// The deployment's record with its status and outcomes after the pass.
+    /// Returns the deployment record with its status and outcomes after the pass.
     fn updated_record(&self, cluster: &Cluster<'_>, services: &ServicePlans<'_>) -> Deployment {
         let (status, status_details) = status::judge(services, &self.pre_deploy);
         let active = self.deployment.active_revision;
@@ -333,8 +335,8 @@ impl<'a> DeploymentPlanner<'a> {
         Deployment { status, status_details, outcomes, ..self.deployment.clone() }
     }
 
-    /// The revisions that can go. The newest [`REVISIONS_KEPT`] stay. So do those that a replica or a sandbox runs, and those that an abort
-    /// or a rollback would return to.
+    /// Returns the revisions that can be deleted. The newest [`REVISIONS_KEPT`] are retained, as are those that a
+    /// replica or sandbox runs and those that an abort or rollback would return to.
     fn expired_revisions(&self) -> Vec<u64> {
         let deployment = self.deployment;
         let targets = [
@@ -368,7 +370,7 @@ impl<'a> DeploymentPlanner<'a> {
         let groups = draft::chunks(changes).into_iter().chain(of_jobs.iter().map(Vec::as_slice));
         let mut transactions: Vec<Transaction> =
             groups.map(|changes| draft::transaction(view, *term, name, changes)).collect();
-        // After several transactions the next pass writes the status, because one of them may be refused.
+        // With several transactions, one of them may be rejected, so the next pass writes the status.
         if transactions.len() > 1 {
             return transactions;
         }

@@ -1,4 +1,4 @@
-//! Turns planned changes into transactions, each with the checks that its changes rely on.
+//! Turns planned changes into transactions, each with the precondition checks that its changes rely on.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,15 @@ use jaco_types::{
 
 use crate::service_plan::Change;
 
-/// Maximum number of changes in one transaction, by weight. A replica's record and checks stay below 2 KiB even with the longest
-/// names, so this many stay well within the store's limit of 1 MiB.
+/// Maximum total weight of the changes in one transaction. A replica's record and checks stay below 2 KiB even with the
+/// longest names, so this is well within the 1 MiB transaction limit.
 const CHANGES_PER_TRANSACTION: usize = 400;
 /// Weight of a change that also writes the replica's old copy and its observation.
 const WEIGHT_OF_A_MOVE: usize = 5;
-/// Weight of a record such as a rollout, which may hold the last output of a container.
+/// Weight of a record such as a rollout, which may contain a container's last log lines.
 const WEIGHT_OF_A_RECORD: usize = 5;
 
-/// A transaction without writes, which is refused when another leader leads or the deployment has changed.
+/// Returns a transaction without writes, which is rejected if the leader or the deployment has changed.
 pub(crate) fn begin(view: &View, term: u64, deployment: &DeploymentName) -> Transaction {
     let mut transaction = Transaction::new(Actor::System);
     transaction
@@ -55,7 +55,7 @@ pub(crate) fn transaction(view: &View, term: u64, deployment: &DeploymentName, c
     transaction
 }
 
-/// The check that the record of a write is still as in the view.
+/// Returns a check that the record being written is unchanged since the view.
 fn unchanged(view: &View, write: &Write) -> Check {
     let (kind, key) = match write {
         Write::Put(record) => (record.kind(), record.key()),
@@ -67,7 +67,7 @@ fn unchanged(view: &View, write: &Write) -> Check {
     }
 }
 
-/// Stores the old copy of a moving replica under its own id. The observation goes with it, so that routing never
+/// Stores the old copy of a rescheduled replica under its own id. The observation moves with it, so that routing never
 /// loses its address.
 fn store_old_copy(view: &View, transaction: &mut Transaction, id: &ReplicaId, old_copy: &ReplicaDesired) {
     check_replica(transaction, view, &old_copy.id);
@@ -80,7 +80,7 @@ fn store_old_copy(view: &View, transaction: &mut Transaction, id: &ReplicaId, ol
     }
 }
 
-/// Splits the changes into pieces that each fit into one transaction.
+/// Splits the changes into chunks that each fit into one transaction.
 pub(crate) fn chunks(changes: &[Change]) -> Vec<&[Change]> {
     let weight_of = |change: &Change| match change {
         Change::Put(put) if put.old_copy.is_some() => WEIGHT_OF_A_MOVE,
@@ -110,14 +110,14 @@ fn check_replica(transaction: &mut Transaction, view: &View, id: &ReplicaId) {
     transaction.check_unchanged::<ReplicaDesired>(id.as_str(), view.version::<ReplicaDesired>(id.as_str()));
 }
 
-/// Removes the replicas, rollouts and jobs of a deployment that does not exist any more.
+/// Removes the replicas, rollouts and jobs of a deployment that no longer exists.
 pub(crate) fn remove_orphans(
     view: &View,
     term: u64,
     deployment: &DeploymentName,
     replicas: &[&ReplicaDesired],
 ) -> Vec<Transaction> {
-    // A record that this version cannot read is not a deleted one.
+    // A record that this version cannot read must not be treated as deleted.
     if view.version::<Deployment>(deployment.as_str()).is_some() {
         return Vec::new();
     }

@@ -1,7 +1,8 @@
-//! Says why a request is refused, with one enum for each subject.
+//! Defines the errors for rejected requests, with one enum per subject.
 //!
-//! A variant carries the facts, and its text is the line that the user reads. The `From` beside each enum adds the code and the details.
-//! Functions that other crates call return [`jaco_types::UserError`], as most of them can refuse for reasons of several subjects.
+//! Each variant carries the details, and its `Display` text is the message that the user sees. The `From`
+//! implementation next to each enum adds the error code and details. Functions that other crates call return
+//! [`jaco_types::UserError`], because most of them can fail with errors from several enums.
 
 mod claims;
 mod deployments;

@@ -1,6 +1,8 @@
-//! Decides when the replicas leave a node that sends heartbeats but cannot serve. `service/evictions.rs` moves them.
+//! Decides when to evict replicas from a node that sends heartbeats but cannot serve. `service/evictions.rs`
+//! reschedules them.
 //!
-//! A move must never be worse than the fault. So a fault must last, it must be that of a minority, and nodes are evicted one at a time.
+//! An eviction must never be worse than the fault. The fault must therefore persist and affect only a minority of
+//! nodes, and nodes are evicted one at a time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,27 +10,29 @@ use std::time::Duration;
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, EVICTED_DETAIL, Node, NodeId, NodeStatus};
 
-/// Minimum time between two evictions, in which a fault that spreads shows as one of the majority.
+/// Minimum time between two evictions, which lets a spreading fault reveal itself as affecting most nodes.
 const EVICTION_INTERVAL: Duration = Duration::from_secs(30);
-/// The wait for an engine, in units of `node_down_after`. A restart of the engine takes 10 s for the containers to stop, and then some.
+/// How long to wait for Docker to recover, as a multiple of `node_down_after`. A Docker restart takes 10 s to stop the
+/// containers, plus startup time.
 const ENGINE_WAIT: u32 = 2;
-/// The time for which a node must serve before its eviction ends. A restarted daemon takes over 10 s to find a blocked mesh again.
+/// How long a node must be able to serve before its eviction ends. A restarted daemon takes over 10 s to detect a
+/// blocked mesh again.
 const RECOVERY_WAIT: Duration = Duration::from_secs(20);
 const EVICTED: &str = "the replicas that may move start on other nodes";
 
-/// What one leader knows of the nodes that cannot serve. Times are on the leader's own clock.
+/// One leader's knowledge of the nodes that cannot serve. Times are on the leader's own clock.
 #[derive(Debug, Default)]
 pub struct Evictions {
     term: u64,
     failing_since: BTreeMap<NodeId, Duration>,
-    /// The evicted nodes that serve again.
+    /// The evicted nodes that can serve again.
     serving_since: BTreeMap<NodeId, Duration>,
-    /// When an eviction was last proposed, and of which node. A refused proposal is repeated at once.
+    /// The node and time of the last proposed eviction. A rejected proposal is retried immediately.
     last_eviction: Option<(NodeId, Duration)>,
 }
 
 impl Evictions {
-    /// The transactions that begin or end an eviction. `now` is the time since this leader's election.
+    /// Returns the transactions that start or end evictions. `now` is the time since this leader's election.
     pub fn judge(&mut self, view: &View, term: u64, now: Duration) -> Vec<Transaction> {
         let Some(cluster) = view.cluster().filter(|cluster| cluster.has_conditions()) else { return Vec::new() };
         if term != self.term {
@@ -37,7 +41,7 @@ impl Evictions {
         let heard = view.list::<NodeStatus>().filter(|status| !status.is_silent());
         let (serving, failing): (Vec<_>, Vec<_>) = heard.partition(|status| status.conditions().can_serve());
         let since = |status: &NodeStatus| self.failing_since.get(&status.id).copied().unwrap_or(now);
-        // The time of a shared fault does not count, or its end would evict the node that recovers last.
+        // Time during a widespread fault does not count. Otherwise, the last node to recover would be evicted.
         let is_of_minority = serving.len() > failing.len();
         let counted = failing.iter().filter(|_| is_of_minority);
         self.failing_since = counted.map(|status| (status.id, since(status))).collect();
@@ -75,7 +79,7 @@ fn set_evicted(view: &View, term: u64, status: &NodeStatus, is_evicted: bool) ->
         transaction.audit("node_evicted", view.get::<Node>(&key).map(|node| ("hostname", node.hostname.to_string())));
     } else {
         status.details.remove(EVICTED_DETAIL);
-        // A node that fails again and again becomes unsteady, and then levelling brings no replica back.
+        // A node that fails repeatedly becomes unstable, so that spread rebalancing returns no replicas to it.
         status.short_silences = status.short_silences.one_more(view.now_ms());
     }
     transaction.put(status);

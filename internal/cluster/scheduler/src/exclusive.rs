@@ -1,8 +1,8 @@
-//! Decides which node may run an exclusive replica. Pure; `docs/adr/0009-exclusive-wait.md` has the rules.
+//! Decides which node may run an exclusive replica. Pure. `docs/adr/0009-exclusive-wait.md` describes the rules.
 //!
-//! Invariant: a slot gets another owner only when the old owner has confirmed that its container is gone, or after a
-//! wait. When the wait is over the container cannot run any more, whatever the old owner's clock, daemon and network
-//! do.
+//! Invariant: a slot changes owner only after the old owner has confirmed that its container is gone, or after a
+//! fencing delay. After that delay, the container cannot still be running, regardless of the old owner's clock, daemon
+//! and network.
 
 use std::time::Duration;
 
@@ -10,29 +10,30 @@ use jaco_types::{ExclusiveSlot, NodeId, ReplicaId};
 
 use crate::facts::Facts;
 
-/// Whether a node may be given a slot.
+/// Whether a node may acquire a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MayStart {
-    /// Yes: the node has the slot already, the slot is free, or its owner cannot run the replica any more.
+    /// Immediately: the node already owns the slot, the slot is free, or its owner can no longer be running the
+    /// replica.
     Now,
     /// Not before this time on the leader's clock, unless the owner confirms earlier that its container is gone.
     NotBefore(Duration),
-    /// Not before the owner confirms that its container is gone, because nothing is known about its lease.
+    /// Not until the owner confirms that its container is gone, because its lease is unknown.
     WhenGivenBack,
 }
 
-/// Whether `node` may run the replica of this slot. `None` as the slot: the replica has had none yet.
+/// Whether `node` may run the replica of this slot. `slot` is `None` if the replica has never had one.
 pub fn may_start(slot: Option<&ExclusiveSlot>, node: NodeId, facts: &Facts) -> MayStart {
     slot.filter(|slot| slot.owner != node).map_or(MayStart::Now, |slot| free_from(slot, facts))
 }
 
-/// When another node than the slot's owner may run the replica.
+/// Returns when a node other than the slot's owner may run the replica.
 pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     if slot.released {
         return MayStart::Now;
     }
-    // No leader of this incarnation has given a lease to a node of an earlier one, so the end of that lease is not
-    // known.
+    // No leader of this cluster incarnation granted a lease to a node of an earlier incarnation, so that lease's expiry
+    // is unknown.
     if slot.owner == ExclusiveSlot::OLD_INCARNATION {
         return MayStart::WhenGivenBack;
     }
@@ -49,25 +50,27 @@ pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
 pub struct Assignment<'a> {
     /// The replica.
     pub replica: &'a ReplicaId,
-    /// The node that is to run it.
+    /// The node that will run it.
     pub node: NodeId,
-    /// [`ExclusiveSlot::time_to_stop`] of the container that is to run there.
+    /// [`ExclusiveSlot::time_to_stop`] of the container that will run there.
     pub stop_within: Duration,
-    /// The same transaction creates the replica's record.
+    /// Whether the same transaction creates the replica's record.
     pub is_new: bool,
-    /// The node has reported that this container runs, and no earlier one, which might take longer to stop.
+    /// Whether the node has reported that this container is running and that no earlier container, which might take
+    /// longer to stop, still is.
     pub nothing_older_runs: bool,
 }
 
-/// The slot to be stored for an assignment; `None` when the stored slot is right already.
+/// Returns the slot to store for an assignment, or `None` if the stored slot is already correct.
 ///
-/// It may be written only when [`may_start`] allows the assignment, with a check that the slot is unchanged, and in one
-/// transaction with the replica's record. `index` is the view's index. Epochs grow with it, so that they do not start
-/// anew when a slot's record was deleted.
+/// The slot may be written only if [`may_start`] allows the assignment, with a check that the slot is unchanged, and in
+/// the same transaction as the replica's record. `index` is the view's index. Epochs grow with it, so that they do not
+/// restart after a slot's record is deleted.
 ///
-/// A slot that stays with its owner is written again with every new record of the replica. The owner may have given the slot
-/// back for the earlier record, in a write that is still on its way: that is refused, as it checks the version of the slot.
-/// `stop_within` grows at once, and shrinks only when no container that needs the longer time can run on the node.
+/// A slot that keeps its owner is rewritten with every new record of the replica. The owner may have released the slot
+/// for the earlier record in a write that is still in flight. That write is then rejected, because it checks the slot's
+/// version. `stop_within` grows immediately, and shrinks only when no container that needs the longer time can be
+/// running on the node.
 pub fn take(slot: Option<&ExclusiveSlot>, assignment: &Assignment<'_>, index: u64) -> Option<ExclusiveSlot> {
     let Assignment { replica, node, stop_within, is_new, nothing_older_runs } = *assignment;
     if let Some(held) = slot.filter(|slot| slot.owner == node && !slot.released) {

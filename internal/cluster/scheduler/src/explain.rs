@@ -1,5 +1,5 @@
-//! Answers questions about placement from a view alone, so that any node can: why a replica is where it is, what an apply would place, and
-//! which replicas a drain leaves behind.
+//! Explains placement decisions: why a replica is on its node, what an apply would place, and which replicas a drain
+//! leaves behind. It needs only a view, so it can run on any node.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::pass::Pass;
 use crate::refusal::{BoundBy, PlacementRequest, Refusal};
 use crate::ties::Ties;
 
-/// The replicas of one deployment with their ties.
+/// The replicas of one deployment and their placement constraints.
 pub(crate) struct Survey<'a> {
     spec: &'a DeploymentSpec,
     replicas: Vec<&'a ReplicaDesired>,
@@ -48,7 +48,7 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// The replica whose namespaces or volumes this one shares.
+    /// Returns the replica whose namespaces or volumes this replica shares.
     fn companion(&self, name: &ServiceName, index: &ReplicaIndex) -> Option<&'a ReplicaDesired> {
         companions(self.spec.services.get(name)?).iter().find_map(|companion| {
             let number = index.number()?.checked_rem(self.spec.services.get(companion)?.replicas)?;
@@ -60,7 +60,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// Why a replica is on its node, or on none.
+/// Why a replica is on its node, or why it has no node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     /// The replica.
@@ -71,13 +71,14 @@ pub struct Explanation {
     pub service: ServiceName,
     /// Its node.
     pub host: Option<Hostname>,
-    /// The reasons for that node, as sentences.
+    /// The reasons why that node was chosen, as sentences.
     pub reasons: Vec<String>,
-    /// Every other node, with its refusal if it has one.
+    /// Every other node, with the reason why it is ineligible, if any.
     pub others: Vec<(Hostname, Option<Refusal>)>,
 }
 
-/// Finds a replica that the manifests ask for. `deployment/service` means its first replica without a node, or else its first.
+/// Finds a replica that the manifests specify. `deployment/service` selects the service's first unplaced replica, or
+/// else its first replica.
 fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, ServiceName, ReplicaIndex)> {
     if let Some(found) = view.get::<ReplicaDesired>(target).cloned() {
         return Some((found.id, found.deployment, found.service, found.index));
@@ -102,7 +103,7 @@ fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, S
     places.into_iter().min_by_key(|(id, ..)| view.get::<ReplicaDesired>(id.as_str()).is_some())
 }
 
-/// Explains a replica, given by its id or as `deployment/service`.
+/// Explains the placement of a replica, specified by its id or as `deployment/service`.
 ///
 /// Errors: `replica_not_found`.
 pub fn explain(view: &View, target: &str) -> Result<Explanation, UserError> {
@@ -152,7 +153,7 @@ fn why_there(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String 
     .to_owned()
 }
 
-/// The move that brought a replica to its node, as long as the audit log has it.
+/// Describes the rescheduling that brought a replica to its node, if the audit log still has the event.
 fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
     let has = |event: &jaco_state::AuditRecord, key: &str, value: &str| {
         event.payload.get(key).is_some_and(|found| found == value)
@@ -170,20 +171,20 @@ fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
     ))
 }
 
-/// The first effects of a change.
+/// The immediate effects of a change, as predicted by a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rehearsal {
-    /// New and moving replicas, with their nodes.
+    /// New and rescheduled replicas, with their nodes.
     pub placed: BTreeMap<ReplicaId, Hostname>,
     /// Replicas that get a new container.
     pub restarted: Vec<ReplicaId>,
-    /// Why the nodes refuse replicas, by service.
+    /// Why replicas cannot be placed, by service.
     pub unplaced: BTreeMap<ServiceName, String>,
     /// The `pre_deploy` jobs that run first.
     pub jobs: Vec<ServiceName>,
 }
 
-/// Makes one planning pass over a view that has a change which is not committed.
+/// Runs one planning pass over a view that contains an uncommitted change.
 pub fn rehearse(view: &View, name: &DeploymentName) -> Option<Rehearsal> {
     let (deployment, spec) = view.get::<Deployment>(name.as_str()).zip(view.active_spec(name))?;
     let existing: Vec<_> = view.replicas_of(name).collect();
@@ -206,7 +207,7 @@ pub fn rehearse(view: &View, name: &DeploymentName) -> Option<Rehearsal> {
     Some(Rehearsal { placed: placed.collect(), restarted, unplaced: planned.unplaced, jobs: planned.awaited_jobs })
 }
 
-/// The replicas that cannot leave a node which is being drained, each with the reason.
+/// Returns the replicas that cannot leave a draining node, each with the reason.
 pub fn staying(view: &View, node: NodeId) -> BTreeMap<ReplicaId, String> {
     let deployments: std::collections::BTreeSet<_> =
         view.on_node::<ReplicaDesired>(node).map(|replica| &replica.deployment).collect();
@@ -216,7 +217,7 @@ pub fn staying(view: &View, node: NodeId) -> BTreeMap<ReplicaId, String> {
     }
     let cluster = Cluster::with_load(view);
     for survey in deployments.into_iter().filter_map(|name| Survey::of(view, &cluster, name)) {
-        // Companions come first in this order.
+        // In this order, a service comes after the services that it must be co-located with.
         for name in planning_order(survey.spec) {
             for replica in survey.replicas.iter().filter(|replica| replica.node == node && replica.service == *name) {
                 let companion =

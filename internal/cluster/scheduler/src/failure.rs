@@ -1,4 +1,4 @@
-//! Describes why a rollout or the run of a job has failed.
+//! Describes why a rollout or a job run failed.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use jaco_types::{
     CUT_OFF_DETAIL, ErrorCode, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, read_unavailable_ports,
 };
 
-/// Maximum number of characters that are taken from a node's message.
+/// Maximum number of characters copied from a node's message.
 const MESSAGE_CHARACTERS: usize = 400;
 
 #[derive(Debug, Clone, Default)]
@@ -16,7 +16,7 @@ pub(crate) struct Failure {
     pub(crate) details: BTreeMap<String, String>,
 }
 
-/// The cause in one line, without the replica's name.
+/// Returns the cause as one line, without the replica's name.
 pub(crate) fn cause(observed: &ReplicaObserved) -> String {
     match (observed.details.get("exit_code"), &observed.message) {
         (Some(_), _) if observed.details.contains_key("oom_killed") => "it ran out of memory".to_owned(),
@@ -44,7 +44,7 @@ pub(crate) fn of_answers(found: &jaco_types::MoreErrors) -> Failure {
     Failure { reason: format!("{found}, above its `max_5xx`"), details }
 }
 
-/// The failure of a published port that no node can open.
+/// Returns a failure if no node can open a published port.
 pub(crate) fn of_port(view: &View, port: &PublishedPort) -> Option<Failure> {
     let is_taken = |status: &NodeStatus| {
         status

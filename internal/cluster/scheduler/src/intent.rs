@@ -1,12 +1,12 @@
-//! Turns users' requests into transactions.
+//! Turns user requests into transactions.
 //!
-//! Each function reads one view. It either refuses with a [`jaco_types::UserError`], or returns every write of the
-//! operation in one transaction. A refusal because of the cluster's state can be trusted only when the view was
+//! Each function reads one view, and either fails with a [`jaco_types::UserError`] or returns all writes of the
+//! operation in one transaction. An error that is based on the cluster state is reliable only if the view was
 //! linearizable.
 //!
-//! The transaction checks everything that the decision relied on. So when two operations exclude each other and come at
-//! the same time, the store refuses one of them. The caller must then compute it again from a view that has reached the
-//! refusal's index: that gives the user the reason.
+//! The transaction checks everything that the decision relied on, so the store rejects one of two conflicting
+//! concurrent operations. The caller must then recompute the operation from a view that has reached the index of the
+//! rejection, which yields the error to show to the user.
 
 mod access;
 mod apply;
@@ -72,7 +72,7 @@ use jaco_types::{Deployment, DeploymentName, UserError};
 
 use crate::error::DeploymentError;
 
-/// The deployment of this name.
+/// Returns the deployment with this name.
 ///
 /// Errors: `deployment_not_found`.
 pub fn find_deployment<'a>(view: &'a View, name: &DeploymentName) -> Result<&'a Deployment, UserError> {

@@ -1,7 +1,7 @@
-//! Plans the runs of jobs: starts them when they are due, follows them to their end, and keeps the last few.
+//! Plans job runs: starts them when they are due, tracks them to completion, and keeps the most recent ones.
 //!
-//! A run is an entry of its job's record. While it has a container it also has a desired replica, and both change in one transaction.
-//! A run is never repeated on another node, because its first container may still work.
+//! A run is an entry in its job's record. While it has a container, it also has a desired replica, and both change in
+//! one transaction. A run is never retried on another node, because its first container may still be running.
 
 mod overlap;
 pub(crate) mod pre_deploy;
@@ -22,10 +22,11 @@ use crate::resources::Need;
 use crate::service_plan::{Change, ServicePlan};
 use pre_deploy::PreDeploy;
 
-/// A timer that was set this far in the future comes from a wrong clock. Smaller differences are waited out, so that no run is repeated.
+/// A timer that was set this far in the future indicates a wrong clock. Smaller differences are waited out, so that no
+/// run is repeated.
 const WRONG_CLOCK_MS: u64 = 3_600_000;
 
-/// The input for the jobs of one deployment.
+/// The input for planning one deployment's jobs.
 pub(crate) struct JobsInput<'a> {
     pub(crate) pass: &'a Pass<'a>,
     pub(crate) deployment: &'a Deployment,
@@ -36,15 +37,16 @@ pub(crate) struct JobsInput<'a> {
 
 #[derive(Default)]
 pub(crate) struct JobsPlan {
-    /// Each group must be one transaction.
+    /// Each group must be committed as one transaction.
     pub(crate) changes: Vec<Vec<Change>>,
     /// The earliest timer or deadline.
     pub(crate) wake_at_ms: Option<u64>,
-    /// A run waits for a node or for another container.
+    /// Whether a run is waiting for a node or for another container.
     pub(crate) is_waiting: bool,
 }
 
-/// Plans all jobs of a deployment. `replicas` are the desired replicas of their runs. The nodes of new volumes are added to `data`.
+/// Plans all jobs of a deployment. `replicas` lists the desired replicas of their runs. The nodes of new volumes are
+/// added to `data`.
 pub(crate) fn plan_jobs(
     input: &JobsInput<'_>,
     cluster: &mut Cluster<'_>,
@@ -71,7 +73,7 @@ pub(crate) fn plan_jobs(
         plan.wake_at_ms = planner.deadlines().chain(plan.wake_at_ms).min();
         let JobPlanner { job, mut changes, .. } = planner;
         plan.is_waiting |= job.runs.iter().any(|run| run.state == RunState::Pending);
-        // The replica of a forgotten run is deleted in the next pass, when the record without the run is committed.
+        // The replica of a pruned run is deleted in the next pass, after the record without the run is committed.
         kept.extend(before.runs.iter().map(|run| run.replica.clone()));
         changes.extend((job != before).then(|| Change::put(job)));
         plan.changes.push(changes);
@@ -89,7 +91,7 @@ pub(crate) fn plan_jobs(
     plan
 }
 
-/// The stored record of a job, or an empty one.
+/// Returns a job's stored record, or an empty record.
 pub(crate) fn record(view: &View, deployment: &Deployment, name: &ServiceName) -> Job {
     let stored = view.get::<Job>(&service_key(&deployment.name, name)).cloned();
     stored.unwrap_or_else(|| Job {
@@ -100,7 +102,7 @@ pub(crate) fn record(view: &View, deployment: &Deployment, name: &ServiceName) -
     })
 }
 
-/// Adds a pending run. Returns its number, or `None` when the job's `concurrency` allows no further run.
+/// Adds a pending run. Returns its number, or `None` if the job's `concurrency` does not allow another run.
 pub(crate) fn add_run(view: &View, job: &mut Job, spec: &JobSpec, trigger: RunTrigger, now_ms: u64) -> Option<u32> {
     let most = match spec.concurrency {
         Concurrency::Forbid => 1,
@@ -109,7 +111,7 @@ pub(crate) fn add_run(view: &View, job: &mut Job, spec: &JobSpec, trigger: RunTr
     if job.runs.iter().filter(|run| run.is_active()).count() >= most {
         return None;
     }
-    // A container of an earlier deployment with the same name must not be taken for this run.
+    // A container of an earlier deployment with the same name must not be mistaken for this run.
     let is_free = |id: &ReplicaId| {
         view.version::<ReplicaDesired>(id.as_str()).or(view.version::<ReplicaObserved>(id.as_str())).is_none()
     };
@@ -134,7 +136,7 @@ pub(crate) fn add_run(view: &View, job: &mut Job, spec: &JobSpec, trigger: RunTr
 struct JobPlanner<'a> {
     input: &'a JobsInput<'a>,
     spec: &'a JobSpec,
-    /// Its settings in the active revision; `None` for a job that only the aborted revision has.
+    /// The job's settings in the active revision, or `None` if the job exists only in the aborted revision.
     service: Option<&'a ServiceSpec>,
     job: Job,
     changes: Vec<Change>,
@@ -153,7 +155,7 @@ impl JobPlanner<'_> {
         self.forget_old_runs(cluster);
     }
 
-    /// Adds a run when the timer is due. After an outage one run makes up for all that were missed.
+    /// Adds a run if the timer is due. After an outage, a single run makes up for all missed runs.
     fn follow_schedule(&mut self) {
         let is_in_service = self.service.is_some_and(|service| service.stopped.is_none());
         let schedule = if is_in_service { self.spec.schedule.as_ref() } else { None };
@@ -175,7 +177,7 @@ impl JobPlanner<'_> {
 
     fn forget_old_runs(&mut self, cluster: &Cluster<'_>) {
         let ended = self.job.runs.iter().rev().filter(|run| !run.is_active());
-        // The last `pre_deploy` run is the proof that the job need not run again.
+        // Keep the last `pre_deploy` run, because it proves that the job does not need to run again.
         let proof = pre_deploy::last_run(&self.job).map(|run| run.number);
         let old: Vec<u32> = ended
             .skip(self.spec.history as usize)

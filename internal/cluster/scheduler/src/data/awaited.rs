@@ -1,7 +1,9 @@
-//! Finds the copies that a cluster waits for after its restore from a repository, of services that would else start without them. Pure.
+//! Finds the volume copies that services must wait for after a cluster restore from a backup repository, because they
+//! would otherwise start without them. Pure.
 //!
-//! The restore sets [`CopyState::AwaitsRestore`]. A numbered replica then waits for its own copy, like any other. A global service has
-//! had a copy on each host, and the new hosts may have other names. So it waits on each node that has not inherited one, until none is left.
+//! The restore sets [`CopyState::AwaitsRestore`]. An indexed replica then waits for its own copy, like any other
+//! replica. A global service had one copy per host, and the new hosts may have different names. It therefore waits on
+//! each node that has not inherited a copy, until no copy is left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,8 @@ use super::holder::{dependent, holder};
 use super::homes::homes;
 use super::missing::Missing;
 
-/// The copies that get the mark if this state is restored. `saved` has the volumes that the repository has a backup of.
+/// Returns the copies to mark as awaiting a restore if this state is restored. `saved` lists the volumes that have a
+/// backup in the repository.
 pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v VolumeCopy> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Vec::new() };
     let is_saved = |copy: &&VolumeCopy| {
@@ -27,7 +30,7 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
     };
     let is_wanted = |copy: &&VolumeCopy| {
         let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
-        // A share outlives the cluster.
+        // A network share outlives the cluster.
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
             return false;
         }
@@ -41,7 +44,8 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
     view.list::<VolumeCopy>().filter(is_saved).filter(is_wanted).collect()
 }
 
-/// Whether a service cannot do without a marked copy. A global one can, once each of its nodes has inherited another.
+/// Whether a service must wait for a marked copy. A global service stops waiting once each of its nodes has inherited
+/// another copy.
 pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, copy: &VolumeCopy) -> bool {
     let Some((_, service)) = users(view, spec, copy).find(|(user, _)| *user == name && copy.awaits_restore()) else {
         return false;
@@ -54,13 +58,13 @@ pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, cop
     nodes.is_empty() || nodes.iter().any(|node| !has_heir(view, copy, node.id))
 }
 
-/// Whether it is the data that a global service has had on one host.
+/// Whether the copy holds a global service's data for one host.
 pub fn is_of_host(view: &View, copy: &VolumeCopy) -> bool {
     view.active_spec(holder(view, copy))
         .is_some_and(|spec| users(view, spec, copy).any(|(_, service)| is_global(service)))
 }
 
-/// The record that takes the place of a marked copy on a node.
+/// Returns the record that replaces a marked copy on a node.
 pub fn heir_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
     let heir = VolumeCopy { node, state: CopyState::Valid, ..lost.clone() };
     let of_host = lost.owner().filter(|owner| owner.index.number().is_none());
@@ -76,14 +80,15 @@ pub fn heir_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
     }
 }
 
-/// Whether a node has a copy in the place of this one. A record without a generation is only the node's report of a restore that has not
-/// ended.
+/// Whether a node has a copy that replaces this one. A record without a generation is only the node's report of an
+/// unfinished restore.
 pub fn has_heir(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
     let heir = heir_on(view, lost, node);
     view.on_node::<VolumeCopy>(node).any(|copy| copy.is_rival_of(&heir) && !copy.is_superseded() && copy.was_chosen())
 }
 
-/// The nodes on which a service must not start, as they may still inherit the data of a host. Each has the reason.
+/// Returns the nodes on which a service must not start because they may still inherit a host's data, each with the
+/// reason.
 pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> BTreeMap<NodeId, String> {
     let lost = Vec::from_iter(marked(view, spec, name).filter(|copy| is_of_host(view, copy)));
     let reason = |node: &Node| {
@@ -93,7 +98,7 @@ pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceNa
     view.list::<Node>().filter_map(reason).collect()
 }
 
-/// Why a job must not run on any node: a replica's volume that it mounts is not back.
+/// Returns the reason why a job must not run on any node: it mounts a replica's volume that has not been restored yet.
 pub(crate) fn missed_by_job(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let is_missed = |copy: &&VolumeCopy| {
         copy.owner().is_none()
@@ -107,8 +112,9 @@ fn marked<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> impl
     view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore() && view.has_data_in(spec, name, &copy.volume))
 }
 
-/// Another deployment may have taken a volume over by its name.
-/// The services that would mount a copy. Data without a name counts only while a replica of the service's kind has it.
+/// Returns the services that would mount a copy. Another deployment may have taken over the volume by name. An
+/// anonymous volume or writable file mount counts only while a replica of the service's kind (global or indexed) owns
+/// it.
 fn users<'s>(
     view: &View,
     spec: &'s DeploymentSpec,
@@ -121,7 +127,8 @@ fn users<'s>(
     })
 }
 
-/// Whether a numbered replica of the service has its data in this copy. One that was scaled away does not count.
+/// Whether an indexed replica of the service stores its data in this copy. Replicas that were removed by scaling down
+/// do not count.
 fn is_home(
     view: &View,
     spec: &DeploymentSpec,

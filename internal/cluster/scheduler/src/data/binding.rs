@@ -1,4 +1,5 @@
-//! Finds, for each replica of a service, the nodes with its data, and why it must wait if no node has all of that. Pure.
+//! Finds the nodes that store each replica's data, and the reason why the replica must wait if no single node has all
+//! of it. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,46 +16,47 @@ use super::precedence::{Home, Ownership, without_writers};
 use super::unnamed;
 use crate::cluster::{Availability, Cluster};
 
-/// The nodes that have the data of one replica.
+/// The nodes that store one replica's data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ReplicaData {
-    /// The node of each volume and host path that the replica writes to, in the order of its mounts. The nodes differ
-    /// when a service is given volumes that were written on different nodes.
+    /// The node of each volume and host path that the replica writes to, in mount order. The nodes differ if a service
+    /// mounts volumes that were written on different nodes.
     pub(super) written: Vec<NodeId>,
-    /// The node of each volume and host path that it only reads.
+    /// The node of each volume and host path that the replica only reads.
     read: Vec<NodeId>,
-    /// The nodes with the data of replicas that follow this one, because it is their companion.
+    /// The nodes that store the data of this replica's followers, the replicas that must be co-located with it.
     pub(super) of_followers: BTreeSet<NodeId>,
-    /// The nodes with an older copy of a volume that is this replica's alone.
+    /// The nodes with an outdated copy of a volume that belongs only to this replica.
     pub(crate) older: BTreeSet<NodeId>,
-    /// Why the replica gets no new container, on any node.
+    /// Why no node may create a new container for the replica.
     pub(crate) missing: Option<String>,
 }
 
 impl ReplicaData {
-    /// The node for a new replica.
+    /// Returns the node on which a new replica is placed.
     pub(crate) fn node(&self) -> Option<NodeId> {
         self.written.first().or(self.of_followers.first()).or(self.read.first()).copied()
     }
 
-    /// Whether a move off this node would take a replica that follows this one away from its data.
+    /// Whether leaving this node would separate a follower from its data.
     pub(crate) fn is_held_by_follower(&self, node: NodeId) -> bool {
         self.of_followers.contains(&node)
     }
 
-    /// The node with the data that the replica itself writes.
+    /// Returns the node that stores the data that the replica itself writes.
     pub(crate) fn written_node(&self) -> Option<NodeId> {
         self.written.first().copied()
     }
 
-    /// Whether the replica or its followers have data to write to, but none of it on this node.
+    /// Whether the replica or its followers have writable data, but none of it is on this node.
     pub(crate) fn is_elsewhere(&self, node: NodeId) -> bool {
         let nodes = || self.written.iter().chain(&self.of_followers);
         nodes().next().is_some() && nodes().all(|known| *known != node)
     }
 }
 
-/// Number and node of the replicas that have anonymous volumes, or already write to one of the service's volumes or host paths.
+/// Returns the index and node of the replicas that have anonymous volumes, or that already write to one of the
+/// service's volumes or host paths.
 fn writing_now(
     view: &View,
     (spec, service): (&DeploymentSpec, &ServiceSpec),
@@ -79,10 +81,11 @@ fn writing_now(
     found
 }
 
-/// Finds the data that binds the replicas of a service, by their number. `existing` are its desired replicas.
+/// Finds the data that binds each replica of a service to a node, by replica index. `existing` lists the service's
+/// desired replicas.
 ///
-/// Data with a record binds until an operator or `reschedule: always` gives it up. A socket does not bind to nodes that the manifest
-/// excludes, or that leave the cluster.
+/// Recorded data binds a replica until an operator or `reschedule: always` abandons it. A socket does not bind a
+/// replica to a node that the manifest excludes or that is leaving the cluster.
 pub(crate) fn nodes_of(
     view: &View,
     (spec, name, service): (&DeploymentSpec, &ServiceName, &ServiceSpec),
@@ -109,8 +112,8 @@ pub(crate) fn nodes_of(
     data_mounts(spec, service).for_each(|mount| binding.add_older_copies(&mount));
     let mut data = binding.finish();
     if let Placement::Hosts(_) = service.placement {
-        // A pinned service has one replica on each host. When a host has the data of several replicas, only the first
-        // returns to it. A replica that is to end keeps no other one from its data.
+        // A pinned service has one replica per host. If a host stores the data of several replicas, only the first
+        // returns to it. A replica that is being removed does not keep another replica from its data.
         let wanted =
             existing.iter().filter(|record| record.index.number().is_some_and(|number| number < service.replicas));
         let taken: BTreeMap<NodeId, &ReplicaIndex> = wanted.map(|record| (record.node, &record.index)).collect();
@@ -124,7 +127,7 @@ pub(crate) fn nodes_of(
     data
 }
 
-/// The data of one service's replicas while it is collected.
+/// Collects the data of one service's replicas.
 struct Binding<'a> {
     view: &'a View,
     spec: &'a DeploymentSpec,
@@ -133,7 +136,7 @@ struct Binding<'a> {
     cluster: &'a Cluster<'a>,
     data: BTreeMap<u32, ReplicaData>,
     missing: BTreeMap<u32, Missing>,
-    /// The copies without which a replica must not start, each with the number of that replica.
+    /// The copies that a replica must not start without, each with that replica's index.
     indispensable: Vec<(u32, VolumeCopy)>,
 }
 
@@ -149,7 +152,7 @@ impl Binding<'_> {
         self.view.get::<Node>(&node.to_string()).is_some_and(|node| self.service.node_rules.unmet_by(node).is_none())
     }
 
-    /// Whether data on this node draws a replica there.
+    /// Whether data on this node binds a replica to the node.
     fn binds(&self, node: NodeId) -> bool {
         match self.cluster.availability(node) {
             Availability::Active => self.is_in_manifest(node),
@@ -162,7 +165,8 @@ impl Binding<'_> {
         }
     }
 
-    /// Whether a replica waits for its data on this node: neither the manifest nor an operator has given that up.
+    /// Whether a replica waits for its data on this node, because neither the manifest nor an operator has abandoned
+    /// it.
     fn waits_for(&self, node: NodeId) -> bool {
         self.service.reschedule != Reschedule::Always && !self.cluster.gives_up_volumes(node)
     }
@@ -171,7 +175,7 @@ impl Binding<'_> {
         self.copy_of(data, number, node).awaits_restore()
     }
 
-    /// The record of a replica's data on a node, also if none is stored.
+    /// Returns the record of a replica's data on a node, or a new record if none is stored.
     fn copy_of(&self, data: Recorded<'_>, number: u32, node: NodeId) -> VolumeCopy {
         let stored = self.view.copy_on(&data.name(self.view, self.spec, (self.name, number), node), node);
         stored.cloned().unwrap_or_else(|| data.unused_copy(self.view, self.spec, (self.name, number), node))
@@ -190,7 +194,8 @@ impl Binding<'_> {
         if homes.is_empty() {
             return;
         }
-        // The numbers are those of the replicas that write. A reader with another number goes to the data of the first of them.
+        // The indexes are those of the writing replicas. A reader with any other index is placed with the first
+        // writer's data.
         let first = if mount.is_written { None } else { homes.values().next() };
         for number in 0..self.service.replicas {
             if let Some(home) = homes.get(&number).or(first) {
@@ -201,11 +206,11 @@ impl Binding<'_> {
 
     fn add_home(&mut self, mount: &DataMount<'_>, number: u32, Home { node, ownership }: Home) {
         let awaited = mount.recorded.filter(|data| self.waits_for(node) || self.awaits_restore(*data, number, node));
-        // Below feature level 7 nobody could give up a copy that is there.
+        // Below feature level 7, an existing copy cannot be abandoned.
         let is_own =
             mount.is_written && matches!(ownership, Ownership::Own | Ownership::Former) && self.view.records_volumes();
         let own = if is_own { awaited } else { None };
-        // Only a volume can be brought along, so only a volume holds a replica against its `hosts`.
+        // Only a volume can be moved, so only a volume keeps a replica on a node that its `hosts` exclude.
         let own_volume = own.filter(|data| data.holds_its_data(self.spec));
         if let Some(data) = awaited
             && self.cluster.is_leaving(node)
@@ -219,7 +224,7 @@ impl Binding<'_> {
         } else if !self.binds(node) || (ownership == Ownership::OtherDeployment && !self.meets_constraints(node)) {
             return;
         }
-        // An external volume is left out, as it may be the same share on the node of the other data.
+        // Skip external volumes, because the node with the other data may see the same network share.
         if let Some(data) = own
             && (own_volume.is_some() || mount.path().is_some())
         {
@@ -243,10 +248,11 @@ impl Binding<'_> {
         self.bind(number, copy.node, true);
     }
 
-    /// A replica that writes has its data where it is, whatever was remembered. The first feature level has remembered nothing.
+    /// Binds a replica that is already writing to its current node, regardless of the remembered node. The first
+    /// feature level remembers no nodes.
     fn add_writing(&mut self, number: u32, node: NodeId) {
         let Binding { view, spec, service, .. } = *self;
-        // It was placed while a move committed, and its node does not start it.
+        // The replica was placed while a volume move was being committed, and its node does not start it.
         let mut recorded = data_mounts(spec, service).filter_map(|mount| mount.recorded);
         let is_on_superseded_copy =
             recorded.any(|data| view.is_superseded(&data.name(view, spec, (self.name, number), node), node));
@@ -265,7 +271,8 @@ impl Binding<'_> {
         }
     }
 
-    /// An older copy of a plain volume keeps the whole service off its node. This is for volumes of which each replica has its own.
+    /// Handles outdated copies of per-replica volumes. An outdated copy of a plain volume instead excludes the whole
+    /// service from its node.
     fn add_older_copies(&mut self, mount: &DataMount<'_>) {
         let Some(volume @ Recorded::PerReplica(_)) = mount.recorded else { return };
         let Binding { view, spec, name, cluster, .. } = *self;
@@ -279,14 +286,14 @@ impl Binding<'_> {
         );
         for number in 0..self.service.replicas {
             let own = Vec::from_iter(all.iter().filter(|copy| volume.is_copy(view, spec, (name, number), copy)));
-            // The copies that are nobody's become older in the pass that gives the valid copy up.
+            // Unassigned copies become outdated in the pass that abandons the valid copy.
             let is_given_up =
                 self.service.reschedule != Reschedule::Always && own.iter().any(|copy| !copy.writers.is_empty());
             let older = Vec::from_iter(
                 own.into_iter().filter(|copy| copy.is_superseded() || (is_given_up && is_left_behind(view, copy))),
             );
             let Some(first) = older.first() else { continue };
-            // A pinned service has one replica on each host.
+            // A pinned service has one replica per host.
             let has_other_replica = |node: &NodeId| {
                 let mut others = self.data.iter().filter(|(other, _)| **other != number);
                 matches!(self.service.placement, Placement::Hosts(_))
@@ -315,7 +322,8 @@ impl Binding<'_> {
     }
 }
 
-/// A volume of a service that several nodes have, while nothing says whose their copies are. Its first writer would settle that by chance.
+/// Finds a volume of the service that has copies on several nodes, with no record of which replicas they belong to.
+/// Otherwise, its first writer would pick one by chance.
 pub(crate) fn ambiguous(
     view: &View,
     spec: &DeploymentSpec,

@@ -1,4 +1,4 @@
-//! Lists the volumes and host paths that a service mounts, and says which records stand for them. Pure.
+//! Lists the volumes and host paths that a service mounts, and maps them to their records. Pure.
 
 use jaco_state::View;
 use jaco_types::{
@@ -6,27 +6,29 @@ use jaco_types::{
     Tombstone, VolumeCopy, VolumeName, Writer, is_data_path, store_key,
 };
 
-/// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
+/// Returns the name that identifies a volume within its deployment: the Docker volume name if the user set one, or else
+/// the compose key.
 pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) -> &'a str {
     let literal = spec.volumes.get(volume).and_then(|volume| volume.literal_name.as_deref());
     literal.unwrap_or(volume.as_str())
 }
 
-/// A replica, by its service and its number.
+/// A replica, identified by its service and index.
 pub(crate) type Numbered<'a> = (&'a ServiceName, u32);
 
-/// Data that has records.
+/// Data that is tracked in [`VolumeCopy`] records.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Recorded<'a> {
     Volume(&'a VolumeName),
-    /// A volume with placeholders in its name, which stands for one of each replica or each node.
+    /// A volume whose name contains placeholders, and which therefore expands to one volume per replica or per node.
     PerReplica(&'a VolumeName),
-    /// A path of the host. Like an external volume it may be a share, so no copy of it becomes an older one. It may have placeholders.
+    /// A host path, which may contain placeholders. Like an external volume, it may be a network share, so its copies
+    /// never become outdated.
     Path(&'a str),
 }
 
 impl Recorded<'_> {
-    /// The [`VolumeCopy::volume`] of the record of a replica's data on a node.
+    /// Returns the [`VolumeCopy::volume`] that identifies a replica's data on a node.
     pub(crate) fn name(self, view: &View, spec: &DeploymentSpec, replica: Numbered<'_>, node: NodeId) -> String {
         match self {
             Recorded::Volume(key) => spec.engine_volume(key),
@@ -35,7 +37,7 @@ impl Recorded<'_> {
         }
     }
 
-    /// Whether its records may have other names for other replicas and nodes.
+    /// Whether the record names can differ between replicas and nodes.
     pub(crate) fn has_placeholders(self) -> bool {
         match self {
             Recorded::Volume(_) => false,
@@ -44,12 +46,12 @@ impl Recorded<'_> {
         }
     }
 
-    /// Whether a record is that of a replica's data on the record's node.
+    /// Whether a record describes this replica's data on the record's node.
     pub(crate) fn is_copy(self, view: &View, spec: &DeploymentSpec, replica: Numbered<'_>, copy: &VolumeCopy) -> bool {
         copy.volume == self.name(view, spec, replica, copy.node)
     }
 
-    /// Whether its name has a replica's number, so that it cannot become another replica's.
+    /// Whether the name contains the replica index, so that the data cannot pass to another replica.
     pub(crate) fn is_numbered(self, spec: &DeploymentSpec) -> bool {
         match self {
             Recorded::Volume(_) => false,
@@ -58,7 +60,7 @@ impl Recorded<'_> {
         }
     }
 
-    /// Its records, those of all replicas.
+    /// Returns the records of this data for all replicas.
     pub(crate) fn copies<'v>(self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
         match self {
             Recorded::Volume(key) => view.copies_of(&spec.engine_volume(key)).collect(),
@@ -70,7 +72,7 @@ impl Recorded<'_> {
         }
     }
 
-    /// The record of a copy that nothing has used yet.
+    /// Returns a record for a copy that has not been used yet.
     pub(crate) fn unused_copy(
         self,
         view: &View,
@@ -101,10 +103,10 @@ impl Recorded<'_> {
 /// A volume or a host path that a service mounts.
 #[derive(Debug, Clone)]
 pub(crate) struct DataMount<'a> {
-    /// Its common entry in [`super::DataNodes`].
+    /// The key of the mount's common entry in [`super::DataNodes`].
     pub(crate) key: String,
     pub(crate) is_written: bool,
-    /// `None` for a socket or a path of the running system, which is no data.
+    /// `None` for a socket or a system path, which holds no data.
     pub(crate) recorded: Option<Recorded<'a>>,
 }
 
@@ -121,7 +123,7 @@ impl<'a> DataMount<'a> {
         DataMount { key: store_key(path), is_written, recorded }
     }
 
-    /// The path, if it is one that has records.
+    /// Returns the host path, if it is one that is tracked in records.
     pub(crate) fn path(&self) -> Option<&'a str> {
         match self.recorded? {
             Recorded::Path(path) => Some(path),
@@ -129,12 +131,12 @@ impl<'a> DataMount<'a> {
         }
     }
 
-    /// The records of its volume or path.
+    /// Returns the records of the volume or host path.
     pub(crate) fn copies<'v>(&self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
         self.recorded.map(|data| data.copies(view, spec)).unwrap_or_default()
     }
 
-    /// Whether it is a volume with one name for all replicas.
+    /// Whether this is a volume with the same name for all replicas.
     pub(crate) fn is_plain_volume(&self) -> bool {
         matches!(self.recorded, Some(Recorded::Volume(_)))
     }
@@ -155,12 +157,13 @@ pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpe
     data_mounts(spec, service).filter(|mount| mount.is_written).map(|mount| mount.key)
 }
 
-/// The record that the writers of a copy would have on another node, if that is named differently: its name has that of its node.
+/// Returns the record that a copy's writers would use on another node, if its name differs there because it contains
+/// the hostname.
 pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
     let of_writer = |writer: &Writer| {
         let spec = view.active_spec(&writer.deployment)?;
         let replica = (&writer.service, writer.number);
-        // The service may have been renamed since.
+        // The service may have been renamed in the meantime.
         let mounts = spec.services.values().flat_map(|service| data_mounts(spec, service));
         let data = mounts.filter_map(|mount| mount.recorded).find(|data| data.is_copy(view, spec, replica, copy))?;
         Some(data.unused_copy(view, spec, replica, node))
@@ -169,7 +172,7 @@ pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option
     copy.writers.iter().find_map(of_writer).or_else(of_host).filter(|other| other.volume != copy.volume)
 }
 
-/// The same for the copy of a global service, which has no writers.
+/// Like [`renamed_on`], for a copy of a global service, which has no writers.
 fn renamed_for_host(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
     let spec = view.active_spec(&copy.deployment)?;
     let old_host = &view.get::<Tombstone>(&copy.node.to_string())?.hostname;
@@ -188,17 +191,17 @@ fn renamed_for_host(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<Volu
     None
 }
 
-/// Whether a service is global, or was before it was stopped.
+/// Whether a service is global, or was global before it was stopped.
 pub(crate) fn is_global(service: &ServiceSpec) -> bool {
     *service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement) == Placement::Global
 }
 
-/// What takes the place of a volume or a path on a node, if that has another name there.
+/// Returns the record that replaces a volume or host path on a node, if it has a different name there.
 pub fn namesake_on(view: &View, volume: &str, node: NodeId) -> Option<VolumeCopy> {
     view.copies_of(volume).find_map(|copy| renamed_on(view, copy, node))
 }
 
-/// Whether a volume has its name from placeholders.
+/// Whether a volume's name was expanded from placeholders.
 pub(crate) fn has_filled_name(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(&copy.deployment) else { return false };
     if view.unnamed_copy(&copy.volume).is_some() {

@@ -1,6 +1,7 @@
-//! Reads the nodes that a deployment remembers for data without a [`VolumeCopy`]. Pure.
+//! Reads the nodes that a deployment remembers for data that has no [`VolumeCopy`] record. Pure.
 //!
-//! That is all data below feature level 7, and sockets and system paths at any level. [`update`] writes the entries.
+//! This covers all data below feature level 7, and sockets and system paths at any level. [`update`] writes the
+//! entries.
 
 pub(crate) mod update;
 
@@ -11,22 +12,22 @@ use jaco_types::{DeploymentSpec, NodeId, RevisionCounter, ServiceName, VolumeCop
 
 use super::data_mounts::DataMount;
 
-/// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica. Each writing service has an entry of its own, and
-/// a common one serves readers, new services and renamed ones.
+/// Nodes, keyed by the [`store_key`] of a volume or host path and then by replica index. Each writing service has its
+/// own entry. A common entry serves readers, new services and renamed services.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
 
-/// The key of a service's own entry for the volume or host path with this key.
+/// Returns the key of a service's own entry for the volume or host path with this key.
 pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
     store_key(&format!("{key} of {service}"))
 }
 
-/// Whether the records say whose data the copies are. From then on the entries of [`DataNodes`] mean nothing.
+/// Whether the records show which replicas the copies belong to. Once they do, the [`DataNodes`] entries are ignored.
 pub(super) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> bool {
     let copies = mount.copies(view, spec);
     if mount.is_plain_volume() {
         return copies.iter().any(|copy| copy.is_superseded() || !copy.writers.is_empty());
     }
-    // Other deployments may have the same path on other nodes, and other data may match the same placeholders.
+    // Other deployments may use the same path on other nodes, and unrelated data may match the same placeholders.
     let is_own = |copy: &VolumeCopy, writer: &Writer| {
         let replica = (&writer.service, writer.number);
         writer.deployment == spec.name && mount.recorded.is_some_and(|data| data.is_copy(view, spec, replica, copy))
@@ -34,14 +35,14 @@ pub(super) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<
     copies.iter().any(|copy| copy.writers.iter().any(|writer| is_own(copy, writer)))
 }
 
-/// The remembered nodes of a mount, by the number of the replica.
+/// The remembered nodes of a mount, by replica index.
 #[derive(Default)]
 pub(crate) struct Remembered {
     pub(crate) own: BTreeMap<u32, NodeId>,
     pub(crate) common: BTreeMap<u32, NodeId>,
 }
 
-/// Empty once the mount has its records.
+/// Returns the remembered nodes of a mount. The result is empty once the mount has records.
 pub(crate) fn remembered(
     view: &View,
     spec: &DeploymentSpec,

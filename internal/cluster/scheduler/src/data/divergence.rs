@@ -1,9 +1,9 @@
-//! Makes the record of a copy that is given up while no other copy has all of its data. Pure.
+//! Builds the record for an abandoned copy that contains data that no other copy has. Pure.
 
 use jaco_state::View;
 use jaco_types::{ClusterMeta, CopyState, Divergence, NodeState, NodeStatus, VolumeCopy};
 
-/// `backup_ms` is the time of the backup that takes its place, if one does.
+/// Returns the record of `copy` after it is abandoned. `backup_ms` is the time of the backup that replaces it, if any.
 pub(crate) fn diverged(view: &View, copy: &VolumeCopy, backup_ms: Option<u64>) -> VolumeCopy {
     let has_own_data = copy.is_written && !copy.is_external();
     if !has_own_data || !view.cluster().is_some_and(ClusterMeta::records_divergence) {

@@ -1,12 +1,13 @@
-//! Tells for which deployment a copy is backed up and restored. Pure.
+//! Determines which deployment owns a volume copy for backups and restores. Pure.
 
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
 
-/// The first writer of a copy that may mount it, or else the deployment that has made it.
+/// Returns the deployment that owns a copy: the first writer that may mount it, or else the deployment that created it.
 ///
-/// A replica becomes a writer when it is placed, also if its node then refuses it the volume of another deployment. So the record may
-/// name a refused preview as the maker. As backups leave previews out, a preview holds only a copy whose record names no other deployment.
+/// A replica becomes a writer when it is placed, even if its node then denies it access to another deployment's volume.
+/// The record may therefore name a rejected preview as the creator. Because backups skip previews, a preview owns a
+/// copy only if the record names no other deployment.
 pub fn holder<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     let maker = &copy.deployment;
     let may_mount_it =
@@ -16,14 +17,16 @@ pub fn holder<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     lasting().find(may_mount_it).or_else(|| lasting().next()).or_else(|| named().find(may_mount_it)).unwrap_or(maker)
 }
 
-/// The deployment whose replicas wait if a copy is missing.
+/// Returns the deployment whose replicas wait if a copy is missing.
 pub fn dependent<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     sole_claimant(view, copy).unwrap_or_else(|| holder(view, copy))
 }
 
-/// The only deployment that claims a named volume, if the record names another maker. It is no preview.
+/// Returns the only deployment that claims a named volume, if the record names a different creator. Never returns a
+/// preview.
 ///
-/// The volume may have been removed and made anew for that deployment, or its node may refuse it the old one. The record is the same.
+/// The volume may have been removed and recreated for that deployment, or its node may deny it access to the old
+/// volume. The record is the same in both cases.
 pub fn sole_claimant<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
     if copy.owner().is_some() || copy.is_external() {
         return None;
@@ -33,28 +36,30 @@ pub fn sole_claimant<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c Deploy
     (view.preview(claimant).is_none() && is_left_to(view, copy, claimant)).then_some(claimant)
 }
 
-/// Whether the recorded maker of a copy has given up its name, and no deployment but this one exists among its writers.
+/// Whether the recorded creator of a copy no longer declares the volume, and this deployment is the only one of its
+/// writers that still exists.
 pub fn is_left_to(view: &View, copy: &VolumeCopy, name: &DeploymentName) -> bool {
     let mut writers = copy.writers.iter().map(|writer| &writer.deployment);
     let has_rival = writers.any(|other| other != name && view.active_spec(other).is_some());
     !has_rival && !makes_volume(view, &copy.deployment, &copy.volume)
 }
 
-/// Whether the deployment with this spec may use a volume that `maker` has made. A deleted deployment has no spec.
+/// Whether the deployment with this spec may use a volume that `creator` created. A deleted deployment has no spec.
 pub fn borrows(view: &View, spec: Option<&DeploymentSpec>, volume: &str, maker: &DeploymentName) -> bool {
     match spec {
         Some(spec) => spec.volumes.iter().any(|(key, own)| own.external && spec.is_volume_of(key, volume)),
-        // Nothing tells whether it has declared the volume external, so only a maker that still exists is protected.
+        // Whether the deleted deployment declared the volume external is unknown, so protect only a creator that still
+        // exists.
         None => view.active_spec(maker).is_none(),
     }
 }
 
-/// Whether a spec has a volume that it makes itself.
+/// Whether a spec declares this volume and creates it, rather than using an external volume.
 pub fn is_own_in(spec: &DeploymentSpec, volume: &str) -> bool {
     spec.volumes.iter().any(|(key, own)| !own.external && spec.is_volume_of(key, volume))
 }
 
-/// The same for the active spec of a deployment.
+/// Like [`is_own_in`], for a deployment's active spec.
 pub fn makes_volume(view: &View, name: &DeploymentName, volume: &str) -> bool {
     view.active_spec(name).is_some_and(|spec| is_own_in(spec, volume))
 }

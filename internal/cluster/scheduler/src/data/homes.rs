@@ -1,6 +1,6 @@
-//! Finds the node on which each replica has a volume or a host path. Pure.
+//! Finds the node that stores each replica's copy of a volume or host path. Pure.
 //!
-//! That is the one with the highest [precedence](super::precedence), unless two replicas exchange their copies.
+//! This is the node with the highest [precedence](super::precedence), unless two replicas exchange their copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use jaco_types::{
 use super::data_mounts::{DataMount, data_mounts};
 use super::precedence::{Home, Ownership, is_listed, stored_homes};
 
-/// The homes of a service's replicas, by their number.
+/// Returns the data location of each replica of a service, by replica index.
 pub(crate) fn homes(
     view: &View,
     spec: &DeploymentSpec,
@@ -29,11 +29,12 @@ pub(crate) fn homes(
     homes
 }
 
-/// The pairs of replicas that exchange their copies, each with its number and its node so far.
+/// Returns the pairs of replicas that exchange their copies, each with its index and its node before the exchange.
 ///
-/// When a host is struck from `hosts`, the replica with the highest number ends, wherever it is. So the replica of that host takes its place,
-/// unless another replica has its data there too. If the host is allowed again before its replica has left, the two exchange their copies
-/// once more, also if the number that has ended is wanted again.
+/// When a host is removed from `hosts`, the replica with the highest index is removed, wherever it runs. The replica
+/// from the removed host then takes over that node, unless another replica also has its data there. If the host is
+/// allowed again before its replica has left, the two exchange their copies back, even if the removed index is wanted
+/// again.
 pub(crate) fn exchanges(
     view: &View,
     spec: &DeploymentSpec,
@@ -82,7 +83,7 @@ pub(crate) fn exchanges(
     pairs
 }
 
-/// Whether a replica's container mounts the volume or the path whose records have this name.
+/// Whether a replica's container mounts the volume or host path whose records have this name.
 pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> bool {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return false };
     if let Some(copy) = view.copy_on(volume, replica.node).filter(|copy| copy.owner().is_some()) {
@@ -94,8 +95,8 @@ pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> boo
     volumes.chain(paths).any(|own| own == volume)
 }
 
-/// Whether a copy has data that is nobody's, such as one that an earlier version has left. It must not pass for the data of replicas that
-/// are to start empty, or on another copy.
+/// Whether a copy contains data that belongs to no replica, such as data left by an earlier version. It must not be
+/// mistaken for the data of replicas that should start empty or on another copy.
 pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
     let mut here = view.on_node::<ReplicaDesired>(copy.node);
     copy.is_written
@@ -106,8 +107,8 @@ pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
         && !here.any(|replica| mounts(view, replica, &copy.volume))
 }
 
-/// For each service that would write to a path, or to a volume with placeholders: its first replica that could take this copy, because
-/// it has none elsewhere.
+/// Returns, for each service that would write to a host path or a volume with placeholders, its first replica that
+/// could adopt this copy because it has none elsewhere.
 pub(crate) fn writers_without_home(view: &View, copy: &VolumeCopy) -> BTreeSet<Writer> {
     let mut writers = BTreeSet::new();
     for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {

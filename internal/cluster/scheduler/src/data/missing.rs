@@ -1,26 +1,27 @@
-//! Says why a replica waits for its data, and what ends the wait.
+//! Explains why a replica is waiting for its data, and how to resolve the wait.
 
 use jaco_state::View;
 use jaco_types::{BackupSettings, Node, NodeId, ReplicaDesired, Tombstone, VolumeCopy};
 
 use super::data_mounts::has_filled_name;
 
-/// Why no node can give a replica all of its volumes.
+/// Why no node can provide all of a replica's volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Missing {
-    /// The copy's node has left the cluster, or is leaving it.
+    /// The copy's node has left the cluster or is leaving it.
     Lost(VolumeCopy),
-    /// The service's `hosts` leave out the copy's node.
+    /// The service's `hosts` exclude the copy's node.
     LeftOut(VolumeCopy),
-    /// The copy is on another node than the replica's other data.
+    /// The copy is on a different node than the replica's other data.
     Apart(VolumeCopy),
-    /// Each node that takes replicas has an older copy, such as this one.
+    /// Every eligible node has an outdated copy, such as this one.
     OnlyOlder(VolumeCopy),
-    /// Nothing says which of these copies is meant.
+    /// No record shows which of these copies to use.
     Ambiguous(Vec<VolumeCopy>),
 }
 
-/// The name of a node, also of one that was removed. That is marked if a member has its name, as after a restore of the cluster.
+/// Returns the name of a node, even a removed one. A removed node is marked as such if a current member has the same
+/// name, as after a cluster restore.
 pub fn node_name(view: &View, node: NodeId) -> String {
     let key = node.to_string();
     match (view.get::<Node>(&key), view.get::<Tombstone>(&key)) {
@@ -33,7 +34,8 @@ pub fn node_name(view: &View, node: NodeId) -> String {
     }
 }
 
-/// What a replica on a node that has left the cluster misses, with the ways out. A deployment's status says that of one replica only.
+/// Describes the data that a replica is missing because its node left the cluster, and how to recover. The deployment
+/// status reports this for only one replica.
 pub fn lost_data(view: &View, replica: &ReplicaDesired) -> Option<String> {
     let mut copies = view.on_node::<VolumeCopy>(replica.node);
     copies.find(|copy| copy.is_written_by(replica)).map(|copy| Missing::Lost(copy.clone()).described(view))

@@ -1,16 +1,17 @@
-//! Chooses, for each replica of a service, the node with its copy of a volume or a host path. Pure.
+//! Chooses, for each replica of a service, the node that stores its copy of a volume or host path. Pure.
 //!
-//! The candidates for a replica's number are:
-//! 1. the copies that have a writer with that number;
+//! The candidates for a replica index are:
+//! 1. the copies that have a writer with that index;
 //! 2. the [remembered](super::data_nodes) nodes of data without records;
-//! 3. only if no number has either: the copies [without a writer](without_owner);
+//! 3. only if no index has either of these: the copies [without a writer](without_owner);
 //! 4. for a host path: the nodes on which other deployments write to an overlapping path.
 //!
-//! Of these, the first difference in the following order decides:
-//! 1. the [`Ownership`]: the service's own data, that of its deployment, of a former service, of another deployment;
+//! Candidates are ranked by these criteria, in order:
+//! 1. the [`Ownership`]: data of the service itself, of its deployment, of a former service, and finally of another
+//!    deployment;
 //! 2. a node that the service's `hosts` allow;
-//! 3. the higher generation, that is the copy that became valid later;
-//! 4. the higher node id, so that every pass chooses the same.
+//! 3. the higher generation, which is the copy that became valid later;
+//! 4. the higher node id, so that every pass makes the same choice.
 
 #[cfg(test)]
 mod tests;
@@ -29,17 +30,17 @@ use super::data_nodes::remembered;
 /// Who owns the data that a replica finds. Later variants take precedence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Ownership {
-    /// That of another deployment, which still exists.
+    /// Another deployment that still exists.
     OtherDeployment,
-    /// That of a service which is gone, unknown, or writes there no more. It may be this one under an earlier name.
+    /// A service that was removed, is unknown, or no longer writes there. It may be this service under an earlier name.
     Former,
-    /// That of another service of its deployment.
+    /// Another service of the same deployment.
     OtherService,
     Own,
 }
 
 impl Ownership {
-    /// The ownership of a writer's data, as seen from a service of this spec.
+    /// Returns the ownership of a writer's data, from the perspective of a service of this spec.
     pub(crate) fn of(
         view: &View,
         spec: &DeploymentSpec,
@@ -61,18 +62,18 @@ impl Ownership {
     }
 }
 
-/// Where a replica finds a volume or a host path.
+/// Where a replica's copy of a volume or host path is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Home {
     pub(crate) node: NodeId,
     pub(crate) ownership: Ownership,
 }
 
-/// A node that may have the data of the replica with this number.
+/// A node that may store the data of the replica with this index.
 struct Candidate {
     number: u32,
     home: Home,
-    /// 0 without a record.
+    /// 0 if there is no record.
     generation: u64,
 }
 
@@ -86,7 +87,7 @@ impl Candidate {
     }
 }
 
-/// The best candidate of each replica, by its number.
+/// Returns the best candidate for each replica index.
 pub(super) fn stored_homes(
     view: &View,
     spec: &DeploymentSpec,
@@ -114,7 +115,7 @@ pub(super) fn stored_homes(
         let is_allowed = service.is_none_or(|service| is_listed(view, service, home.node));
         (home.ownership, is_allowed, *generation, home.node)
     });
-    // The map keeps the last candidate of each number.
+    // The map keeps the last candidate for each index.
     candidates.into_iter().map(|candidate| (candidate.number, candidate.home)).collect()
 }
 
@@ -124,7 +125,8 @@ fn of_writers(view: &View, spec: &DeploymentSpec, name: &ServiceName, mount: &Da
         let is_of_replica =
             |data: Recorded<'_>| !data.has_placeholders() || data.is_copy(view, spec, (name, writer.number), copy);
         let is_foreign_path = mount.path().is_some() && ownership == Ownership::OtherDeployment;
-        // A path may come from another deployment with its service. A reader follows only the present writers.
+        // A host path may move from another deployment together with its service. A reader follows only the current
+        // writers.
         let inherits_path = || {
             mount.is_written
                 && still_writing(view, writer, copy).is_none_or(follows_paths)
@@ -138,8 +140,8 @@ fn of_writers(view: &View, spec: &DeploymentSpec, name: &ServiceName, mount: &Da
     writers.filter_map(|(copy, writer)| candidate(copy, writer)).collect()
 }
 
-/// The copies for the first replica while no writer is known. A writer takes the only copy with data, and never guesses between several.
-/// A reader follows the choice of an operator.
+/// Returns the candidate copies for the first replica while no writer is known. A writer uses the only copy with data,
+/// and never guesses between several. A reader follows the operator's choice.
 fn without_owner<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> Vec<&'v VolumeCopy> {
     if mount.is_written {
         let copies = without_writers(view, spec, mount);
@@ -150,14 +152,15 @@ fn without_owner<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_
     copies
 }
 
-/// The written copies that a new writer could mean, if no writer of the volume is known: nodes have reported them, or a restore has made
-/// one. Those of a global service do not count, since it has one on every node.
+/// Returns the written copies that a new writer could use if the volume has no known writer. Such copies were reported
+/// by nodes or created by a restore. Copies of a global service do not count, because it has one on every node.
 pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> Vec<&'v VolumeCopy> {
     let mut copies = mount.copies(view, spec);
     let is_global_user = |service: &ServiceSpec| {
         service.placement == Placement::Global && data_mounts(spec, service).any(|other| other.key == mount.key)
     };
-    // A node also records a path that its containers only read, and the volumes of several replicas are no alternatives.
+    // A node also records paths that its containers only read, and the volumes of different replicas are not
+    // alternatives to each other.
     if !mount.is_written
         || !mount.is_plain_volume()
         || copies.iter().any(|copy| !copy.writers.is_empty())
@@ -169,12 +172,13 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
     copies
 }
 
-/// Whether a service goes to the others that bind its paths. `reschedule: always` says that all nodes see the same there.
+/// Whether a service is co-located with other services that bind-mount its host paths. `reschedule: always` declares
+/// that all nodes see the same files there.
 pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
     service.placement.is_free() && service.reschedule != Reschedule::Always
 }
 
-/// The service of a writer, if its active revision still writes to the path.
+/// Returns a writer's service, if its active revision still writes to the path.
 fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Option<&'v ServiceSpec> {
     let spec = view.active_spec(&writer.deployment)?;
     let service = spec.services.get(&writer.service)?;
@@ -182,9 +186,9 @@ fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Opti
     service.data_paths().any(|(own, writes)| writes && is_it(own)).then_some(service)
 }
 
-/// The replicas of other deployments that write to a path, inside it or to one that contains it, each with its node.
+/// Returns the replicas of other deployments that write to a path, or to a path inside or above it, each with its node.
 ///
-/// Nodes that are drained or gone are left out: the choice about that data is the other deployment's.
+/// Drained and removed nodes are skipped, because the other deployment decides what happens to that data.
 pub(crate) fn foreign_writers<'v>(
     view: &'v View,
     spec: &'v DeploymentSpec,

@@ -1,4 +1,5 @@
-//! Asks about copies that nodes have reported while the replicas work with others, as after an upgrade or a restore of the cluster. Pure.
+//! Reports unassigned copies, which nodes have reported while the replicas use other copies, as after an upgrade or a
+//! cluster restore. Pure.
 
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Node, Reschedule, ServiceSpec, VolumeCopy};
@@ -7,10 +8,10 @@ use super::data_mounts::{DataMount, is_global};
 use super::homes::is_left_behind;
 use super::missing::node_name;
 
-/// The question for a deployment's status, about the first such copy. Nothing tells which of the two has the data that is wanted, so
-/// what runs is left alone.
+/// Returns the deployment status warning for the first unassigned copy. There is no way to know which of the two copies
+/// has the right data, so running replicas are left alone.
 pub fn question_about_copies(view: &View, spec: &DeploymentSpec) -> Option<String> {
-    // These leave copies on many nodes by design.
+    // These services leave copies on many nodes by design.
     let roams = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;
     let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
     let held = spec.volumes.keys().filter(|key| spec.holds_its_data(key));

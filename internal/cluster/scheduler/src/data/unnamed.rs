@@ -1,6 +1,7 @@
-//! Binds replicas to their anonymous volumes and changed files, and says when they have left those behind. Pure.
+//! Binds replicas to their anonymous volumes and modified project files, and detects when a replica has left them
+//! behind. Pure.
 //!
-//! The nodes write these records. A copy binds while it has a writer and is not known to be empty.
+//! The nodes write these records. A copy binds its replica as long as it has a writer and is not known to be empty.
 
 use std::collections::BTreeMap;
 
@@ -11,26 +12,28 @@ use super::divergence::diverged;
 use crate::cluster::Cluster;
 use crate::service_plan::{Change, ServicePlan};
 
-/// The copies that the replicas of a service mount, running or not, each with the number of its replica.
+/// Returns the copies that a service's replicas mount, whether or not they are running, each with its replica index.
 pub(crate) fn copies_for<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> Vec<(u32, &'v VolumeCopy)> {
     let attached = view.list::<VolumeCopy>().filter(|copy| !copy.writers.is_empty() && copy.is_for(spec, name));
     let owned: Vec<(&DataOwner, &VolumeCopy)> = Vec::from_iter(attached.filter_map(|copy| Some((copy.owner()?, copy))));
     let has_own = |former: &DataOwner| {
         owned.iter().any(|(own, _)| **own == DataOwner { service: name.clone(), ..former.clone() })
     };
-    // A replica with a file of its own does not inherit that of a former service.
+    // A replica that has its own file does not inherit the file of a former service.
     let taken = owned.iter().filter(|(owner, _)| owner.service == *name || !has_own(owner));
     taken.filter_map(|(owner, copy)| Some((owner.index.number()?, *copy))).collect()
 }
 
-/// Whether two services write to the same file of the project. A database may change its file only when it stops, so no record need say so.
+/// Whether two services write to the same project file. A database may modify its file only on shutdown, so there may
+/// be no record of it yet.
 pub(crate) fn write_same_file(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let mut written = one.container.project_mounts().filter(|mount| !mount.read_only);
     written.any(|own| other.container.project_mounts().any(|mount| !mount.read_only && mount.source == own.source))
 }
 
-/// Deletes the records that `volume start-empty` has left for the next file of a service that mounts it no more. If the service came back,
-/// it would take such a record for its own file, and not inherit what was written under another name meanwhile.
+/// Deletes the placeholder records that `volume start-empty` left for files that a service no longer mounts. If the
+/// service were added again, it would mistake such a record for its own file and not inherit what was written under
+/// another service name in the meantime.
 pub(crate) fn forget_unused_files(view: &View, spec: &DeploymentSpec) -> Vec<Change> {
     let is_unused = |copy: &&VolumeCopy| {
         let is_empty = copy.deployment == spec.name && !copy.is_written && !copy.writers.is_empty();
@@ -39,7 +42,7 @@ pub(crate) fn forget_unused_files(view: &View, spec: &DeploymentSpec) -> Vec<Cha
     view.list::<VolumeCopy>().filter(is_unused).map(Change::delete).collect()
 }
 
-/// Makes older the copies whose replicas have gone to another node without them.
+/// Marks copies as outdated when their replicas were rescheduled on another node without them.
 pub(crate) fn leave_behind(
     view: &View,
     cluster: &Cluster<'_>,
@@ -56,7 +59,7 @@ pub(crate) fn leave_behind(
             let elsewhere: Option<NodeId> = replica.map(|replica| replica.node).filter(|node| *node != copy.node);
             let is_gone = elsewhere.is_some() || plan.abandoned_data.get(number) == Some(&copy.node);
             let is_chosen = service.reschedule == Reschedule::Always || cluster.gives_up_volumes(copy.node);
-            // A node without a leader reports a copy late. By then the replica may work with another one.
+            // A node without a leader reports a copy late. By then, the replica may be using another copy.
             let is_overtaken = copies.iter().any(|(_, other)| Some(other.node) == elsewhere && other.is_rival_of(copy));
             if (is_gone && is_chosen) || is_overtaken {
                 // `reschedule: always` declares the data disposable.

@@ -1,4 +1,4 @@
-//! Keeps the writers in the records of a deployment's volumes and host paths, after each pass. Pure.
+//! Updates the writers in the records of a deployment's volumes and host paths after each pass. Pure.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::precedence::{Ownership, without_writers};
 use crate::cluster::{Availability, Cluster};
 use crate::service_plan::{Change, ServicePlan};
 
-/// Takes the entries of recorded data out of `nodes`, and returns the changes of the records that say the same.
+/// Removes the entries of recorded data from `nodes`, and returns the equivalent record changes.
 pub(crate) fn record(
     view: &View,
     cluster: &Cluster<'_>,
@@ -48,10 +48,10 @@ pub(crate) fn record(
                 edit.add((name, service), number, node);
             }
         }
-        // Jobs have no entries of their own, and an older version has kept none for renamed services.
+        // Jobs have no entries of their own, and older versions kept none for renamed services.
         let first = services.iter().min_by_key(|(_, service)| service.job.is_some());
         let mut common = nodes.remove(&key).unwrap_or_default();
-        // The first replica must still find the only copy when another replica has become a writer before it.
+        // The first replica must still find the only copy if another replica became a writer before it.
         if let [only] = without_writers(view, spec, &mount)[..] {
             common.entry(0).or_insert(only.node);
         }
@@ -70,7 +70,7 @@ pub(crate) fn record(
     changes
 }
 
-/// The copies of one volume or path while they are changed.
+/// The copies of one volume or host path while they are being edited.
 struct Edit<'a> {
     view: &'a View,
     cluster: &'a Cluster<'a>,
@@ -78,14 +78,14 @@ struct Edit<'a> {
     data: Recorded<'a>,
     key: &'a str,
     copies: BTreeMap<NodeId, VolumeCopy>,
-    /// If each replica has a volume of its own: the copies of all but the [selected](Edit::select) one.
+    /// For per-replica volumes: the copies of all replicas except the [selected](Edit::select) one.
     others: Vec<VolumeCopy>,
 }
 
 type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
 
 impl Edit<'_> {
-    /// Makes `copies` those of one replica's volume, if each replica has its own.
+    /// For per-replica volumes, sets `copies` to the copies of this replica's volume.
     fn select(&mut self, replica: Numbered<'_>) {
         if self.data.has_placeholders() {
             let Edit { view, spec, data, .. } = *self;
@@ -98,14 +98,14 @@ impl Edit<'_> {
         }
     }
 
-    /// Whether a replica with this number has a copy that still counts.
+    /// Whether a replica with this index has a copy that is not being abandoned.
     fn has_writer(&self, number: u32) -> bool {
         let others = self.others.iter().filter(|copy| copy.deployment == self.spec.name);
         let mut kept = self.copies.values().chain(others).filter(|copy| !self.cluster.gives_up_volumes(copy.node));
         kept.any(|copy| copy.writers.iter().any(|writer| writer.number == number))
     }
 
-    /// Makes the copy on a node that of a replica, and no other.
+    /// Assigns a replica to the copy on a node, and removes it from all other copies.
     fn add(&mut self, service: Service<'_>, number: u32, node: NodeId) {
         self.select((service.0, number));
         let Edit { view, spec, key, .. } = *self;
@@ -119,19 +119,19 @@ impl Edit<'_> {
         let is_former = |other: &Writer| {
             other.number == number && Ownership::of(view, spec, service.0, key, other) == Ownership::Former
         };
-        // A renamed service takes the place of its former self, wherever that was.
+        // A renamed service replaces the writer with its former name, on any node.
         let mut same_number =
             self.copies.values().flat_map(|copy| &copy.writers).filter(|other| other.number == number);
         let is_heir = same_number.all(is_former);
         for other in Vec::from_iter(self.copies.keys().copied().filter(|other| *other != node)) {
             self.leave(service, number, other, is_heir);
         }
-        // A copy that was nobody's has become older with the one that the replica has left.
+        // An unassigned copy became outdated together with the copy that the replica left.
         if self.copies.get(&node).is_some_and(|copy| copy.is_superseded()) {
             return;
         }
         let generation = self.copies.values().map(|copy| copy.generation).max().unwrap_or(0) + 1;
-        // Nobody can look at the volume of a node that is gone.
+        // The volume of a removed node cannot be inspected, so assume that it was written.
         let is_written = self.cluster.availability(node) == Availability::Removed;
         let copy = self.copies.entry(node).or_insert_with(|| VolumeCopy {
             is_written,
@@ -155,19 +155,22 @@ impl Edit<'_> {
         }
     }
 
-    /// Such a service may come back to any copy, and a share is the same on all nodes.
+    /// Whether a copy stays valid after the service leaves it. A service with `reschedule: always` may return to any
+    /// copy, and a network share is the same on all nodes.
     fn stays_valid(&self, service: &ServiceSpec) -> bool {
         service.reschedule == Reschedule::Always || !self.data.holds_its_data(self.spec)
     }
 
-    /// Whether a replica may part with a copy: somebody has chosen that, or another replica of its service keeps the copy.
+    /// Whether a replica may leave a copy, either because a user chose that or because a peer replica keeps using the
+    /// copy.
     fn may_leave(&self, (name, service): Service<'_>, number: u32, copy: &VolumeCopy) -> bool {
         let is_sibling =
             |writer: &Writer| writer.deployment == self.spec.name && writer.service == *name && writer.number != number;
         self.cluster.gives_up_volumes(copy.node) || self.stays_valid(service) || copy.writers.iter().any(is_sibling)
     }
 
-    /// Takes a replica off the copy on a node if it may leave, and `with_former` also the services that it may have been.
+    /// Removes a replica from the writers of the copy on a node, if it may leave. `with_former` also removes services
+    /// that may be its former names.
     fn leave(&mut self, (name, service): Service<'_>, number: u32, node: NodeId, with_former: bool) {
         self.select((name, number));
         let Edit { view, spec, key, cluster, .. } = *self;
@@ -184,7 +187,8 @@ impl Edit<'_> {
         if !copy.writers.iter().any(leaves) {
             return;
         }
-        // A stopped service or a job that shares the volume must not come back to the copy that the others have given up.
+        // A stopped service or a job that shares the volume must not return to the copy that the other services
+        // abandoned.
         let follows = |writer: &Writer| {
             let mut here = view.on_node::<ReplicaDesired>(node).filter(|replica| replica.role != ReplicaRole::EndedRun);
             let is_here =

@@ -1,13 +1,13 @@
-//! Says why a deployment cannot have a route, a port or a name.
+//! Defines the errors for conflicting routes, ports and names.
 
 use jaco_types::{ClaimKind, DeploymentName, Domain, ErrorCode, InvalidName, ServiceName, UserError};
 
-/// Why a deployment cannot have a route, a port or a name.
+/// Why a deployment cannot claim a route, a port or a name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClaimError {
     #[error("{}", belongs_to(*kind, key, owner))]
     Taken { kind: ClaimKind, key: String, owner: DeploymentName },
-    /// The spec itself has it twice, the second time in `service`.
+    /// The spec itself uses it twice. The second use is in `service`.
     #[error("{}", belongs_to(*kind, key, deployment))]
     Twice { kind: ClaimKind, key: String, deployment: DeploymentName, service: ServiceName },
     #[error(

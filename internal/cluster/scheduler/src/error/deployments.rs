@@ -1,8 +1,8 @@
-//! Says why a command for a deployment, its services, its rollouts or its jobs is refused.
+//! Defines the errors for commands on deployments, services, rollouts and jobs.
 
 use jaco_types::{DeploymentName, ErrorCode, Hostname, SecretName, ServiceName, Templates, UserError};
 
-/// Maximum number of services that a refusal lists.
+/// Maximum number of services that an error lists.
 const SHOWN_SERVICES: usize = 20;
 
 /// A deployment, or something that it needs, does not exist.
@@ -45,7 +45,7 @@ impl From<DeploymentError> for UserError {
     }
 }
 
-/// Why a service cannot have these replicas, or be stopped.
+/// Why a service cannot be placed, scaled or stopped as requested.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
     #[error("deployment {deployment:?} has no service {service:?}; it has {}", listed(known))]
@@ -107,7 +107,7 @@ impl From<ServiceError> for UserError {
     }
 }
 
-/// Why a rollout is not paused, resumed or aborted, or a job is not run.
+/// Why a rollout cannot be paused, resumed or aborted, or a job cannot be run.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RolloutError {
     #[error("revision {active} has become the active one meanwhile, so nothing was aborted")]

@@ -1,22 +1,22 @@
-//! Says why a requester may not have containers that reach the host, or run a command in one.
+//! Defines the errors for a requester that may not deploy containers with host access or run commands in them.
 
 use std::collections::BTreeSet;
 
 use jaco_types::{ErrorCode, HostAccess, ReplicaId, ServiceName, UserError, label};
 
-/// Maximum number of values of one setting that a refusal shows.
+/// Maximum number of values that an error shows per setting.
 const SHOWN_VALUES: usize = 4;
-/// Maximum number of services that a refusal names.
+/// Maximum number of services that an error lists.
 const SHOWN_SERVICES: usize = 20;
 
-/// A service, and those of its settings that the requester may not use.
+/// A service and those of its settings that the requester may not use.
 #[derive(Debug)]
 pub(crate) struct DeniedService {
     pub(crate) name: ServiceName,
     pub(crate) settings: HostAccess,
 }
 
-/// Why the settings of a spec that reach the host are refused.
+/// Why the host access settings of a spec are rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostAccessError {
     #[error(
@@ -24,7 +24,7 @@ pub(crate) enum HostAccessError {
         label = label::ALLOW_PRIVILEGED
     )]
     MissingLabel(ServiceName),
-    /// The message describes the first service, and `details.problems` describes all when there are several.
+    /// The message describes the first service. If there are several, `details.problems` describes all of them.
     #[error(
         "{}{}, and {identity:?} may not use that: remove these settings, or apply with {}, or by the control socket of \
          a node",
@@ -36,7 +36,7 @@ pub(crate) enum HostAccessError {
 }
 
 impl HostAccessError {
-    /// The keys of the refused settings of the first service.
+    /// Returns the keys of the first service's rejected settings.
     fn fields(&self) -> BTreeSet<&'static str> {
         match self {
             HostAccessError::MissingLabel(_) => BTreeSet::new(),
@@ -79,7 +79,7 @@ pub(crate) enum ExecError {
          settings"
     )]
     BeingReplaced(ReplicaId),
-    /// It has the code and the details of its cause, with a message about the command instead of the manifest.
+    /// Uses the code and details of its cause, with a message about the command instead of the manifest.
     #[error(
         "a command in {replica} can reach its node by {}, and {identity:?} may not do that: it needs {}, or the \
          control socket of a node",
@@ -119,7 +119,7 @@ fn and_more(others: &[DeniedService]) -> String {
     if others.is_empty() { String::new() } else { format!(" (and {} more services)", others.len()) }
 }
 
-/// `service "web" reaches the host by cap_add (ALL), volumes (/)`.
+/// Formats a denied service, for example `service "web" requests host access through cap_add (ALL), volumes (/)`.
 fn described(service: &DeniedService) -> String {
     let mut settings = Vec::new();
     for (field, values) in service.settings.host.iter().chain(&service.settings.privileged) {

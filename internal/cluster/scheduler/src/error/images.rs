@@ -1,15 +1,15 @@
-//! Says why an image is not pinned, pushed or removed.
+//! Defines the errors and warnings for pinning, pushing and removing images.
 
 use std::collections::BTreeSet;
 
 use jaco_types::{ErrorCode, Hostname, ServiceName, UserError};
 
-/// Why an image is not pinned, pushed or removed. `why` is the registry's answer.
+/// Why an image cannot be pinned, pushed or removed. `why` is the registry's response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageError {
     #[error("image {image:?} cannot be looked up, so nothing was applied: {why}")]
     NotLookedUp { service: ServiceName, image: String, why: String },
-    /// Only a warning. `noun` is what users call the service.
+    /// Only a warning. `noun` is the user-facing word for the kind of service.
     #[error("image {image:?} cannot be looked up, so {noun} {service:?} stays on {digest:.19}: {why}")]
     StaysOnPin { noun: &'static str, service: ServiceName, image: String, digest: String, why: String },
     /// Only a warning.
@@ -43,7 +43,7 @@ pub(crate) enum ImageError {
     NothingToRemove { identity: String, image: String },
 }
 
-/// The nodes that would have to run an image of another architecture.
+/// The nodes that would have to run an image built for a different architecture.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Misfit {
     #[error("its nodes are {}", joined(architectures))]

@@ -1,8 +1,8 @@
-//! Names the features that a request needs, and that not every node supports yet.
+//! Defines the errors for requests that need a feature that not all nodes support yet.
 
 use jaco_types::{ErrorCode, UserError};
 
-/// A feature above the cluster's feature level.
+/// A feature that requires a higher cluster feature level.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MissingFeature {
     #[error("a node runs a version without external networks: upgrade every node first")]

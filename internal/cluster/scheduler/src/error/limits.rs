@@ -1,8 +1,10 @@
-//! Says by what a spec goes beyond the deployments that its requester is limited to. No text names anything of another deployment.
+//! Defines the errors for a spec that exceeds the scope of a scoped token. The messages reveal nothing about other
+//! deployments.
 
 use jaco_types::{DeploymentName, Domain, NetworkName, Requester, SecretName, ServiceName, UserError};
 
-/// Something that an identity with a limit may not add or do. The text is a part of the sentence that the limit makes of it.
+/// Something that a scoped identity may not add or do. The text is a fragment that the scope inserts into a full
+/// message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Excess {
     #[error("the cluster's secret {0}")]
@@ -34,7 +36,7 @@ pub(crate) enum Excess {
     NotAsPreview(DeploymentName),
 }
 
-/// Why an identity with a limit may not name an image.
+/// Why a scoped identity may not reference an image.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImageObjection {
     #[error("which an engine may take for an id unless it has a tag")]
@@ -54,7 +56,8 @@ pub(crate) enum ImageObjection {
 }
 
 impl Excess {
-    /// The `permission_denied` for this requester, which names its limit. So this is no `From`.
+    /// Returns the `permission_denied` error for this requester. This is not a `From` implementation because the
+    /// message names the requester's scope.
     pub(crate) fn refusal(&self, by: &Requester) -> UserError {
         let text = self.to_string();
         let adds = |field| by.deployments.refusal_to_add(&by.identity, field, &text);

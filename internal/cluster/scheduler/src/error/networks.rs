@@ -1,9 +1,9 @@
-//! Says why a network is not created, removed or given to a deployment.
+//! Defines the errors for creating, removing and using networks.
 
 use ipnet::Ipv4Net;
 use jaco_types::{DeploymentName, ErrorCode, Hostname, NetworkName, Scope, ServiceName, UserError};
 
-/// Why a network is not created, removed or given to a deployment.
+/// Why a network cannot be created, removed or used by a deployment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NetworkError {
     #[error("the network name {0:?} must start with a letter or digit")]
@@ -41,7 +41,7 @@ pub(crate) enum NetworkError {
     FixedSubnetOnSeveralHosts { network: NetworkName, hosts: Vec<String> },
 }
 
-/// What a range of addresses is used for.
+/// What an address range is used for.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RangeOwner {
     #[error("the cluster's ipam_pool")]

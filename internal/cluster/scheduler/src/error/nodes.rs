@@ -1,10 +1,10 @@
-//! Says why a cluster is not founded, or a node does not join, change or leave.
+//! Defines the errors for initializing a cluster and for joining, changing and removing nodes.
 
 use std::fmt;
 
 use jaco_types::{ErrorCode, Hostname, UserError};
 
-/// Why a cluster is not founded, a join token is not issued, or a node does not join.
+/// Why a cluster cannot be initialized, a join token cannot be issued, or a node cannot join.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error("this node already belongs to cluster {name:?}; nothing was changed")]
@@ -43,7 +43,7 @@ impl From<JoinError> for UserError {
     }
 }
 
-/// Why a command for a node is refused.
+/// Why a node command is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeError {
     #[error("there is no node {0}; `jaco node list` shows those there are")]
@@ -69,14 +69,14 @@ pub(crate) enum NodeError {
     HasStoppedData { hostname: Hostname, services: String },
 }
 
-/// The replicas that cannot leave a node. Each text is a list of ids, which may be cut short or empty.
+/// The replicas that cannot leave a node. Each string is a list of ids, which may be truncated or empty.
 #[derive(Debug)]
 pub(crate) struct Stranded {
     pub(crate) all: String,
-    /// These could not move even if their data were given up.
+    /// The replicas that could not be rescheduled even if their data were abandoned.
     pub(crate) without_node: String,
     pub(crate) with_data: String,
-    /// The node answers, so its volumes can be moved.
+    /// Whether the node is responsive, so that its volumes can be moved.
     pub(crate) is_alive: bool,
 }
 

@@ -1,8 +1,8 @@
-//! Says why a preview is refused, or a deployment that would get in the way of previews.
+//! Defines the errors for previews, and for deployments that would conflict with previews.
 
 use jaco_types::{DeploymentName, ErrorCode, NetworkName, SecretName, ServiceName, UserError};
 
-/// Why a preview is refused, or a deployment that would get in the way of previews.
+/// Why a preview, or a deployment that would conflict with previews, is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PreviewError {
     #[error("{0} is no name of a preview")]
@@ -58,7 +58,7 @@ pub(crate) enum PreviewError {
     NoFreeSlot(DeploymentName),
 }
 
-/// Something of a preview that the rules of its original do not allow.
+/// Something that a preview uses and that its original deployment's rules do not allow.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Forbidden {
     #[error("the secret {0}")]
@@ -71,7 +71,7 @@ pub(crate) enum Forbidden {
     Schedule,
 }
 
-/// A time in the largest unit of which it is a whole number, or else in seconds.
+/// Formats a duration in the largest unit that divides it evenly, or else in seconds.
 fn in_largest_unit(time_ms: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m")];
     let (unit_ms, unit) = units.into_iter().find(|(ms, _)| time_ms.is_multiple_of(*ms)).unwrap_or((1000, "s"));

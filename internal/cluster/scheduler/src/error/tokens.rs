@@ -1,8 +1,8 @@
-//! Says why the token of an operator is not issued or revoked.
+//! Defines the errors for issuing and revoking operator tokens.
 
 use jaco_types::{DeploymentName, ErrorCode, Rights, UserError};
 
-/// Why a token is not issued or revoked.
+/// Why a token cannot be issued or revoked.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
     #[error(

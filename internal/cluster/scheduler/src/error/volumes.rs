@@ -1,8 +1,8 @@
-//! Says why a volume is not moved, a copy is not chosen, or a one-off container finds no node with its data.
+//! Defines the errors for moving volumes, selecting copies, placing one-off containers and splitting databases.
 
 use jaco_types::{DeploymentName, Divergence, ErrorCode, Hostname, NodeMark, ReplicaId, ServiceName, UserError};
 
-/// Why a move would lose data, or leave a replica without a node.
+/// Why a volume move would lose data or leave a replica without a node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
     #[error("no replica has its data in {volume} on that node; `jaco volume list` shows where the volume is in use")]
@@ -36,7 +36,7 @@ pub(crate) enum MoveError {
     UnrecordedData(ReplicaId),
 }
 
-/// Why a service cannot follow its volumes to a node.
+/// Why a service cannot move to a node together with its volumes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveObstacle {
     #[error("each of its replicas has a volume of its own; use backup and restore")]
@@ -63,7 +63,7 @@ impl From<MoveError> for UserError {
     }
 }
 
-/// Why a copy of a volume is not taken or given up. `name` is the volume's name for users.
+/// Why a volume copy cannot be selected or abandoned. `name` is the user-facing volume name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CopyError {
     #[error("{name} was given up or restored meanwhile; see `jaco volume list`")]
@@ -112,12 +112,12 @@ impl From<CopyError> for UserError {
     }
 }
 
-/// Why a one-off container of a service has no node.
+/// Why a one-off container of a service cannot be placed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OneOffError {
     #[error("service {0} is exclusive, or shares the namespaces or mounts of another; use `jaco exec`")]
     CannotRunAlone(ServiceName),
-    /// With the reason that the deployment's status gives too.
+    /// Contains the same reason as the deployment status.
     #[error("{0}")]
     DataMissing(String),
     #[error("no node can run service {service}; see `jaco status {deployment}`")]
@@ -134,7 +134,7 @@ impl From<OneOffError> for UserError {
     }
 }
 
-/// The refusal of a second replica for a database.
+/// The error for adding a second replica to a database.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{service} keeps a database in {data}, and JACO does not replicate it. A second replica would start empty under the \
@@ -154,7 +154,7 @@ impl From<SplitDatabase> for UserError {
     }
 }
 
-/// Two services would run one database's program on the same files.
+/// The error for two services that would run the same database on the same files.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{} and {} would run the same database on {data}, which corrupts it. Give each a volume of its own; if only one \

@@ -1,4 +1,4 @@
-//! Issues and revokes tokens, and adds the cluster's authority and keys to its first transaction.
+//! Issues and revokes tokens, and adds the cluster's CA and keys to its first transaction.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,41 +11,41 @@ use jaco_types::{
 
 use crate::error::{MissingFeature, TokenError};
 
-/// How long the record of a revoked token is kept. Until then the token is listed, and refused with an error code of
-/// its own.
+/// How long the record of a revoked token is kept. During this time, the token is still listed and is rejected with a
+/// specific error code.
 const REVOKED_TOKEN_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Maximum number of records of revoked tokens that one transaction deletes: far below the store's limit.
+/// Maximum number of revoked token records that one transaction deletes. Far below the transaction size limit.
 const REMOVED_AT_ONCE: usize = 1_000;
 
-/// The authority, the keys and the first operator of a new cluster.
+/// The CA, keys and first operator of a new cluster.
 #[derive(Debug, Clone)]
 pub struct Founding {
-    /// The authority's certificate, PEM.
+    /// The CA certificate, in PEM format.
     pub authority: String,
-    /// The authority's private key, sealed.
+    /// The encrypted CA private key.
     pub authority_key: SealedValue,
-    /// The first data key, as sealed copies.
+    /// The first data key, as encrypted copies.
     pub data_key: DataKey,
-    /// The recovery key's public half.
+    /// The public part of the recovery key.
     pub recovery: RecoveryRecipient,
-    /// The token of the first operator, if one is wanted.
+    /// The first operator's token, if one was requested.
     pub operator: Option<NewToken>,
 }
 
 /// A token to be issued.
 #[derive(Debug, Clone)]
 pub struct NewToken {
-    /// The name of its bearer.
+    /// The bearer's name.
     pub identity: OperatorName,
-    /// SHA-256 of the token, lower-case hex.
+    /// The token's SHA-256 hash, in lowercase hex.
     pub hash: String,
-    /// The role of its bearer.
+    /// The bearer's role.
     pub role: Role,
-    /// Its bearer may apply privileged services.
+    /// Whether the bearer may apply privileged services.
     pub allows_privileged: bool,
-    /// The deployments that its bearer is limited to.
+    /// The deployments that the token is scoped to.
     pub deployments: DeploymentLimit,
-    /// Public keys of its client certificates.
+    /// The public keys of the bearer's client certificates.
     pub certificate_keys: BTreeSet<String>,
 }
 
@@ -64,7 +64,7 @@ impl NewToken {
     }
 }
 
-/// Adds the records of `founding` to a cluster's first transaction.
+/// Adds the initial CA, keys and operator token to a cluster's first transaction.
 pub fn found(transaction: &mut Transaction, founding: Founding, now_ms: u64) {
     transaction
         .put(Authority::only(founding.authority, founding.authority_key))
@@ -76,10 +76,10 @@ pub fn found(transaction: &mut Transaction, founding: Founding, now_ms: u64) {
     }
 }
 
-/// Issues a token. The name of a revoked token may be used again.
+/// Issues a token. The name of a revoked token can be reused.
 ///
-/// Errors: `permission_denied` for a token that may do more than the requester; `identity_exists`; for a token with a limit
-/// `validation_failed` and `version_incompatible`.
+/// Errors: `permission_denied` if the token would have more permissions than the requester; `identity_exists`;
+/// `validation_failed` and `version_incompatible` for a scoped token.
 pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) -> Result<Transaction, UserError> {
     let key = token.identity.to_string();
     let wanted = Rights { role: token.role, allows_privileged: token.allows_privileged };
@@ -105,7 +105,8 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
     Ok(transaction)
 }
 
-/// A token for previews goes by their names, and must not reach a deployment that only has such a name.
+/// A token for previews matches them by name, so it must not gain access to a regular deployment that is named like a
+/// preview.
 fn check_no_namesake(view: &View, limit: &DeploymentLimit) -> Result<(), TokenError> {
     let mut names = view.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
     let Some(name) = names.find(|name| limit.original_of(name).is_some() && view.preview(name).is_none()) else {
@@ -128,19 +129,19 @@ fn check_limited(view: &View, wanted: Rights) -> Result<(), UserError> {
     Ok(())
 }
 
-/// The limit for an audit event, if there is one.
+/// Returns the token's scope as an audit event field, if it has one.
 fn audited(limit: &DeploymentLimit) -> Option<(&'static str, String)> {
     limit.is_limited().then(|| ("deployments", limit.to_string()))
 }
 
-/// Deletes the tokens that were revoked long ago, except the one that is being issued again. That is done with each
-/// issue, because only an issue adds tokens.
+/// Deletes tokens that were revoked long ago, except the one that is being reissued. This runs whenever a token is
+/// issued, because nothing else adds tokens.
 fn remove_revoked(view: &View, transaction: &mut Transaction, issued: &str, now_ms: u64) {
     let kept_ms = u64::try_from(REVOKED_TOKEN_KEPT.as_millis()).unwrap_or(u64::MAX);
     let is_due = |token: &&Token| token.revoked_at_ms.is_some_and(|at| at.saturating_add(kept_ms) <= now_ms);
     let due = view.list::<Token>().filter(is_due).map(|token| token.identity.as_str());
     for identity in due.filter(|identity| *identity != issued).take(REMOVED_AT_ONCE) {
-        // The token may have been issued again since this view.
+        // The token may have been reissued since this view.
         transaction.check_unchanged::<Token>(identity, view.version::<Token>(identity));
         transaction.delete::<Token>(identity);
     }
@@ -159,8 +160,8 @@ fn audit_issue(transaction: &mut Transaction, token: &NewToken) {
     );
 }
 
-/// Revokes a token and the client certificates of its identity. Also returns the time of the revocation, in
-/// milliseconds since the Unix epoch. Revoking a token again changes nothing, and returns the first time.
+/// Revokes a token and its identity's client certificates. Also returns the revocation time, in milliseconds since the
+/// Unix epoch. Revoking a token again changes nothing and returns the original time.
 ///
 /// Errors: `identity_not_found`.
 pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Result<(Transaction, u64), UserError> {
@@ -178,7 +179,7 @@ pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Re
             .into_iter()
             .chain(audited(&known.deployments)),
     );
-    // The token may have leaked, and the next apply would take what it has pushed.
+    // The token may have leaked, and the next apply would deploy the images that it pushed.
     let is_deployed = |push: &PushedImage| {
         view.kept_services().any(|(.., service)| service.container.digest.as_ref() == Some(&push.digest))
     };

@@ -1,4 +1,4 @@
-//! Applies a spec: makes it the next revision of its deployment.
+//! Applies a spec by making it the next revision of its deployment.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,41 +13,41 @@ use super::pending::{keep_counts, pending_deployment};
 use super::{AllowedBinds, claims, growth, host_access, judge_host_access, judge_reach, networks, routes};
 use crate::error::ServiceError;
 
-/// A request to apply a spec, after the manifests were read and checked.
+/// A request to apply a spec, after the manifests were parsed and validated.
 #[derive(Debug, Clone)]
 pub struct ApplyRequest {
     /// The resolved spec.
     pub spec: Arc<DeploymentSpec>,
     /// `jaco.yaml` as sent.
     pub jaco_yaml: String,
-    /// The compose text as sent.
+    /// The compose file as sent.
     pub compose_yaml: String,
-    /// The identity that applies, with its rights.
+    /// The requesting identity and its permissions.
     pub by: Requester,
-    /// Now, milliseconds since the Unix epoch.
+    /// The current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// The kind of the new revision: an apply, or a change of existing services such as `scale`.
+    /// The kind of the new revision: an apply, or a change to existing services such as `scale`.
     pub kind: RevisionKind,
-    /// For a new preview: the nodes that have just said that they have no volume under its name.
+    /// For a new preview: the nodes that have just confirmed that they have no volume under its name.
     pub nodes_without_data: BTreeSet<NodeId>,
 }
 
-/// An apply that can be proposed. The caller may set its request id and reply.
+/// An apply that is ready to be proposed. The caller may set its request id and reply.
 #[derive(Debug, Clone)]
 pub struct Applied {
-    /// Every write of the apply.
+    /// All writes of the apply.
     pub transaction: Transaction,
     /// The new revision.
     pub revision: u64,
-    /// The revision that was active before, if there was one.
+    /// The previously active revision, if any.
     pub previous_revision: Option<u64>,
 }
 
-/// Makes the spec the next revision of its deployment, and puts its routes, ports and names in force.
+/// Makes the spec the next revision of its deployment, and activates its routes, ports and names.
 ///
-/// Errors: those of [`judge_reach`]; `privilege_denied` for settings that the requester may not use; `unknown_host`; `route_conflict`,
-/// `port_conflict` and `name_conflict` with the owner in `details.owner`; and `validation_failed` for a container name
-/// that several replicas would share.
+/// Errors: those of [`judge_reach`]; `privilege_denied` for settings that the requester may not use; `unknown_host`;
+/// `route_conflict`, `port_conflict` and `name_conflict`, with the owner in `details.owner`; and `validation_failed`
+/// for a container name that several replicas would share.
 pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> {
     let name = &request.spec.name;
     let before = view.get::<Deployment>(name.as_str());
@@ -96,8 +96,9 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     Ok(Applied { transaction, revision, previous_revision })
 }
 
-/// The spec to be stored, with its restart counts. Manifests do not have these counts, so an apply takes those of the active
-/// revision: it would else replace the containers of unchanged files. `depends_on.restart` adds to them.
+/// Returns the spec to store, with its restart counts. Manifests do not contain these counts, so an apply copies them
+/// from the active revision. Otherwise, applying unchanged files would replace the containers. `depends_on.restart`
+/// increments the counts.
 fn with_restarts(view: &View, request: &ApplyRequest) -> Arc<DeploymentSpec> {
     let mut spec = Arc::clone(&request.spec);
     let Some(active) = view.active_spec(&spec.name) else { return spec };
@@ -117,7 +118,7 @@ fn with_restarts(view: &View, request: &ApplyRequest) -> Arc<DeploymentSpec> {
     spec
 }
 
-/// Refuses a pinned host that is not in the cluster. It need not be ready.
+/// Rejects a pinned host that is not in the cluster. The host does not have to be ready.
 fn check_hosts(view: &View, spec: &DeploymentSpec) -> Result<(), ServiceError> {
     let is_in_cluster = |host: &Hostname| view.list::<Node>().any(|node| node.hostname == *host);
     for (name, service) in &spec.services {

@@ -1,6 +1,6 @@
-//! Changes a spec for `jaco scale`, `restart`, `stop` and `start`.
+//! Changes a spec for `jaco scale`, `restart`, `stop` and `start`. Pure.
 //!
-//! The result is applied as the next revision, so it gets the checks, the history and the rollback of an apply. Pure.
+//! The result is applied as the next revision, so it has the same checks, history and rollback as an apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,23 +12,23 @@ use jaco_types::{
 
 use crate::error::ServiceError;
 
-/// A change of existing services. An empty set of names means every service.
+/// A change to existing services. An empty set of names selects all services.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServiceChange {
-    /// The services get these numbers of replicas.
+    /// Scales the services to these replica counts.
     Scale(BTreeMap<ServiceName, u32>),
-    /// The replicas get new containers with the same settings, one after another.
+    /// Replaces the containers one after another, with the same settings.
     Restart(BTreeSet<ServiceName>),
-    /// The services have no replicas until the next start or apply.
+    /// Removes the services' replicas until the next start or apply.
     Stop(BTreeSet<ServiceName>),
-    /// Stopped services get their replicas back.
+    /// Restores the replicas of stopped services.
     Start(BTreeSet<ServiceName>),
-    /// The services that restart for a new secret get new containers, if one of theirs has changed.
+    /// Replaces the containers of services that restart on secret changes, if one of their secrets has changed.
     NewSecrets,
 }
 
 impl ServiceChange {
-    /// The kind of the new revision.
+    /// Returns the kind of the new revision.
     pub fn kind(&self) -> RevisionKind {
         match self {
             ServiceChange::Scale(_) => RevisionKind::Scale,
@@ -38,11 +38,11 @@ impl ServiceChange {
         }
     }
 
-    /// Refuses a stop that would delete data. Below feature level 7 anonymous volumes are deleted with their replica, and users expect
-    /// them back after the start.
+    /// Rejects a stop that would delete data. Below feature level 7, anonymous volumes are deleted with their replica,
+    /// but users expect them to survive a stop and start.
     ///
     /// # Errors
-    /// `validation_failed` with the service.
+    /// `validation_failed`, with the service.
     pub fn check_data(&self, view: &View, deployment: &DeploymentName) -> Result<(), UserError> {
         let ServiceChange::Stop(names) = self else { return Ok(()) };
         if view.records_volumes() {
@@ -58,12 +58,12 @@ impl ServiceChange {
         Err(ServiceError::StopDeletesData { deployment: deployment.clone(), service: service.clone() }.into())
     }
 
-    /// The spec after the change. `skipped` are the one-shot services that the way back has left out; a restart runs them only by name.
-    /// All services together may have `max_replicas`.
+    /// Returns the spec after the change. `skipped` lists the one-shot services that a rollback skipped, which a
+    /// restart runs only if they are named explicitly. `max_replicas` limits the total across all services.
     ///
     /// # Errors
-    /// `unknown_service`; `validation_failed` and `replicas_exceed_pinned_hosts` for a number of replicas that
-    /// a service cannot have; `request_too_large`.
+    /// `unknown_service`; `validation_failed` and `replicas_exceed_pinned_hosts` for a replica count that a service
+    /// cannot have; `request_too_large`.
     pub fn apply_to(
         &self,
         spec: &DeploymentSpec,
@@ -82,7 +82,7 @@ impl ServiceChange {
                 }
                 check_total(&changed, max_replicas)?;
             }
-            // The caller writes the versions of the secrets, which are in the store.
+            // The caller writes the secret versions, which are in the cluster state.
             ServiceChange::NewSecrets => {}
             ServiceChange::Restart(names) => {
                 for (name, service) in chosen(&mut changed, names)? {
@@ -103,7 +103,7 @@ impl ServiceChange {
     }
 }
 
-/// The named services, or all of them, in the order of their names.
+/// Returns the named services, or all services if `names` is empty, sorted by name.
 fn chosen<'a>(
     spec: &'a mut DeploymentSpec,
     names: &BTreeSet<ServiceName>,
@@ -120,7 +120,7 @@ fn stop(service: &mut ServiceSpec) {
         return;
     }
     let placement = service.placement.clone();
-    // A global service has no number of replicas that could be 0.
+    // A global service has no replica count that could be set to 0.
     if placement == Placement::Global {
         service.placement = Placement::default();
     }

@@ -1,4 +1,4 @@
-//! Claims the routes, ports and names of a deployment, so that no other deployment can have them too.
+//! Claims a deployment's routes, ports and names, so that no other deployment can use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,8 @@ use crate::error::ClaimError;
 /// Claims by kind and key, with their detail.
 pub(super) type Wanted = BTreeMap<(ClaimKind, String), String>;
 
-/// The claims of a spec. Both the prefix of a service's replica ids and an explicit `container_name` are claimed as
-/// container names. External volumes are not claimed.
+/// Returns the claims that a spec needs. Both the prefix of a service's replica ids and an explicit `container_name`
+/// are claimed as container names. External volumes are not claimed.
 pub(super) fn wanted(spec: &DeploymentSpec) -> Wanted {
     let mut wanted = Wanted::new();
     let mut claim = |kind, key: String| {
@@ -48,16 +48,16 @@ pub(super) fn wanted(spec: &DeploymentSpec) -> Wanted {
     wanted
 }
 
-/// The key of a port's claim, such as `tcp/8080`.
+/// Returns the key of a port claim, such as `tcp/8080`.
 pub(super) fn port_key(protocol: Protocol, host_port: u16) -> String {
     format!("{}/{host_port}", protocol.as_str())
 }
 
-/// Takes the wanted claims, and gives back all others of the deployment. Refuses when another deployment has a wanted
-/// claim.
+/// Acquires the wanted claims and releases all other claims of the deployment. Fails if another deployment owns a
+/// wanted claim.
 ///
-/// The transaction must check the deployment's own record. That keeps two operations on one deployment apart, so the
-/// claims that it already owns need no check.
+/// The transaction must check the deployment's own record. That serializes operations on one deployment, so the claims
+/// that it already owns need no check.
 pub(super) fn exchange(
     transaction: &mut Transaction,
     view: &View,
@@ -102,12 +102,13 @@ fn take(
     Ok(())
 }
 
-/// Refuses a domain that would get the requests for the dashboard.
+/// Rejects a domain that would receive requests meant for the dashboard.
 fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, tls: &str) -> Result<(), ClaimError> {
     if !view.cluster().is_some_and(ClusterMeta::has_dashboard_site) {
         return Ok(());
     }
-    // The dashboard has had to keep off a domain that is claimed already. So most applies need no check of its record.
+    // The dashboard cannot have taken a domain that is already claimed, so most applies do not need to check its
+    // record.
     let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::Domain, domain));
     if claim.is_some_and(|claim| claim.detail == tls) {
         return Ok(());
@@ -121,8 +122,8 @@ fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, 
     Ok(())
 }
 
-/// Takes a domain. Deployments may share a domain when they use the same TLS mode. A deployment that joins a domain
-/// writes the claim again, so that the owner cannot give it back at the same moment.
+/// Claims a domain. Deployments may share a domain if they use the same TLS mode. A deployment that joins a domain
+/// rewrites the claim, so that the owner cannot release it concurrently.
 fn take_domain(
     transaction: &mut Transaction,
     view: &View,
@@ -154,8 +155,7 @@ fn take_domain(
     Ok(())
 }
 
-/// Gives back the claims of a deployment that are not wanted any more. A domain that other deployments use passes to one
-/// of them.
+/// Releases the claims that a deployment no longer wants. A domain that other deployments use passes to one of them.
 fn give_back(transaction: &mut Transaction, view: &View, deployment: &DeploymentName, wanted: &Wanted) {
     for held in view.list::<Claim>().filter(|claim| claim.owner == *deployment) {
         if wanted.contains_key(&(held.kind, held.key.clone())) {
@@ -172,7 +172,7 @@ fn give_back(transaction: &mut Transaction, view: &View, deployment: &Deployment
             | ClaimKind::Subnet
             | ClaimKind::FixedSubnet => None,
         };
-        // Fails when another deployment has joined the domain since this view, as that writes the claim.
+        // Fails if another deployment has joined the domain since this view, because joining rewrites the claim.
         transaction.check_unchanged::<Claim>(stored.as_str(), view.version::<Claim>(&stored));
         match next_owner {
             Some(next_owner) => transaction.put(claim(held.kind, &held.key, next_owner, &held.detail)),
@@ -185,19 +185,19 @@ fn claim(kind: ClaimKind, key: &str, owner: &DeploymentName, detail: &str) -> Cl
     Claim { kind, key: key.to_owned(), owner: owner.clone(), detail: detail.to_owned() }
 }
 
-/// The deployments with a route on a domain.
+/// Returns the deployments that have a route on a domain.
 fn domain_users<'a>(view: &'a View, domain: &'a str) -> impl Iterator<Item = &'a DeploymentName> {
     // A route's key begins with its domain.
     let routes = view.list_prefix::<Route>(domain);
     routes.filter(move |route| route.domain.as_str() == domain).map(|route| &route.deployment)
 }
 
-/// Refuses explicit container names that look like a replica id of another deployment, and the reverse: both are names
-/// of containers. The claims alone do not show such a conflict, because only the prefix of the replica ids is claimed,
+/// Rejects an explicit container name that looks like a replica id of another deployment, and vice versa, because both
+/// are container names. The claims alone do not reveal such a conflict, because only the replica id prefix is claimed,
 /// without an index.
 pub(super) fn check_container_names(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     let is_index = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    // Prefixes of replica ids begin with their owner's name; an explicit name of another deployment hardly ever does.
+    // A replica id prefix starts with its owner's name, whereas an explicit container name rarely does.
     let is_id_prefix = |claim: &Claim| claim.key.starts_with(&format!("{}-", claim.owner));
     for (service, settings) in &spec.services {
         let prefix = Claim::key_of(ClaimKind::ContainerName, &format!("{}-{service}-", spec.name));
@@ -227,7 +227,8 @@ fn taken(kind: ClaimKind, key: &str, owner: &DeploymentName) -> ClaimError {
     ClaimError::Taken { kind, key: key.to_owned(), owner: owner.clone() }
 }
 
-/// Refuses a spec that has the same port, container name or route twice: the second would silently replace the first.
+/// Rejects a spec that uses the same port, container name or route twice, because the second would silently replace the
+/// first.
 pub(super) fn check_within(spec: &DeploymentSpec) -> Result<(), ClaimError> {
     let mut seen: BTreeSet<(ClaimKind, String)> = BTreeSet::new();
     let mut once = |kind: ClaimKind, key: String, service: &ServiceName| {

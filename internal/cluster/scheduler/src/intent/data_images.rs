@@ -1,7 +1,7 @@
-//! Compares the old and the new image of a service with data. Pure.
+//! Compares the old and new images of a stateful service. Pure.
 //!
-//! A database upgrades its files at its first start, or refuses them, and a rollback does not undo that. An image that declares its
-//! volume at another path starts empty.
+//! On its first start, a new database version upgrades or rejects the existing files, and a rollback does not undo an
+//! upgrade. An image that declares its volume at a different path starts empty.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,10 +17,11 @@ use jaco_types::{
 use crate::data::written_copies;
 use crate::databases::{is_database_directory, is_database_image};
 
-/// For each digest the configuration of its image, or why that is not known.
+/// The image configuration for each digest, or the reason why it is unknown.
 pub type Configs = BTreeMap<String, Result<ImageConfig, String>>;
 
-/// The variables in which the official images state their version, each with the number of its parts that a change of format goes with.
+/// The environment variables in which the official images declare their version, each with the number of version
+/// components that determine the data format.
 const VERSIONS: [(&str, usize); 10] = [
     ("PG_MAJOR", 2),
     ("MYSQL_VERSION", 2),
@@ -34,10 +35,10 @@ const VERSIONS: [(&str, usize); 10] = [
     ("COUCHDB_VERSION", 1),
 ];
 
-/// The variables that tell a database where its files are.
+/// The environment variables that set a database's data directory.
 const DATA_DIRECTORIES: [&str; 3] = ["PGDATA", "ETCD_DATA_DIR", "RABBITMQ_MNESIA_BASE"];
 
-/// Why a new image may not work on the data of the old one.
+/// Why a new image may not work with the old image's data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Hazard {
     MajorVersion { variable: &'static str, old: String, new: String },
@@ -66,7 +67,8 @@ impl fmt::Display for Hazard {
     }
 }
 
-/// The service of the active revision whose data a service takes over: that of its name, or a renamed one with the same volume.
+/// Returns the service in the active revision whose data this service takes over: the one with the same name, or a
+/// renamed one with the same volume.
 pub(crate) fn predecessor<'v>(
     view: &'v View,
     spec: &DeploymentSpec,
@@ -81,7 +83,8 @@ pub(crate) fn predecessor<'v>(
     Some(view.with_late_pin((&spec.name, name), before))
 }
 
-/// A service as the active revision has it, with its pin, if it has data that the new revision takes over.
+/// Returns a service's spec in the active revision, with its pinned digest, if it has data that the new revision takes
+/// over.
 pub(crate) fn before_with_data<'v>(
     view: &'v View,
     spec: &DeploymentSpec,
@@ -94,7 +97,7 @@ pub(crate) fn before_with_data<'v>(
     has_data.then_some(before)
 }
 
-/// Whether a service with data shows a sign of a database.
+/// Whether a stateful service appears to be a database.
 pub(crate) fn is_database(service: &ServiceSpec, configs: &Configs) -> bool {
     let config = service.container.pin().and_then(|pin| configs.get(pin)?.as_ref().ok());
     let states_version =
@@ -123,7 +126,7 @@ pub(crate) fn hazard(configs: &Configs, old: &str, new: &str) -> Option<Hazard> 
     let has_changed = |variable: &&str| value(old, variable) != value(new, variable);
     let of_directory =
         || DATA_DIRECTORIES.into_iter().find(has_changed).map(|variable| Hazard::DataDirectory { variable });
-    // An empty start is harder to notice than a new version.
+    // Report a possible empty start first, because it is harder to notice than a new version.
     of_paths.or_else(of_directory).or_else(|| VERSIONS.into_iter().find_map(of_version))
 }
 
@@ -131,7 +134,7 @@ fn value<'c>(config: &'c ImageConfig, variable: &str) -> Option<&'c str> {
     config.environment.iter().find_map(|entry| entry.strip_prefix(variable)?.strip_prefix('='))
 }
 
-/// The first parts of a version such as `17`, `8.4.3-1.el9` or `1:11.4.2+maria~ubu2404`.
+/// Returns the leading components of a version such as `17`, `8.4.3-1.el9` or `1:11.4.2+maria~ubu2404`.
 fn version(config: &ImageConfig, variable: &str, parts: usize) -> Option<String> {
     let value = value(config, variable)?;
     let without_epoch = value.split_once(':').map_or(value, |(_, rest)| rest);
@@ -139,23 +142,23 @@ fn version(config: &ImageConfig, variable: &str, parts: usize) -> Option<String>
     Some(Vec::from_iter(numbers.map(|number| format!("{number:.9}"))).join("."))
 }
 
-/// The text of a stranger's image goes into a message, so it is cut.
+/// Returns the image's volume paths, truncated because this untrusted text is included in a message.
 fn paths(config: &ImageConfig) -> Vec<String> {
     const MAX_PATHS: usize = 16;
     let shown = |path: &String| format!("{:.200}", path.trim_end_matches('/').escape_debug().to_string());
     config.volumes.iter().take(MAX_PATHS).map(shown).collect()
 }
 
-/// The announcement that a service with data gets another image.
+/// A notice that a stateful service gets a different image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageChange {
-    /// One line.
+    /// The notice, as one line.
     pub text: String,
-    /// The new image may not work on the data.
+    /// Whether the new image may be incompatible with the data.
     pub is_hazardous: bool,
 }
 
-/// The services with data whose pin differs from the active one, each as it is and as it will be.
+/// Returns the old and new specs of each stateful service whose pinned digest differs from the active one.
 pub fn changed_images(view: &View, spec: &DeploymentSpec) -> Vec<ServiceSpec> {
     let pair = |(name, service): (&ServiceName, &ServiceSpec)| {
         let before = before_with_data(view, spec, name)?;
@@ -164,20 +167,22 @@ pub fn changed_images(view: &View, spec: &DeploymentSpec) -> Vec<ServiceSpec> {
     spec.services.iter().filter_map(pair).flatten().collect()
 }
 
-/// Whether a service is a database whose data is not declared expendable, with a tag such as `latest`, which will stand for another major version one day.
+/// Whether a service is a database whose data is not declared disposable and whose tag, such as `latest`, will
+/// eventually point to another major version.
 pub(crate) fn has_floating_version(service: &ServiceSpec) -> bool {
     let image = &service.container.image;
     let is_version = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
-    // Extensions of Postgres have tags such as `pg16` and `latest-pg16`.
+    // Postgres extension images have tags such as `pg16` and `latest-pg16`.
     let names_version = image.contains('@') || repository_and_tag(image).1.split("pg").any(is_version);
     !names_version && is_database_image(image) && service.job.is_none() && service.reschedule != Reschedule::Always
 }
 
-/// The warning for such a database that comes back to its data after a deletion, or that will get no pin.
+/// Returns the warning for a database with a floating tag that is recreated on its existing data, or that will have no
+/// pinned digest.
 fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let service = spec.services.get(name).filter(|service| has_floating_version(service))?;
     let image = &service.container.image;
-    // A copy from docker compose has no writers yet, and keeps its image.
+    // A copy imported from Docker Compose has no writers yet, and keeps its image.
     let has_data = || written_copies(view, spec, name).any(|copy| !copy.writers.is_empty());
     if predecessor(view, spec, name).is_none() && has_data() {
         return Some(format!(
@@ -193,7 +198,7 @@ fn unknown_version(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
     })
 }
 
-/// The warning for a service that mounts its data at another path, or is told to look for it at one.
+/// Returns the warning for a service that mounts its data at a different path, or whose data directory setting changed.
 fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
     let before = before_with_data(view, spec, name)?;
     let (old, new) = (&before.container, &spec.services.get(name)?.container);
@@ -218,7 +223,7 @@ fn moved_data_path(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Op
     Some(format!("{name} {change}, so it may not find its files, and start empty; no file is deleted"))
 }
 
-/// The announcements for a spec with its pins.
+/// Returns the image change notices for a spec whose digests are pinned.
 pub fn image_changes(view: &View, spec: &DeploymentSpec, configs: &Configs) -> Vec<ImageChange> {
     let change = |(name, service): (&ServiceName, &ServiceSpec)| {
         let before = before_with_data(view, spec, name)?;

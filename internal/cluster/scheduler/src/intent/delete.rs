@@ -1,4 +1,4 @@
-//! Deletes a deployment with everything that belongs to it, except its volumes.
+//! Deletes a deployment and everything that belongs to it, except its volumes.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
@@ -10,17 +10,18 @@ use super::{claims, find_deployment, routes};
 /// Maximum number of desired replicas that are deleted together with their deployment. The scheduler deletes the rest.
 const REPLICAS_AT_ONCE: usize = 1_000;
 
-/// A delete that can be proposed. The caller may set its request id and reply.
+/// A deletion that is ready to be proposed. The caller may set its request id and reply.
 #[derive(Debug, Clone)]
 pub struct Deleted {
-    /// Every write of the delete.
+    /// All writes of the deletion.
     pub transaction: Transaction,
     /// The revision that was active.
     pub revision: u64,
 }
 
-/// Deletes a deployment with its revisions, replicas, routes, ports and claims. Volumes stay, unless it is a preview. The revision
-/// counter stays for a month, so that a deployment which is created again in that time continues the numbers.
+/// Deletes a deployment with its revisions, replicas, routes, ports and claims. Volumes are kept unless the deployment
+/// is a preview. The revision counter is kept for a month, so that a deployment that is recreated within that time
+/// continues the numbering.
 ///
 /// Errors: `deployment_not_found`.
 pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Deleted, UserError> {

@@ -1,6 +1,6 @@
-//! Judges whether a requester may run commands in the container of a replica.
+//! Authorizes running commands in a replica's container.
 //!
-//! A command can do whatever its container can, so the requester needs the rights to apply the container's settings.
+//! A command can do whatever its container can, so the requester needs permission to apply the container's settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ use jaco_types::{
 use super::host_access::{AllowedBinds, admit_services};
 use crate::error::ExecError;
 
-/// Whether the requester may run commands in this container of a replica.
+/// Checks that the requester may run commands in this container of a replica.
 ///
-/// Errors: `privilege_denied` with the keys that reach the host; `conflict` while the container is being replaced.
+/// Errors: `privilege_denied` with the keys that grant host access; `conflict` while the container is being replaced.
 pub fn judge_exec(
     view: &View,
     (replica, container_id): (&ReplicaObserved, &str),
@@ -27,8 +27,8 @@ pub fn judge_exec(
     let Some(revision) = revision_of_container(view, replica, container_id) else {
         return Err(ExecError::BeingReplaced(replica.id.clone()).into());
     };
-    // The nodes' lists of allowed paths count only for revisions whose binds each node checks itself. The leader judges
-    // an apply in the same way.
+    // The nodes' path allowlists apply only to revisions whose bind mounts each node checks itself. The leader
+    // authorizes an apply in the same way.
     let allowed = if revision.limited_binds { AllowedBinds::of(view) } else { AllowedBinds::default() };
     let spec = with_lenders(&revision.spec, &replica.service);
     match admit_services(&spec, by, &allowed) {
@@ -39,8 +39,8 @@ pub fn judge_exec(
     }
 }
 
-/// The revision with the settings of a container. That is known only for the container of the current generation: an older one may
-/// reach the host where the new one does not.
+/// Returns the revision that holds a container's settings. This is known only for a container of the current
+/// generation: an older container may have host access that the new one lacks.
 fn revision_of_container<'v>(
     view: &'v View,
     replica: &ReplicaObserved,
@@ -55,7 +55,8 @@ fn revision_of_container<'v>(
     view.get(&DeploymentRevision::key_of(&desired.deployment, desired.revision))
 }
 
-/// The spec, reduced to this service and those that lend it volumes or namespaces, directly or through another service.
+/// Returns the spec reduced to this service and the services whose volumes or namespaces it uses, directly or
+/// transitively.
 fn with_lenders(spec: &DeploymentSpec, service: &ServiceName) -> DeploymentSpec {
     let mut found = BTreeSet::new();
     let mut waiting = vec![service.clone()];

@@ -1,12 +1,12 @@
-//! Takes out of a spec what this cluster must not do, before the spec is stored.
+//! Removes settings that this cluster must not act on from a spec before it is stored.
 
 use jaco_state::View;
 use jaco_types::{ClusterMeta, DeploymentSpec, RevisionCounter, UserError, VolumeCopy, store_key};
 
 use crate::error::MissingFeature;
 
-/// Takes `depends_on.restart` out while a node does not support it, and returns the warning about that. Earlier versions accept the key
-/// and ignore it, so it is not refused.
+/// Removes `depends_on.restart` while some node does not support it, and returns a warning. The key is not rejected,
+/// because earlier versions accept and ignore it.
 pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Option<UserError> {
     if view.cluster()?.feature_level >= ClusterMeta::DEPENDENT_RESTARTS_LEVEL {
         return None;
@@ -24,7 +24,8 @@ pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Opti
     Some(MissingFeature::DependentRestarts { services: names }.into())
 }
 
-/// Lets no node make a path that replicas have written to before its use could be recorded, such as under an earlier version.
+/// Prevents nodes from creating a host path that replicas wrote to before its use could be recorded, for example under
+/// an earlier version.
 pub fn spare_used_paths(view: &View, spec: &mut DeploymentSpec) {
     let Some(counter) = view.get::<RevisionCounter>(spec.name.as_str()) else { return };
     let was_to_make =

@@ -1,15 +1,15 @@
-//! Estimates how much the replicas of an apply or a rollback will add to the store, for the store's quota.
+//! Estimates how much the replicas of an apply or a rollback will add to the cluster state, for the quota check.
 
 use jaco_state::{Growth, View};
 use jaco_types::{Deployment, DeploymentRevision, DeploymentSpec, Node, Placement, ReplicaDesired};
 
-/// Bytes of a replica's two records, with long names and a full history.
+/// Size in bytes of a replica's two records, with long names and a full history.
 const REPLICA_BYTES: u64 = 2 << 10;
-/// Bytes by which the records that a rollback rewrites may grow, because numbers in them have become longer.
+/// Bytes by which the records that a rollback rewrites may grow, because their numbers have more digits.
 const REWRITTEN: u64 = 1 << 10;
 
-/// The growth by an apply. It counts the missing replicas of all deployments. Otherwise many applies in a row would
-/// pass before the scheduler has created the replicas of the first.
+/// Returns the growth caused by an apply. It includes the missing replicas of all deployments. Otherwise, many
+/// consecutive applies would pass the check before the scheduler created the replicas of the first.
 pub(super) fn of_apply(view: &View, spec: &DeploymentSpec) -> Growth {
     let others = view.list::<Deployment>().filter(|deployment| deployment.name != spec.name);
     let others = others.filter_map(|deployment| active_revision(view, deployment)).map(|revision| &*revision.spec);
@@ -18,7 +18,8 @@ pub(super) fn of_apply(view: &View, spec: &DeploymentSpec) -> Growth {
     Growth { follows: wanted.saturating_sub(created).saturating_mul(REPLICA_BYTES), free: 0 }
 }
 
-/// The growth by a rollback. A rollback that adds neither routes nor replicas passes whatever the quota is.
+/// Returns the growth caused by a rollback. A rollback that adds neither routes nor replicas passes regardless of the
+/// quota.
 pub(super) fn of_rollback(view: &View, deployment: &Deployment, to: &DeploymentSpec) -> Growth {
     let current = active_revision(view, deployment).map_or(0, |revision| replicas(view, &revision.spec));
     Growth { follows: replicas(view, to).saturating_sub(current).saturating_mul(REPLICA_BYTES), free: REWRITTEN }

@@ -1,7 +1,7 @@
-//! Judges whether a requester may use the settings of a spec that reach the host.
+//! Authorizes the settings of a spec that grant host access.
 //!
-//! Settings that reach the host need the role `admin` or the permission `allows_privileged`. Full privileges need that
-//! permission whatever the role is, and a label by which the author of the manifest confirms them.
+//! Host access requires the `admin` role or the `allows_privileged` permission. Full privileges require that permission
+//! regardless of the role, and also a label with which the manifest's author confirms them.
 
 use std::collections::BTreeSet;
 
@@ -13,26 +13,26 @@ use jaco_types::{
 
 use crate::error::{DeniedService, HostAccessError};
 
-/// A service with settings that reach the host, all of which the requester may use.
+/// A service with host access settings, all of which the requester may use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Admitted {
     /// The service.
     pub service: ServiceName,
-    /// The keys of its settings that reach the host.
+    /// The keys of its settings that grant host access.
     pub fields: BTreeSet<&'static str>,
 }
 
-/// The paths that nodes allow to every deployment, by their records in a view.
+/// The host paths that each node allows all deployments to mount, according to the node records in a view.
 #[derive(Debug, Clone, Default)]
 pub struct AllowedBinds(Vec<(Hostname, BTreeSet<String>)>);
 
 impl AllowedBinds {
-    /// The lists of all nodes.
+    /// Collects the allowlists of all nodes.
     pub fn of(view: &View) -> Self {
         AllowedBinds(view.list::<Node>().map(|node| (node.hostname.clone(), node.allowed_binds.clone())).collect())
     }
 
-    /// The paths that are allowed on every node that the service may run on.
+    /// Returns the paths that are allowed on every node that the service may run on.
     fn for_service(&self, service: &ServiceSpec) -> BTreeSet<String> {
         let may_run = |host: &Hostname| match &service.placement {
             Placement::Hosts(hosts) => hosts.contains(host),
@@ -44,7 +44,7 @@ impl AllowedBinds {
     }
 }
 
-/// Returns the services with settings that reach the host, if the requester may use all of these settings.
+/// Returns the services with host access settings, if the requester may use all of these settings.
 ///
 /// Errors: `privilege_denied` with the service and every field; `validation_failed` for a privileged service without
 /// the label.
@@ -56,7 +56,7 @@ pub fn judge_host_access(
     Ok(admit_services(spec, by, allowed)?)
 }
 
-/// [`judge_host_access`] with the facts of its refusal.
+/// Like [`judge_host_access`], but returns a structured error.
 pub(super) fn admit_services(
     spec: &DeploymentSpec,
     by: &Requester,
@@ -106,7 +106,7 @@ pub(super) fn audit(
     }
 }
 
-/// The settings of a service that the requester may not use.
+/// Returns the settings of a service that the requester may not use.
 fn denied(access: &HostAccess, by: &Requester) -> HostAccess {
     HostAccess {
         host: if by.rights.may_reach_host() { SettingsByKey::new() } else { access.host.clone() },

@@ -1,24 +1,24 @@
-//! Creates a cluster by its first transaction.
+//! Builds the first transaction of a new cluster.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{ClusterMeta, Node, NodeSchedulability, NodeState, NodeStatus, UserError};
 
 use crate::error::JoinError;
 
-/// Longest name of a cluster, bytes.
+/// Maximum length of a cluster name, in bytes.
 const MAX_NAME: usize = 128;
 
-/// The first transaction of a cluster: the cluster's record, and its first node. The node is `joining` until it reports
-/// that it is ready.
+/// Returns a cluster's first transaction, which creates the cluster record and the first node. The node is `joining`
+/// until it reports that it is ready.
 ///
-/// Errors: `cluster_already_initialized`; `validation_failed` for a name that lists could not show.
+/// Errors: `cluster_already_initialized`; `validation_failed` for a name that cannot be displayed in lists.
 pub fn init(view: &View, cluster: ClusterMeta, node: Node, identity: &str) -> Result<Transaction, UserError> {
     if let Some(existing) = view.cluster() {
         return Err(
             JoinError::AlreadyFounded { name: existing.name.clone(), cluster_id: existing.cluster_id.clone() }.into()
         );
     }
-    // Operators read the name in lists, so it must be printable and short.
+    // The name is displayed in lists, so it must be short and printable.
     if cluster.name.len() > MAX_NAME || cluster.name.chars().any(char::is_control) {
         return Err(JoinError::BadClusterName { most_bytes: MAX_NAME }.into());
     }

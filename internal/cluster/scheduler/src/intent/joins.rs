@@ -1,4 +1,4 @@
-//! Issues join tokens, and turns the request of a node to join into a transaction.
+//! Issues join tokens, and turns a node's join request into a transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use jaco_types::{
 use crate::error::JoinError;
 use crate::tombstone::replace_by_tombstone;
 
-/// Longest lifetime of a join token.
+/// Maximum lifetime of a join token.
 pub const MAX_JOIN_TOKEN_LIFE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Issues a join token whose secret has this hash.
@@ -38,7 +38,7 @@ pub fn issue_join_token(
     let mut transaction = Transaction::new(actor);
     transaction.within_quota(Growth::default());
     transaction.check_absent::<JoinToken>(hash);
-    // Expired tokens are deleted here, because nothing else does it.
+    // Delete expired tokens here, because nothing else does.
     for expired in view.list::<JoinToken>().filter(|token| token.expires_at_ms <= now_ms) {
         transaction.delete::<JoinToken>(expired.hash.clone());
     }
@@ -47,12 +47,12 @@ pub fn issue_join_token(
     Ok((transaction, token))
 }
 
-/// The request of a node to join.
+/// A node's request to join the cluster.
 #[derive(Debug, Clone)]
 pub struct Joining {
-    /// SHA-256 of the token's secret, lower-case hex.
+    /// The SHA-256 hash of the token's secret, in lowercase hex.
     pub token_hash: String,
-    /// The record that the node will get. `public_keys` has one key: the one that the node wants a certificate for.
+    /// The node's future record. `public_keys` contains one key, for which the node requests a certificate.
     pub node: Node,
 }
 
@@ -61,11 +61,12 @@ pub struct Joining {
 pub enum Admission {
     /// The node may join.
     New,
-    /// The node has joined with this token before. Its answer may have been lost, so it gets the same answer again.
+    /// The node has already joined with this token. The response may have been lost, so it receives the same response
+    /// again.
     Again(Joiner),
 }
 
-/// Judges a request to join.
+/// Validates a join request.
 ///
 /// Errors: `join_token_invalid`, `join_token_expired`, `join_token_consumed`, `node_already_member`.
 pub fn admit(view: &View, joining: &Joining, now_ms: u64) -> Result<Admission, UserError> {
@@ -91,16 +92,16 @@ pub fn admit(view: &View, joining: &Joining, now_ms: u64) -> Result<Admission, U
     Ok(Admission::New)
 }
 
-/// Whether a node has joined and never reported since. A new node with its name may then replace it.
+/// Whether a node joined but has never reported its status. A new node with the same name may then replace it.
 fn is_replaceable(view: &View, node: NodeId) -> bool {
     view.get::<NodeSchedulability>(&node.to_string()).is_none()
 }
 
-/// The transaction of a join that was admitted as new. It adds the node and marks the token as used. `copies` are the
-/// data keys, each with a copy for the new node.
+/// Returns the transaction for a join that was admitted as new. It adds the node and marks the token as used. `copies`
+/// lists the data keys, each with a copy for the new node.
 ///
-/// Every join writes the data keys, and checks that they are unchanged. So of two joins at the same time, with one name
-/// or with one token, one is refused and must be judged again.
+/// Every join writes the data keys and checks that they are unchanged. Of two concurrent joins with the same name or
+/// token, one is therefore rejected and must be validated again.
 pub fn join(view: &View, joining: &Joining, certificate: String, copies: Vec<DataKey>) -> Transaction {
     let node = joining.node.clone();
     let id = node.id;
@@ -108,7 +109,7 @@ pub fn join(view: &View, joining: &Joining, certificate: String, copies: Vec<Dat
     transaction
         .check_unchanged::<JoinToken>(joining.token_hash.as_str(), view.version::<JoinToken>(&joining.token_hash));
     transaction.check_absent::<Node>(id.to_string()).check_absent::<Tombstone>(id.to_string());
-    // The caller has compared the feature level that the new node supports with the level in this record.
+    // The caller has compared the new node's supported feature level with the level in this record.
     if let Some(cluster) = view.cluster() {
         let key = cluster.key();
         transaction.check_unchanged::<ClusterMeta>(key.clone(), view.version::<ClusterMeta>(&key));

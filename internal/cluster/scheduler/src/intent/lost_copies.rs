@@ -1,4 +1,4 @@
-//! Finds the nodes on which the replicas of a lost copy could go on.
+//! Finds the nodes on which the replicas of a lost volume copy could be restarted.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,20 @@ use super::volume_users::tied_services;
 use crate::cluster::Cluster;
 use crate::facts::Facts;
 
-/// The services that are tied to a volume, and the nodes that may run all of them.
+/// The services that must be co-located with a volume, and the nodes that may run all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewHomes {
-    /// Their volumes must be on one node.
+    /// The services, whose volumes must be on one node.
     pub services: BTreeSet<ServiceName>,
-    /// The nodes that take replicas now, and that their placement allows.
+    /// The nodes that currently accept replicas and that the services' placement allows.
     pub nodes: Vec<NodeId>,
-    /// The nodes that would be among these, but for an older copy.
+    /// The nodes that would qualify if they did not have an outdated copy.
     pub with_older_copy: Vec<NodeId>,
-    /// The names in their `hosts`.
+    /// The hostnames in the services' `hosts`.
     pub pinned_to: BTreeSet<String>,
 }
 
-/// The places for a volume of this spec.
+/// Returns the nodes on which a volume of this spec could be restored.
 pub fn new_homes(view: &View, spec: &DeploymentSpec, volume: &str) -> NewHomes {
     let cluster = Cluster::new(view, &Default::default(), &Facts::default());
     let mut nodes = Vec::from_iter(cluster.eligible().filter(|node| !view.data_waits(node.id)));

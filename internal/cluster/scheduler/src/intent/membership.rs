@@ -10,11 +10,11 @@ use jaco_types::{
 use crate::error::NodeError;
 use crate::node_operations::{assigned_replicas, check_drain, check_stopped_data};
 
-/// Requests that a node is drained, or drained and removed. A repeated request continues the operation under way. It
-/// may add `force`, and turn a drain into a removal.
+/// Requests that a node be drained, or drained and removed. A repeated request continues the operation in progress. It
+/// may add `force` or turn a drain into a removal.
 ///
-/// Errors: `node_not_found`; `conflict` for the removal of the last node; `drain_no_placement` when replicas cannot
-/// move, unless `force` accepts that.
+/// Errors: `node_not_found`; `conflict` when removing the last node; `drain_no_placement` if replicas cannot be
+/// rescheduled, unless `force` is set.
 pub fn operate(
     view: &View,
     hostname: &Hostname,
@@ -32,7 +32,8 @@ pub fn operate(
         check_node_remains(view, node, &mut transaction)?;
     }
     let known = view.get::<NodeOperation>(&key);
-    // The same operation was judged when it was first requested. A drain that becomes a removal is judged again.
+    // A repeated operation was validated when it was first requested. A drain that becomes a removal is validated
+    // again.
     if kind == NodeOperationKind::Remove && known.is_none_or(|known| known.timed_out || known.kind < kind) {
         check_drain(view, node, force)?;
         if !force {
@@ -49,7 +50,7 @@ pub fn operate(
     let operation = match known {
         Some(known) => NodeOperation {
             kind: known.kind.max(kind),
-            // A forced drain leaves the data on the node. It is no consent to a forced removal.
+            // A forced drain leaves the data on the node, so it does not imply consent to a forced removal.
             force: force || (known.force && known.kind >= kind),
             timed_out: false,
             requested_by: if is_repeated { known.requested_by.clone() } else { actor.to_owned() },
@@ -70,7 +71,7 @@ pub fn operate(
         },
     };
     transaction.put(operation);
-    // A node without this record has never reported. Its name becomes free again after a while.
+    // A node without this record has never reported its status. Its name is released after a while.
     if view.get::<NodeSchedulability>(&key).is_some() {
         transaction.put(NodeSchedulability { id: node.id, schedulable: false });
     }
@@ -87,8 +88,8 @@ pub fn operate(
     Ok(transaction)
 }
 
-/// Refuses to remove the last node. The transaction checks that another node stays, as that one could be removed at the
-/// same time.
+/// Rejects the removal of the last node. The transaction checks that another node remains, because that node could be
+/// removed concurrently.
 fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -> Result<(), NodeError> {
     let is_removed = |other: &Node| {
         let operation = view.get::<NodeOperation>(&other.id.to_string());
@@ -103,7 +104,7 @@ fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -
     Ok(())
 }
 
-/// Keeps new replicas off a node, and leaves those that it has.
+/// Stops scheduling new replicas on a node, and leaves its current replicas in place.
 ///
 /// Errors: `node_not_found`, `version_incompatible`.
 pub fn cordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transaction, UserError> {
@@ -114,7 +115,7 @@ pub fn cordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transacti
     transaction
         .check_unchanged::<Node>(key.as_str(), view.version::<Node>(&key))
         .put(Node { cordoned: true, ..node.clone() });
-    // Placements check this record, so none that was planned before can follow.
+    // Placements check this record, so rewriting it invalidates any placement that was planned before the cordon.
     if let Some(record) = view.get::<NodeSchedulability>(&key) {
         transaction
             .check_unchanged::<NodeSchedulability>(key.as_str(), view.version::<NodeSchedulability>(&key))
@@ -124,7 +125,7 @@ pub fn cordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transacti
     Ok(transaction)
 }
 
-/// Lets a node take replicas again after a cordon or a drain. Any other node stays as it is.
+/// Makes a node schedulable again after a cordon or a drain. Has no effect on a node in any other state.
 ///
 /// Errors: `node_not_found`; `conflict` for a node that is being removed.
 pub fn uncordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transaction, UserError> {
@@ -157,7 +158,7 @@ pub fn uncordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transac
     Ok(transaction)
 }
 
-/// The node with this name, letter case ignored.
+/// Returns the node with this name, ignoring case.
 ///
 /// Errors: `node_not_found`.
 pub fn find_node<'a>(view: &'a View, hostname: &Hostname) -> Result<&'a Node, UserError> {

@@ -1,4 +1,4 @@
-//! Creates and removes external networks, and checks the networks of a spec against the cluster.
+//! Creates and removes external networks, and validates a spec's networks against the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -15,7 +15,7 @@ use crate::error::{MissingFeature, NetworkError, RangeOwner};
 
 /// Maximum number of external networks.
 const MAX_EXTERNAL_NETWORKS: usize = 1024;
-/// Maximum number of aliases in a deployment. Every node with one of its networks keeps them in its name table.
+/// Maximum number of aliases in a deployment. Every node that has one of its networks keeps them in its DNS table.
 const MAX_ALIASES: usize = 2000;
 
 /// Creates an external network.
@@ -41,7 +41,7 @@ pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
 
 /// Removes an external network.
 ///
-/// Errors: `unknown_network`, and `name_conflict` while a deployment names it.
+/// Errors: `unknown_network`, and `name_conflict` while a deployment references it.
 pub fn remove_network(view: &View, name: &NetworkName, actor: &str) -> Result<Transaction, UserError> {
     let version = view.version::<ExternalNetwork>(name.as_str()).ok_or_else(|| NetworkError::NotFound(name.clone()))?;
     let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
@@ -55,7 +55,7 @@ pub fn remove_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
     Ok(transaction)
 }
 
-/// Refuses networks that the cluster cannot give to this spec.
+/// Rejects networks that the cluster cannot provide for this spec.
 pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     check_aliases(spec)?;
     check_bridge_names(view, spec.networks.keys().map(|key| Scope::of(&spec.name, key)))?;
@@ -91,8 +91,9 @@ fn check_aliases(spec: &DeploymentSpec) -> Result<(), NetworkError> {
     Err(NetworkError::TooManyAliases { limit: MAX_ALIASES })
 }
 
-/// The firewall knows a scope by the name of its bridge, and that hash is short enough for an attacker to find a second scope with it.
-/// Claims keep deployments apart; external networks, and the bridges of deleted or older deployments, have none.
+/// Rejects bridge name collisions. The firewall identifies a network by its bridge name, which is a hash short enough
+/// for an attacker to find a collision. Claims keep deployments apart, but external networks and the bridges of deleted
+/// or older deployments have no claims.
 fn check_bridge_names(view: &View, wanted: impl Iterator<Item = Scope>) -> Result<(), NetworkError> {
     let external = view.list::<ExternalNetwork>().map(|network| Scope::external(&network.name));
     let known = view.list::<Subnet>().map(|subnet| subnet.scope.clone()).chain(external);
@@ -108,7 +109,7 @@ fn check_bridge_names(view: &View, wanted: impl Iterator<Item = Scope>) -> Resul
     Ok(())
 }
 
-/// Every node routes a fixed subnet, so a new one must be free on all of them.
+/// Checks that a new fixed subnet is free on all nodes, because every node routes it.
 fn check_subnet(
     view: &View,
     cluster: &ClusterMeta,
@@ -136,7 +137,8 @@ fn check_subnet(
     Err(NetworkError::Overlap { network: key.clone(), subnet, range, owner })
 }
 
-/// A network with a fixed subnet is on one node, and running replicas are not moved there.
+/// Checks that the services on a network with a fixed subnet are on one node. Such a network exists on only one node,
+/// and running replicas are not rescheduled there.
 fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Result<(), NetworkError> {
     let active = view
         .active_spec(&spec.name)

@@ -1,4 +1,4 @@
-//! Chooses the node of a one-off container.
+//! Chooses the node for a one-off container.
 
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, NodeId, Placement, ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError};
@@ -11,8 +11,8 @@ use crate::dependencies::companions;
 use crate::error::OneOffError;
 use crate::facts::Facts;
 
-/// The node for `jaco run`: that of the service's data, else one with a replica of it, else any that it may run on. Of the last, healthy ones
-/// come first.
+/// Returns the node for `jaco run`: the node with the service's data, or else one that runs a replica of it, or else
+/// any eligible node, preferring healthy ones.
 pub fn one_off_node(
     view: &View,
     spec: &DeploymentSpec,

@@ -1,11 +1,12 @@
-//! Makes the record of a deployment that gets another active revision.
+//! Builds the record of a deployment whose active revision changes.
 
 use jaco_state::View;
 use jaco_types::{ClusterMeta, Deployment, DeploymentSpec, DeploymentStatus, RevisionKind, RevisionOutcomes};
 
 use crate::{one_shots, status};
 
-/// A deployment that has just been given a revision: pending until the scheduler has planned it.
+/// Returns the record of a deployment that has just received a revision. It is pending until the scheduler has planned
+/// it.
 pub(super) fn pending_deployment(
     view: &View,
     before: Option<&Deployment>,
@@ -17,7 +18,8 @@ pub(super) fn pending_deployment(
     let mut outcomes = before.map(|before| before.outcomes.clone()).unwrap_or_default();
     let is_returning = match kind {
         RevisionKind::Apply => false,
-        // A revision that never ran is no way back: its migration may be the very thing that is missing.
+        // Activating a revision that never ran is not treated as a rollback, because its migration may be exactly what
+        // is missing.
         RevisionKind::Rollback => outcomes.baseline == Some(revision) || outcomes.ran.contains(&revision),
         RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
     };
@@ -26,17 +28,18 @@ pub(super) fn pending_deployment(
     }
     one_shots::forget_changed(&mut outcomes.skipped, spec);
     let mut autoscaled = before.map(|before| before.autoscaled.clone()).unwrap_or_default();
-    // A sleeping service wakes up, so that a broken revision is noticed now and not by the next visitor.
-    // A service that loses `autoscale` keeps its number, for an abort.
+    // Wake a sleeping service, so that a broken revision is detected immediately rather than by the next client. A
+    // service that loses `autoscale` keeps its replica count in case of an abort.
     autoscaled.retain(|name, replicas| *replicas > 0 && spec.services.contains_key(name));
     Deployment {
         name: spec.name.clone(),
         active_revision: revision,
-        // A rollback to the active revision is only a new attempt, so the previous revision stays.
+        // A rollback to the active revision is only a new attempt, so the previous revision is unchanged.
         previous_revision: before.and_then(|before| {
             if before.active_revision == revision { before.previous_revision } else { Some(before.active_revision) }
         }),
-        // Attempts may start anew with a new deployment: observations of an earlier one are of another generation.
+        // The attempt count may restart for a new deployment, because observations of an earlier deployment have a
+        // different generation.
         attempt: before.map_or(revision, |before| before.attempt + 1),
         status: DeploymentStatus::Pending,
         status_details,
@@ -45,7 +48,7 @@ pub(super) fn pending_deployment(
     }
 }
 
-/// A service that gets `autoscale` begins with the replicas that it has, and not with its minimum.
+/// Makes a service that gains `autoscale` start from its current replica count rather than from its minimum.
 pub(super) fn keep_counts(view: &View, mut deployment: Deployment, spec: &DeploymentSpec) -> Deployment {
     let fixed = view
         .active_spec(&spec.name)

@@ -1,10 +1,13 @@
-//! Decides which image each service of a new revision runs: the one that it has, or the one that its tag has now. Pure.
+//! Decides which image each service of a new revision runs: its current image, or the one that its tag currently points
+//! to. Pure.
 //!
-//! A service keeps its pin unless its containers are replaced anyway, or somebody asks for the tag's newer image. So scaling, failover
-//! and the way back never change an image, and an upgrade of the cluster restarts nothing. The caller asks the registries for the tags of
-//! [`Pinning::tags`], reads the configurations of [`Pinning::images_to_compare`], and gives both to [`Pinning::pin`].
+//! A service keeps its pinned digest unless its containers are replaced anyway or a user requests the tag's newer
+//! image. Scaling, failover and rollbacks therefore never change an image, and a cluster upgrade restarts nothing. The
+//! caller resolves the tags from [`Pinning::tags`] in their registries, reads the configurations of
+//! [`Pinning::images_to_compare`], and passes both to [`Pinning::pin`].
 //!
-//! A service with data follows its tag unasked only to an image that is [known to fit](super::data_images) that data.
+//! A stateful service follows its tag automatically only if the new image is [known to be
+//! compatible](super::data_images) with its data.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,31 +25,31 @@ use super::pushes::pushed_for;
 use crate::data::{written_by, written_copies};
 use crate::error::{ImageError, Misfit};
 
-/// What a dry run has in place of the digest of an image that it does not build.
+/// The placeholder that a dry run uses for the digest of an image that it does not build.
 pub const NOT_BUILT: &str = "(to be built)";
 
-/// For each tag the registry's answer, or why there is none.
+/// The registry's response for each tag, or the reason why the lookup failed.
 pub type Lookups = BTreeMap<String, Result<ImageInfo, String>>;
 
-/// The command that makes the revision.
+/// The command that creates the revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pinning {
-    /// `jaco restart`: only the services that it restarts look for a newer image.
+    /// `jaco restart`: only the restarted services check for a newer image.
     Restart,
-    /// `jaco apply`: those with `pull_policy: always` do so too.
+    /// `jaco apply`: services with `pull_policy: always` also check.
     Apply,
-    /// `jaco apply --pull`: all do, but for those with `pull_policy: never`.
+    /// `jaco apply --pull`: all services check, except those with `pull_policy: never`.
     Pull,
 }
 
 impl Pinning {
-    /// The tags to look up for this spec.
+    /// Returns the tags to resolve for this spec.
     pub fn tags(self, view: &View, spec: &DeploymentSpec) -> BTreeSet<String> {
         let looking = spec.services.iter().filter(|(name, service)| self.looks_up(view, spec, name, service));
         looking.map(|(_, service)| service.container.image.clone()).collect()
     }
 
-    /// The services with data whose image would change, each with its old pin and with its new one.
+    /// Returns the stateful services whose image would change, each with its old and its new pinned digest.
     pub fn images_to_compare(self, view: &View, spec: &DeploymentSpec, lookups: &Lookups) -> Vec<ServiceSpec> {
         let mut spec = spec.clone();
         self.take_pushed_images(view, &mut spec);
@@ -61,10 +64,11 @@ impl Pinning {
         changed_images(view, &spec)
     }
 
-    /// Writes the pins into the spec, and returns a warning for each service that does not get the image of its tag.
+    /// Writes the pinned digests into the spec, and returns a warning for each service that does not get the image that
+    /// its tag points to.
     ///
-    /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that fits no node,
-    /// and for a built one that does not fit its database's files.
+    /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that no node can
+    /// run, or a built image that is incompatible with its database's files.
     pub fn pin(
         self,
         view: &View,
@@ -83,7 +87,7 @@ impl Pinning {
                 continue;
             }
             let mut lookup = lookups.get(&service.container.image);
-            // The tag may have been looked up for another service.
+            // The tag may have been resolved for another service.
             if lookup.is_some() && !self.looks_up(view, &asked, name, service) {
                 lookup = None;
             }
@@ -115,9 +119,10 @@ impl Pinning {
         Ok(warnings)
     }
 
-    /// The pin that a service keeps although its tag has moved to `digest`, and the warning.
+    /// Returns the pinned digest that a service keeps although its tag has moved to `digest`, and the warning.
     ///
-    /// The services that share a pin with a held one stay with it, so that a server and its clients have one version.
+    /// Services that share a digest with a held-back service keep it too, so that a server and its clients run the same
+    /// version.
     fn held_back(
         self,
         view: &View,
@@ -136,8 +141,8 @@ impl Pinning {
             let before = before_with_data(view, spec, holder)?;
             old_pin(holder).filter(|pin| pin.digest == kept.digest && service.container.image == *image)?;
             let hazard = hazard(configs, &kept.digest, digest)?;
-            // An application behind a registry that only the engine reaches could never be updated. A written volume that only
-            // the image declares is typical of a database.
+            // Otherwise, an application in a registry that only Docker can reach could never be updated. A written
+            // volume that only the image declares is typical of a database.
             let is_held =
                 !matches!(hazard, Hazard::Unknown { .. }) || is_database(&before, configs) || !before.keeps_data();
             is_held.then(|| (holder.clone(), hazard.to_string()))
@@ -146,8 +151,8 @@ impl Pinning {
         Some((kept, ImageError::HeldBack { service: name.clone(), holder, image: image.clone(), hazard }))
     }
 
-    /// Refuses a built image that does not fit its database's files, as its base may have moved. The old image cannot stay in its place,
-    /// because it lacks the changes for which the new one was built.
+    /// Rejects a built image that is incompatible with its database's files, which can happen if its base image tag has
+    /// moved. The old image cannot be kept instead, because it lacks the changes that the new one was built for.
     fn check_built_database(
         self,
         view: &View,
@@ -170,7 +175,8 @@ impl Pinning {
         }
     }
 
-    /// A push is a request for that image, so every apply takes it. A restart takes it for the services that it restarts, and their jobs.
+    /// Applies pushed images. A push is a request to deploy that image, so every apply uses it. A restart uses it for
+    /// the restarted services and their jobs.
     fn take_pushed_images(self, view: &View, spec: &mut DeploymentSpec) {
         let asked = spec.clone();
         let is_restarted = |(name, service): (&ServiceName, &ServiceSpec)| {
@@ -202,7 +208,8 @@ impl Pinning {
         }
         let before = active_service(view, spec, name);
         if self == Pinning::Restart {
-            // A first pin would pass for a new image, and run the migrations. On the way back a new image would get none.
+            // A first pinned digest would look like a new image and trigger the migrations. During a rollback, a new
+            // image would run without migrations.
             if is_returning(view, spec) || before.is_none_or(|before| before.container.digest.is_none()) {
                 return false;
             }
@@ -210,13 +217,14 @@ impl Pinning {
         match (service.pull_policy, self) {
             (PullPolicy::Never, _) => false,
             (_, Pinning::Pull) | (PullPolicy::Always, Pinning::Apply) => true,
-            // The nodes may have an image of their own under this name. But a new database must not get another on each node.
+            // The nodes may have a local image with this name. However, a new database must not get a different image
+            // on each node.
             (PullPolicy::Missing, _) => has_floating_version(service) && starts_empty(view, spec, name, service),
             (PullPolicy::Always | PullPolicy::PreferRemote, _) => is_replaced(service, before),
         }
     }
 
-    /// The warning for a service whose tag could not be looked up; with `--pull` the refusal.
+    /// Returns the warning for a service whose tag could not be resolved or, with `--pull`, the error.
     fn failed_lookup(self, name: &ServiceName, service: &ServiceSpec, why: &str) -> ImageError {
         let image = service.container.image.clone();
         let noun = if service.sandbox.is_some() { "template" } else { "service" };
@@ -229,7 +237,8 @@ impl Pinning {
     }
 }
 
-/// Whether a service is known to start without data. A host path or an external volume may hold some that the node's own image wrote.
+/// Whether a service is known to start without data. A host path or an external volume may contain data that the node's
+/// local image wrote.
 fn starts_empty(view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
     let is_external = |mount: &Mount| matches!(mount, Mount::Volume { source, .. } if !spec.holds_its_data(source));
     let has_outside_data =
@@ -245,22 +254,25 @@ fn active_service<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName)
     view.active_spec(&spec.name)?.services.get(name)
 }
 
-/// The pin of a service whose tag could not be looked up: one that the active revision has for that tag.
+/// Returns the digest for a service whose tag could not be resolved: one that the active revision has pinned for that
+/// tag.
 fn fallback(view: &View, (spec, name): (&DeploymentSpec, &ServiceName), service: &ServiceSpec) -> Option<ImageInfo> {
     let before = active_service(view, spec, name);
     if !is_replaced(service, before) {
         return pin_for(service, before?);
     }
-    // An old image must not pass for a pulled one: the nodes pull the tag, and the rollout fails if they cannot.
+    // An old image must not be mistaken for a freshly pulled one. The nodes pull the tag, and the rollout fails if they
+    // cannot.
     if service.pull_policy == PullPolicy::Always {
         return None;
     }
-    // The containers are replaced anyway, so a pin from their first pull can become a part of the spec.
+    // The containers are replaced anyway, so a digest that was pinned at their first pull can become part of the spec.
     let mut others = before.map(|before| (name, before)).into_iter().chain(&view.active_spec(&spec.name)?.services);
     others.find_map(|(name, other)| pin_for(service, &view.with_late_pin((&spec.name, name), other)))
 }
 
-/// The services whose image a job runs: the one that it is a copy of, or else those with its tag. Empty for a service.
+/// Returns the services whose image a job runs: the service that it is a copy of, or else the services with the same
+/// tag. Empty if `job` is not a job.
 fn services_of_job<'s>(
     spec: &'s DeploymentSpec,
     job: &'s ServiceSpec,
@@ -271,7 +283,8 @@ fn services_of_job<'s>(
     })
 }
 
-/// Gives jobs the pins of their services. A migration must be that of the revision that follows it, and never of a newer one.
+/// Gives jobs the pinned digests of their services. A migration must come from the revision that it precedes, never
+/// from a newer image.
 fn follow_services(view: &View, asked: &DeploymentSpec, spec: &mut DeploymentSpec) {
     for (name, job) in asked.services.iter().filter(|(_, job)| job.image_source == ImageSource::Registry) {
         let has_new_pin = |(name, service): &(&ServiceName, &ServiceSpec)| {
@@ -290,20 +303,20 @@ fn follow_services(view: &View, asked: &DeploymentSpec, spec: &mut DeploymentSpe
     }
 }
 
-/// Whether a service gets new containers even if its image stays.
+/// Whether a service gets new containers even if its image is unchanged.
 fn is_replaced(service: &ServiceSpec, before: Option<&ServiceSpec>) -> bool {
     let Some(before) = before else { return true };
-    // Manifests have no count of restarts, and an apply keeps the active one.
+    // Manifests have no restart count, and an apply keeps the active revision's count.
     let mut same_image = ServiceSpec { restarts: service.restarts.max(before.restarts), ..service.clone() };
     set_pin(&mut same_image, pin_for(service, before));
     same_image.hash() != before.hash()
 }
 
-/// The pin of `other`, if `service` can use it.
+/// Returns the pinned digest of `other`, if `service` can use it.
 fn pin_for(service: &ServiceSpec, other: &ServiceSpec) -> Option<ImageInfo> {
     let own = &service.container;
     let others = &other.container;
-    // A change to `missing` or `never` asks for the image that the nodes have.
+    // A change to `missing` or `never` requests the nodes' local image.
     let wants_local = match service.pull_policy {
         PullPolicy::Never => true,
         PullPolicy::Missing => other.pull_policy != PullPolicy::Missing && !has_floating_version(service),
@@ -323,7 +336,7 @@ fn set_pin(service: &mut ServiceSpec, pin: Option<ImageInfo>) {
     service.architectures = architectures.unwrap_or_default();
 }
 
-/// Refuses an image that none of the service's nodes can run, or not those that its replicas cannot leave.
+/// Rejects an image that none of the service's nodes can run, or that cannot run on a node that a replica cannot leave.
 fn check_fits(
     view: &View,
     (deployment, name): (&DeploymentName, &ServiceName),
@@ -349,7 +362,7 @@ fn check_fits(
         let Some(replica) = here.find(|replica| replica.deployment == *deployment && replica.service == *name) else {
             continue;
         };
-        // Such replicas would end without a successor, and before any trial.
+        // Such replicas would be removed without a replacement, before any health verification.
         if service.placement == Placement::Global {
             return refusal(Misfit::NodeOfGlobalService {
                 hostname: hostname.clone(),

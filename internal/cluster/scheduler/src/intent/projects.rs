@@ -1,4 +1,4 @@
-//! Checks that the cluster has what a spec needs besides its text, and changes the labels of nodes.
+//! Checks that the cluster has the feature level and secrets that a spec needs, and updates node labels.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,15 @@ use crate::error::{DeploymentError, MissingFeature, NodeError};
 const MAX_LABELS: usize = 64;
 const MAX_LABEL_BYTES: usize = 128;
 
+/// Checks that the cluster supports project features.
+///
 /// Errors: `version_incompatible` below [`ClusterMeta::PROJECTS_LEVEL`].
 pub fn check_projects_level(view: &View) -> Result<(), UserError> {
     if view.cluster().is_some_and(ClusterMeta::has_projects) { Ok(()) } else { Err(MissingFeature::Projects.into()) }
 }
 
+/// Returns the cluster secret with this name.
+///
 /// Errors: `secret_not_found`.
 pub fn find_secret<'a>(view: &'a View, name: &SecretName) -> Result<&'a Secret, UserError> {
     view.get(name.as_str()).ok_or_else(|| DeploymentError::NoSuchSecret(name.clone()).into())
@@ -31,7 +35,7 @@ pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &Deploymen
     Ok(())
 }
 
-/// Sets the labels that have a value, and removes the others.
+/// Sets each label in `changes` that has a value, and removes each one that has none.
 pub fn label_node(
     transaction: &mut Transaction,
     view: &View,

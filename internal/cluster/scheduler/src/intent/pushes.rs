@@ -1,4 +1,4 @@
-//! Records and removes pushed images, and finds the one that a service runs. Pure.
+//! Records and removes pushed images, and finds the pushed image that a service runs. Pure.
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{DeploymentSpec, ImageInfo, ImageSource, PushedImage, Requester, ServiceSpec, Stored, UserError};
@@ -6,10 +6,10 @@ use jaco_types::{DeploymentSpec, ImageInfo, ImageSource, PushedImage, Requester,
 use super::host_access::could_apply;
 use crate::error::ImageError;
 
-/// Maximum number of tags that one identity has pushed.
+/// Maximum number of pushed tags per identity.
 const MAX_TAGS: usize = 500;
 
-/// The last image that was pushed under the tag of a service, by an identity that could have applied this service.
+/// Returns the latest image pushed under a service's tag by an identity that could have applied the service.
 pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &ServiceSpec) -> Option<&'v PushedImage> {
     let is_built = service.image_source == ImageSource::Cluster && !service.has_pushed_image();
     if is_built || view.count::<PushedImage>() == 0 || !service.container.names_a_tag() {
@@ -18,9 +18,9 @@ pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &Se
     view.pushes_of(&service.container.image).into_iter().find(|push| could_apply(view, spec, service, &push.pusher()))
 }
 
-/// Refuses a push before its layers are sent.
+/// Validates a push before its layers are uploaded.
 ///
-/// Errors: `validation_failed` for a name that is no tag; `request_too_large`.
+/// Errors: `validation_failed` for a name that is not a tag; `request_too_large`.
 pub fn judge_push(view: &View, image: &str, by: &Requester) -> Result<(), UserError> {
     let container = jaco_types::ContainerSpec { image: image.to_owned(), ..Default::default() };
     if image.len() > 255 || !container.names_a_tag() || jaco_types::RegistryCredential::repository_of(image).is_none() {
@@ -33,7 +33,7 @@ pub fn judge_push(view: &View, image: &str, by: &Requester) -> Result<(), UserEr
     Ok(())
 }
 
-/// Records an image that a majority of the voters has. Errors: those of [`judge_push`].
+/// Records an image that a quorum of voters has stored. Errors: those of [`judge_push`].
 pub fn push_image(
     view: &View,
     (image, pushed): (&str, ImageInfo),
@@ -56,9 +56,10 @@ pub fn push_image(
     Ok(transaction)
 }
 
-/// Forgets the pushes of a tag, so that an apply asks the registry for it again. Those of identities with more rights stay.
+/// Removes the pushes of a tag, so that an apply resolves it in the registry again. Pushes by identities with more
+/// permissions are kept.
 ///
-/// Errors: `validation_failed` if there is none to forget.
+/// Errors: `validation_failed` if there is no push to remove.
 pub fn remove_image(view: &View, image: &str, by: &Requester) -> Result<Transaction, UserError> {
     let mut pushes = view.pushes_of(image);
     pushes.retain(|push| push.is_within(&by.deployments) && by.rights.covers(push.pusher().rights));
@@ -68,7 +69,7 @@ pub fn remove_image(view: &View, image: &str, by: &Requester) -> Result<Transact
     Ok(forget_pushes(view, &pushes, &by.identity))
 }
 
-/// Deletes the records of these pushes, unless one has changed.
+/// Deletes the records of these pushes, unless one of them has changed.
 pub fn forget_pushes(view: &View, pushes: &[&PushedImage], identity: &str) -> Transaction {
     let mut transaction = Transaction::new(identity);
     for push in pushes {

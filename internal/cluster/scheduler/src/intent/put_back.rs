@@ -1,11 +1,11 @@
-//! Accepts the data of a node that was put back to an earlier state.
+//! Accepts the data of a node that was restored from a snapshot.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{Hostname, NodeMark, UserError};
 
 use super::membership::find_node;
 
-/// Lets the replicas of a node start on the data that it has now. `None` when none of them waits for that.
+/// Allows a node's replicas to start on the node's current data. Returns `None` if no replica is waiting for that.
 ///
 /// Errors: `node_not_found`.
 pub fn accept_data(view: &View, hostname: &Hostname, actor: &str) -> Result<Option<Transaction>, UserError> {

@@ -1,11 +1,12 @@
-//! Judges whether a spec stays within the deployments that its requester is limited to. Pure.
+//! Checks that a spec stays within the deployments that its requester's token is scoped to. Pure.
 //!
-//! The rule: **a limited identity may keep what its deployments share with others, and may add nothing to that.** So an identity without a
-//! limit grants a secret, a network or a domain by applying it once, and takes it back by an apply without it.
+//! The rule: **a scoped identity may keep what its deployments already share with others, but may not add to it.** An
+//! unscoped identity therefore grants a secret, a network or a domain by applying it once, and revokes it by applying a
+//! spec without it.
 //!
-//! Settings that reach the host are refused by [`judge_host_access`]. `volumes_from`, `links` and the namespaces of a service can only name
-//! services of the same deployment, as the manifest has no form for others. Discovery passes no query to a `dns`
-//! server in a network that the container has not joined.
+//! Host access settings are rejected by [`judge_host_access`]. `volumes_from`, `links` and shared namespaces can refer
+//! only to services of the same deployment, because the manifest has no syntax for others. Service discovery forwards
+//! no query to a `dns` server on a network that the container has not joined.
 
 mod images;
 
@@ -20,7 +21,8 @@ use crate::error::Excess;
 
 pub use images::{closed_repositories, judge_image_names, judge_unpinned_images};
 
-/// Checks that a requester may make this spec active, by its limit and by the rules of previews. A refusal names nothing of another deployment.
+/// Checks that the requester's scope and the preview rules allow activating this spec. Errors reveal nothing about
+/// other deployments.
 ///
 /// Errors: `permission_denied` with the key in `details.field`; those of [`judge_host_access`].
 pub fn judge_reach(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
@@ -31,7 +33,7 @@ pub fn judge_reach(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result
     reach.check().map_err(|excess| excess.refusal(by))
 }
 
-/// A spec of a requester with a limit, and the cluster around it.
+/// A scoped requester's spec and the cluster state to check it against.
 struct Reach<'a> {
     view: &'a View,
     spec: &'a DeploymentSpec,
@@ -39,7 +41,7 @@ struct Reach<'a> {
 }
 
 impl<'a> Reach<'a> {
-    /// `None` for a requester without a limit.
+    /// Returns `None` for an unscoped requester.
     fn of(view: &'a View, spec: &'a DeploymentSpec, by: &'a Requester) -> Result<Option<Self>, UserError> {
         by.deployments.check(&by.identity, spec.name.as_str())?;
         if !by.deployments.is_limited() {
@@ -48,15 +50,15 @@ impl<'a> Reach<'a> {
         Ok(Some(Reach { view, spec, by }))
     }
 
-    /// The active specs within the limit. The requester reaches what they use anyway, by a command in their containers. A preview may
-    /// run the images of its original.
+    /// Returns the active specs within the scope. The requester can access whatever they use anyway, by running a
+    /// command in their containers. A preview may run its original's images.
     fn granted(&self) -> impl Iterator<Item = &'a DeploymentSpec> {
         let limit = &self.by.deployments;
         limit.names().chain(limit.original_of(&self.spec.name)).filter_map(|name| self.view.active_spec(name))
     }
 
     fn check(&self) -> Result<(), Excess> {
-        // Its original has granted all that a preview shares.
+        // Everything that a preview shares was granted by its original.
         if self.spec.preview.is_some() {
             return self.container_names();
         }
@@ -78,7 +80,7 @@ impl<'a> Reach<'a> {
         Ok(())
     }
 
-    /// Its previews would get what these rules name.
+    /// Checks the preview rules, because the deployment's previews would gain access to whatever the rules name.
     fn preview_rules(&self) -> Result<(), Excess> {
         let Some(wanted) = &self.spec.preview_rules else { return Ok(()) };
         let granted =
@@ -94,7 +96,7 @@ impl<'a> Reach<'a> {
         Ok(())
     }
 
-    /// A new name in an external network could draw the connections of its other members.
+    /// Checks external networks, because a new DNS name on one could intercept the connections of its other members.
     fn networks(&self) -> Result<(), Excess> {
         let granted: Vec<_> = self.granted().flat_map(external_names).collect();
         match external_names(self.spec).into_iter().find(|wanted| !granted.contains(wanted)) {
@@ -103,7 +105,8 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Claims end with their deployment, and volumes do not. So the records of copies say whose data a name leads to.
+    /// Checks volume names. Claims are deleted with their deployment but volumes are not, so the copy records determine
+    /// whose data a name refers to.
     fn volumes(&self) -> Result<(), Excess> {
         let name = &self.spec.name;
         for key in self.spec.volumes.keys() {
@@ -124,7 +127,7 @@ impl<'a> Reach<'a> {
         Ok(())
     }
 
-    /// The paths that nodes allow are the same for all deployments.
+    /// Checks bind mounts, because the paths that nodes allow are the same for all deployments.
     fn binds(&self) -> Result<(), Excess> {
         for wanted in binds(self.spec) {
             let path = wanted.path;
@@ -138,7 +141,8 @@ impl<'a> Reach<'a> {
         Ok(())
     }
 
-    /// Claims do not cover every id that the replicas of a service may get: those of hosts, spares and runs.
+    /// Checks container names, because claims do not cover every possible replica id, such as those of global replicas,
+    /// standby replicas and job runs.
     fn container_names(&self) -> Result<(), Excess> {
         let foreign = self.view.list::<Deployment>().filter(|other| !self.by.deployments.allows(&other.name));
         let taken: Vec<String> =
@@ -157,8 +161,8 @@ impl<'a> Reach<'a> {
         Ok(())
     }
 
-    /// A domain belongs to the deployments that serve it, or else the nearest domain above it. The domain of a deployment's previews counts as
-    /// served by it.
+    /// Checks a route. A domain belongs to the deployments that serve it or, if none does, to those that serve its
+    /// nearest parent domain. A deployment's preview domain counts as served by that deployment.
     fn route(&self, wanted: &RouteSpec) -> Result<(), Excess> {
         let is_own = |route: &Route| self.by.deployments.allows(&route.deployment);
         if self.view.get::<Route>(&Route::key_of(&wanted.domain, &wanted.path)).is_some_and(is_own) {
@@ -173,7 +177,8 @@ impl<'a> Reach<'a> {
         let nearest = above.iter().map(|(zone, _)| zone.len()).max();
         let is_foreign =
             above.iter().any(|(zone, owner)| Some(zone.len()) == nearest && !self.by.deployments.allows(owner));
-        // A wildcard would get a certificate for the names below it, and their requests whenever they have no route.
+        // A wildcard would obtain a certificate for its subdomains, and receive their requests whenever they have no
+        // route.
         let covers_foreign =
             self.view.list::<Route>().any(|route| !is_own(route) && wanted.domain.covers(&route.domain));
         if is_foreign || covers_foreign {
@@ -187,12 +192,12 @@ fn zone(domain: &Domain) -> &str {
     domain.wildcard_base().unwrap_or(domain.as_str())
 }
 
-/// What the ids of the replicas of each service begin with.
+/// Returns the replica id prefix of each service.
 fn id_prefixes(spec: &DeploymentSpec) -> impl Iterator<Item = String> {
     spec.services.keys().map(|service| format!("{}-{service}-", spec.name))
 }
 
-/// The mount of a node's path.
+/// A bind mount of a host path.
 #[derive(Clone, Copy)]
 struct Bind<'a> {
     path: &'a str,
@@ -200,7 +205,7 @@ struct Bind<'a> {
 }
 
 impl Bind<'_> {
-    /// Whether this mount gives all the access that the other one needs.
+    /// Whether this mount grants all the access that `other` needs.
     fn covers(self, other: Bind<'_>) -> bool {
         self.path == other.path && (self.writes || !other.writes)
     }
@@ -213,7 +218,7 @@ fn binds(spec: &DeploymentSpec) -> impl Iterator<Item = Bind<'_>> {
     })
 }
 
-/// The external networks that services join, with each name that they answer to there.
+/// Returns the external networks that services join, with each DNS name that they have there.
 fn external_names(spec: &DeploymentSpec) -> Vec<(&NetworkName, &str)> {
     let mut found = Vec::new();
     for (service, settings) in &spec.services {

@@ -1,4 +1,4 @@
-//! Rolls a deployment back: makes a stored revision the active one again.
+//! Rolls back a deployment by reactivating a stored revision.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Requester, RevisionKind, UserError};
@@ -9,24 +9,24 @@ use super::{
 };
 use crate::error::DeploymentError;
 
-/// A rollback that can be proposed. The caller may set its request id and reply.
+/// A rollback that is ready to be proposed. The caller may set its request id and reply.
 #[derive(Debug, Clone)]
 pub struct RolledBack {
-    /// Every write of the rollback.
+    /// All writes of the rollback.
     pub transaction: Transaction,
     /// The revision that is active again.
     pub revision: u64,
-    /// The revision that was active until now.
+    /// The revision that was active before the rollback.
     pub previous_revision: u64,
 }
 
-/// Makes a stored revision the active one again, with its routes, ports and names: revision `to`, or without it the
-/// last one that ran. The record of the revision gets the requester's name and `now_ms`. The identity that first applied it
-/// is in the audit log.
+/// Reactivates a stored revision with its routes, ports and names: revision `to`, or by default the most recent other
+/// revision that ran. The revision's record is updated with the requester's name and `now_ms`. The identity that first
+/// applied it remains in the audit log.
 ///
 /// Errors: `deployment_not_found`, `no_previous_revision`, `revision_not_found`; `privilege_denied` for settings that
-/// the requester may not use, even if another identity applied them before; and the conflicts of an apply, when another
-/// deployment has taken a route, port or name of the revision since.
+/// the requester may not use, even if another identity applied them before; and the same conflicts as an apply, if
+/// another deployment has since claimed one of the revision's routes, ports or names.
 pub fn rollback(
     view: &View,
     name: &DeploymentName,
@@ -68,7 +68,7 @@ pub fn rollback(
     Ok(RolledBack { transaction, revision: target, previous_revision: active })
 }
 
-/// Puts the routes, ports and names of a stored spec in force again.
+/// Reactivates the routes, ports and names of a stored spec.
 pub(super) fn put_in_force(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     claims::check_container_names(view, spec)?;
     super::projects::check(transaction, view, spec)?;

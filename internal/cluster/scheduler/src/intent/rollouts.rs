@@ -1,4 +1,4 @@
-//! Pauses, resumes and aborts rollouts, and starts jobs by hand.
+//! Pauses, resumes and aborts rollouts, and starts job runs on demand.
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
@@ -11,27 +11,28 @@ use super::{AllowedBinds, find_deployment, judge_host_access, rollback};
 use crate::error::{MissingFeature, RolloutError, ServiceError};
 use crate::jobs;
 
-/// An operator's command for the open rollouts of a deployment.
+/// An operator's command for a deployment's open rollouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RolloutCommand {
-    /// No further replica is replaced.
+    /// Stops replacing replicas.
     Pause,
-    /// The rollouts go on, and failed replicas get a new trial.
+    /// Continues the rollouts, and verifies failed replicas again.
     Resume,
-    /// The whole deployment returns to its baseline.
+    /// Rolls the whole deployment back to its last stable revision.
     Abort {
-        /// The abort is refused unless this revision is the active one.
+        /// If set, the abort is rejected unless this revision is the active one.
         revision: Option<u64>,
     },
 }
 
 /// The effect of a pause or a resume.
 struct Transition {
-    /// The type of its audit event.
+    /// The audit event type.
     event: &'static str,
     state: RolloutState,
     reason: String,
-    /// Added to the deployment's attempt. A failed trial counts only in the attempt in which it was reported.
+    /// The amount added to the deployment's attempt. A failed health verification counts only in the attempt in which
+    /// it was reported.
     new_attempts: u64,
 }
 
@@ -56,7 +57,7 @@ pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserE
     Ok(())
 }
 
-/// Begins the transaction of a command. The requester needs the rights for the containers that the command leads to.
+/// Begins a command's transaction. The requester needs permission to run the containers that the command results in.
 fn begin(view: &View, name: &DeploymentName, revision: u64, by: &Requester) -> Result<Transaction, UserError> {
     check_level(view)?;
     if let Some(spec) = view.spec(name, revision) {
@@ -68,9 +69,10 @@ fn begin(view: &View, name: &DeploymentName, revision: u64, by: &Requester) -> R
     Ok(transaction)
 }
 
-/// Carries out a command for the open rollouts of a deployment, or for that of one service.
+/// Executes a command on all open rollouts of a deployment, or on one service's rollout.
 ///
-/// Errors: `deployment_not_found`; `privilege_denied`; `conflict` without an open rollout; `no_previous_revision` without a way back.
+/// Errors: `deployment_not_found`; `privilege_denied`; `conflict` if no rollout is open; `no_previous_revision` if
+/// there is no revision to roll back to.
 pub fn command_rollouts(
     view: &View,
     name: &DeploymentName,
@@ -118,15 +120,16 @@ pub fn command_rollouts(
         transaction.check_unchanged::<Rollout>(rollout.key(), view.version::<Rollout>(&rollout.key()));
         transaction.put(Rollout { state, reason: reason.clone(), details: Default::default(), ..rollout.clone() });
     }
-    // Every transaction of the planner checks this record, so none that was planned before a pause can follow it.
+    // Every planner transaction checks this record, so one that was planned before a pause cannot commit after it.
     transaction.put(Deployment { attempt: deployment.attempt + new_attempts, ..deployment.clone() });
     transaction.audit(event, [("deployment", name.to_string()), ("revision", deployment.active_revision.to_string())]);
     Ok(transaction)
 }
 
-/// Makes the baseline the active revision again, because of this rollout. The transaction must check the deployment's record.
+/// Reactivates the last stable revision because the rollout `cause` was aborted. The transaction must check the
+/// deployment's record.
 ///
-/// The baseline's own record stays as it is, so its containers keep the rights of the identity that applied it.
+/// The revision's own record is unchanged, so its containers keep the permissions of the identity that applied it.
 pub(crate) fn abort(
     mut transaction: Transaction,
     view: &View,
@@ -154,9 +157,10 @@ pub(crate) fn abort(
     Ok(transaction)
 }
 
-/// Adds a run to a job. The transaction's reply is the run's number, in decimal.
+/// Adds a run to a job. The transaction's reply is the run number, in decimal.
 ///
-/// Errors: `deployment_not_found`; `unknown_service`; `privilege_denied`; `conflict` when the job is stopped or allows no further run.
+/// Errors: `deployment_not_found`; `unknown_service`; `privilege_denied`; `conflict` if the job is stopped or does not
+/// allow another run.
 pub fn run_job(
     view: &View,
     deployment: &DeploymentName,
@@ -181,7 +185,8 @@ pub fn run_job(
         .check_unchanged::<Job>(job.key(), view.version::<Job>(&job.key()))
         .put(job);
     if view.is_asleep(deployment) {
-        // In the same transaction, as a run does not wait for a dependency that has no replicas.
+        // Wake the deployment in the same transaction, because a run does not wait for a dependency that has no
+        // replicas.
         transaction.put(Deployment { autoscaled: Default::default(), ..record.clone() });
     }
     transaction

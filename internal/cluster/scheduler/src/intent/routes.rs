@@ -1,4 +1,4 @@
-//! Replaces the routes and published ports of a deployment by those of another spec.
+//! Replaces a deployment's routes and published ports with those of another spec.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use jaco_types::{
 
 use crate::error::MissingFeature;
 
-/// Refuses routes and ports that a node of an older version would serve wrongly.
+/// Rejects routes and ports that a node running an older version would serve incorrectly.
 pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<(), MissingFeature> {
     let is_new = |route: &RouteSpec| {
         matches!(route.tls, RouteTls::Internal | RouteTls::Passthrough)
@@ -25,8 +25,8 @@ pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<
     Ok(())
 }
 
-/// Writes the routes and ports of `spec`, and deletes those of the deployment that are not in it. Without a spec it
-/// deletes all.
+/// Writes the routes and ports of `spec`, and deletes the deployment's other routes and ports. Deletes all of them if
+/// `spec` is `None`.
 pub(super) fn replace(
     transaction: &mut Transaction,
     view: &View,

@@ -1,4 +1,4 @@
-//! Keeps the sandboxes of one deployment apart from other deployments: their domain, and the bridges of their egresses.
+//! Prevents the domain and egress bridges of a deployment's sandboxes from conflicting with other deployments.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use jaco_types::{Claim, ClaimKind, DeploymentRevision, DeploymentSpec, Domain, E
 
 use crate::error::ClaimError;
 
-/// The names below the domain to which clients send keys. All others have the id of a sandbox, which nobody knows beforehand.
+/// The subdomains to which clients send API keys. All other subdomains contain a sandbox id, which is unpredictable.
 const FIXED_NAMES: [&str; 2] = ["api", "sandbox"];
 
-/// Refuses a spec whose domains or egresses collide with the sandboxes of another deployment, or the reverse.
+/// Rejects a spec whose domains or egress rules conflict with another deployment's sandboxes, or vice versa.
 pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     check_domains(view, spec)?;
     hold_domains(transaction, view, spec);
@@ -21,9 +21,10 @@ fn parent(domain: &Domain) -> &str {
     domain.as_str().split_once('.').map_or("", |(_, rest)| rest)
 }
 
-/// Refuses a route that would get requests for another deployment's sandboxes, with their keys; and sandboxes whose requests a route gets.
+/// Rejects a route that would receive requests for another deployment's sandboxes, including their keys. Also rejects
+/// sandboxes whose requests another deployment's route would receive.
 fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
-    // No other route of a spec has the parent of its sandboxes' route.
+    // Within a spec, no other route has the same parent domain as the sandbox route.
     let own_by_parent = BTreeMap::from_iter(spec.routes.iter().map(|route| (parent(&route.domain), route)));
     for other in view.list::<Route>().filter(|route| route.deployment != spec.name) {
         let Some(own) = own_by_parent.get(parent(&other.domain)) else { continue };
@@ -40,7 +41,7 @@ fn check_domains(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     Ok(())
 }
 
-/// Makes the transaction fail if another apply brings the other half of such a collision at the same moment.
+/// Makes the transaction fail if a concurrent apply introduces the other side of such a conflict.
 fn hold_domains(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) {
     let mut hold = |domain: String| {
         let key = Claim::key_of(ClaimKind::Domain, &domain);
@@ -56,7 +57,8 @@ fn hold_domains(transaction: &mut Transaction, view: &View, spec: &DeploymentSpe
     }
 }
 
-/// Two egresses with one key would share a bridge. The firewall then opens nothing to either, which would cut off the earlier one.
+/// Rejects different egress rules with the same key, because they would share a bridge. The firewall would then allow
+/// no traffic for either, which would cut off the existing sandboxes.
 fn check_egresses(view: &View, spec: &DeploymentSpec) -> Result<(), ClaimError> {
     if spec.sandbox_templates().next().is_none() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Plans an operator's choice of the valid copy of a volume: another one, or none. It deletes no data.
+//! Plans an operator's choice to replace the valid copy of a volume with another copy or with an empty volume. Never
+//! deletes data.
 
 use std::collections::BTreeSet;
 
@@ -16,20 +17,20 @@ use crate::data::{
 use crate::error::{CopyError, MissingFeature};
 use crate::facts::Facts;
 
-/// Gives up a valid copy. Its replicas go on with another copy, or with an empty volume.
+/// A request to abandon a valid copy. Its replicas continue with another copy or with an empty volume.
 #[derive(Debug, Clone)]
 pub struct CopyChoice {
-    /// The volume's name in the engine.
+    /// The Docker volume name.
     pub volume: String,
-    /// The copy to go on with, as its node has listed it.
+    /// The copy to continue with, as listed by its node.
     pub take: Option<VolumeCopy>,
-    /// The copy to give up, if several come into question.
+    /// The copy to abandon, if there are several candidates.
     pub instead_of: Option<GivenUp>,
-    /// The nodes that have answered, and lack the volume.
+    /// The nodes that responded and do not have the volume.
     pub absent_on: BTreeSet<NodeId>,
 }
 
-/// The node of the copy that a [`CopyChoice`] gives up.
+/// The node of the copy that a [`CopyChoice`] abandons.
 #[derive(Debug, Clone)]
 pub enum GivenUp {
     /// The copy is replaced by its backup.
@@ -39,7 +40,7 @@ pub enum GivenUp {
         /// The time of the backup, in milliseconds since the Unix epoch.
         saved_at_ms: u64,
     },
-    /// The node that an operator means by this name.
+    /// The node name that the operator entered.
     Typed(String),
 }
 
@@ -56,16 +57,16 @@ fn put_newest(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
     put(transaction, view, VolumeCopy { generation, state: CopyState::Valid, ..copy });
 }
 
-/// Makes `new` the valid copy, and `old` an older one.
+/// Makes `new` the valid copy, and marks `old` as outdated.
 pub(super) fn replace_copy(transaction: &mut Transaction, view: &View, old: &VolumeCopy, new: VolumeCopy) {
     put(transaction, view, old.superseded());
     put_newest(transaction, view, new);
 }
 
-/// Makes restored copies the valid ones in the place of those that were lost with the cluster. `restored` has each lost copy with its new
-/// node. It is one transaction, so that the volumes of one host cannot end on two nodes.
+/// Makes restored copies valid in place of those that were lost with the cluster. `restored` lists each lost copy with
+/// its new node. A single transaction ensures that one host's volumes cannot end up on two nodes.
 ///
-/// Errors: `conflict` if an operator has given one up meanwhile.
+/// Errors: `conflict` if an operator has abandoned one of the copies in the meantime.
 pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &str) -> Result<Transaction, UserError> {
     let mut transaction = Transaction::new(actor);
     let mut replicas = BTreeSet::new();
@@ -88,7 +89,7 @@ pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &st
     Ok(transaction)
 }
 
-/// Deletes the record of a copy that is gone; `None` if there is none.
+/// Deletes the record of a copy that no longer exists. Returns `None` if there is no record.
 pub fn forget_copy(view: &View, volume: &str, node: NodeId, actor: &str) -> Option<Transaction> {
     let mut transaction = Transaction::new(actor);
     let key = VolumeCopy::key_of(volume, node);
@@ -96,13 +97,17 @@ pub fn forget_copy(view: &View, volume: &str, node: NodeId, actor: &str) -> Opti
     Some(transaction)
 }
 
-/// Whether a replica will start on its node again: it is no ended run, and the active revision's `hosts` allow the node.
+/// Whether a replica will start on its node again: it is not a finished job run, and the active revision's `hosts`
+/// allow the node.
 fn belongs_there(view: &View, replica: &ReplicaDesired) -> bool {
     let service = view.active_spec(&replica.deployment).and_then(|spec| spec.services.get(&replica.service));
     replica.role != ReplicaRole::EndedRun && service.is_some_and(|service| is_listed(view, service, replica.node))
 }
 
-/// Errors: `conflict` while an operator has given up the volumes of a node. Data that is put or chosen there would be given up at once.
+/// Checks that an operator has not abandoned a node's volumes. Data restored or selected on such a node would be
+/// abandoned immediately.
+///
+/// Errors: `conflict`.
 pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
     if !Cluster::new(view, &Default::default(), &Facts::default()).is_forced(node) {
         return Ok(());
@@ -110,10 +115,10 @@ pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
     Err(CopyError::NodeIsForced { host: node_name(view, node) }.into())
 }
 
-/// The writers of a copy that takes the place of none. Errors: `conflict` if the choice would draw no replica.
+/// Returns the writers for a copy that does not replace another. Errors: `conflict` if no replica would use the copy.
 fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, CopyError> {
     let writers = writers_without_home(view, taken);
-    // The only copy of a volume with a plain name draws its replicas without being theirs.
+    // The only copy of a volume with a plain name attracts its replicas even if they are not its writers.
     let needs_writers = taken.is_host_path() || has_filled_name(view, taken) || may_be_named_after_node(view, taken);
     if needs_writers && writers.is_empty() {
         return Err(CopyError::NotLacked { name: taken.name() });
@@ -121,8 +126,8 @@ fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, Co
     Ok(writers)
 }
 
-/// Whether a copy of a deleted deployment has the name of a valid one on another node, but for the host name. Only a spec could tell that
-/// it is meant to take that one's place.
+/// Whether a deleted deployment's copy has the same name as a valid copy on another node, except for the hostname. Only
+/// a spec could show that it is meant to replace that copy.
 fn may_be_named_after_node(view: &View, taken: &VolumeCopy) -> bool {
     if view.active_spec(&taken.deployment).is_some() {
         return false;
@@ -133,7 +138,8 @@ fn may_be_named_after_node(view: &View, taken: &VolumeCopy) -> bool {
         .any(|valid| differ_in_host_alone((&valid.volume, &host(valid)), (&taken.volume, &host(taken))))
 }
 
-/// Of two volumes, each with the name of its host, as `data-node1` on `node1` and `data-node2` on `node2`.
+/// Whether two volume names differ only in their hostnames, such as `data-node1` on `node1` and `data-node2` on
+/// `node2`.
 fn differ_in_host_alone((volume, host): (&str, &str), (other_volume, other_host): (&str, &str)) -> bool {
     let with_other_host_at = |at: usize| {
         let (head, rest) = volume.split_at(at);
@@ -143,10 +149,10 @@ fn differ_in_host_alone((volume, host): (&str, &str), (other_volume, other_host)
 }
 
 impl CopyChoice {
-    /// Returns the transaction, and the host name of the copy that it gives up.
+    /// Returns the transaction and the hostname of the copy that it abandons.
     ///
-    /// Errors: `usage` when several copies could be meant; `volume_not_found` when none; `conflict` when the choice is not needed,
-    /// or would not last.
+    /// Errors: `usage` if several copies match; `volume_not_found` if none does; `conflict` if the choice is
+    /// unnecessary or would not persist.
     pub fn plan(&self, view: &View, actor: &str) -> Result<(Transaction, Option<String>), UserError> {
         if !view.records_volumes() {
             return Err(MissingFeature::VolumeCopies.into());
@@ -166,7 +172,8 @@ impl CopyChoice {
         if let Some(old) = old {
             self.give_up(&mut transaction, view, &cluster, old)?;
         }
-        // Without a known writer the operator may mean one of several, and gives up the others one by one.
+        // If no writer is known, the operator may want to keep one of several copies, and abandons the others one by
+        // one.
         if taken.is_some() || old.is_some_and(|old| !old.writers.is_empty()) {
             let left_behind = self.other_valid(view).filter(|other| is_left_behind(view, other));
             left_behind.for_each(|other| put(&mut transaction, view, diverged(view, other, None)));
@@ -175,9 +182,10 @@ impl CopyChoice {
             let writers = old.map_or_else(|| first_writers(view, taken), |old| Ok(old.writers.clone()))?;
             let unnamed = view.unnamed_copy(&self.volume);
             let kind = unnamed.unwrap_or(taken).kind.clone();
-            // A restored copy must not wait for its node's report: if the node dies first, the replica would start empty.
+            // A restored copy must not wait for its node's report, because the replica would start empty if the node
+            // failed first.
             let is_restored = matches!(self.instead_of, Some(GivenUp::Restored { .. }));
-            // Data without a name binds its replica only while it counts as written.
+            // An anonymous volume or writable file mount binds its replica only while it is marked as written.
             let is_written = taken.is_written || is_restored || unnamed.is_some() || taken.is_host_path();
             let taken = VolumeCopy { writers, kind, is_written, ..taken.clone() };
             put_newest(&mut transaction, view, if taken.owner().is_some() { taken.attached() } else { taken });
@@ -208,12 +216,12 @@ impl CopyChoice {
         !copy.is_external() && copy.volume == self.volume && self.absent_on.contains(&copy.node)
     }
 
-    /// A missing copy comes before one that is there.
+    /// Returns the copy to abandon, preferring a missing copy over one that is present.
     fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, CopyError> {
         let is_named = |copy: &VolumeCopy| match &self.instead_of {
             None => true,
             Some(GivenUp::Restored { node, .. }) => *node == copy.node,
-            // A removed node and its namesake differ only in how `volume list` shows them.
+            // A removed node and a member with the same name differ only in how `volume list` displays them.
             Some(GivenUp::Typed(text)) => {
                 *text == node_name(view, copy.node)
                     || view.hostname(copy.node).is_some_and(|host| text.eq_ignore_ascii_case(host.as_str()))
@@ -223,7 +231,7 @@ impl CopyChoice {
         let mut found = Vec::from_iter(
             self.other_valid(view).filter(|copy| is_named(copy) && (self.take.is_none() || !copy.writers.is_empty())),
         );
-        // The other records of a path are of nodes whose containers have only read it.
+        // A path's other records belong to nodes whose containers only read it.
         if found.iter().any(|copy| copy.is_host_path() && !copy.writers.is_empty()) {
             found.retain(|copy| !copy.writers.is_empty());
         }
@@ -232,13 +240,14 @@ impl CopyChoice {
         } else if self.instead_of.is_none()
             && self.take.as_ref().is_some_and(|taken| !writers_without_home(view, taken).is_empty())
         {
-            // A replica lacks the copy, so no other replica need give up one that is named after its own node.
+            // Some replica is missing this copy, so no other replica needs to abandon one that is named after its own
+            // node.
             found.retain(|copy| copy.volume == self.volume);
         }
         let has_several =
             |copy: &VolumeCopy| BTreeSet::from_iter(copy.writers.iter().map(|writer| writer.number)).len() > 1;
         match found[..] {
-            // One of them may have come with a forced drain, and be the only one that is meant to go back.
+            // One of the replicas may have arrived with a forced drain, and may be the only one that should move back.
             [only] if self.take.is_some() && self.instead_of.is_none() && !is_missing(&only) && has_several(only) => {
                 Err(CopyError::Shared { host: node_name(view, only.node) })
             }
@@ -278,7 +287,7 @@ impl CopyChoice {
         let replicas = Vec::from_iter(
             view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &old.volume)),
         );
-        // Nothing is in the way of a new volume there, so the replicas stay, and are its writers.
+        // Nothing prevents a new volume on that node, so the replicas stay there as its writers.
         if self.is_absent(old) && starts_empty && replicas.iter().any(|replica| belongs_there(view, replica)) {
             put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
             return Ok(());

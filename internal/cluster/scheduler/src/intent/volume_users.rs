@@ -1,4 +1,4 @@
-//! Finds the services that are tied to a volume, and the nodes on which they have its data.
+//! Finds the services that must be co-located with a volume, and the nodes that store their data in it.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::data::awaited::is_awaited_by;
 use crate::data::{DataMount, homes};
 use crate::dependencies::companions;
 
-/// The services that are tied to a volume, directly or through each other.
+/// Returns the services that must be co-located with a volume, directly or through each other.
 pub(super) fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
     let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
     let mut tied: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
@@ -28,12 +28,13 @@ pub(super) fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) ->
     tied
 }
 
-/// The nodes where a service has, or will find, the data of a volume. This includes the data of stopped replicas.
+/// Returns the nodes on which a service has, or will find, a volume's data. This includes the data of stopped replicas.
 pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {
     nodes_by_number(view, spec, service, volume).map(|(_, node)| node).collect()
 }
 
-/// Whether a service cannot do without the copy on this node. That of a replica which was scaled away does not count.
+/// Whether a service needs the copy on this node. The copy of a replica that was removed by scaling down does not
+/// count.
 pub fn needs_copy(view: &View, spec: &DeploymentSpec, name: &ServiceName, volume: &VolumeName, node: NodeId) -> bool {
     let mut here = view.on_node::<VolumeCopy>(node).filter(|copy| spec.is_volume_of(volume, &copy.volume));
     if here.any(|copy| is_awaited_by(view, spec, name, copy)) {

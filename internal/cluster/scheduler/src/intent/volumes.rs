@@ -1,4 +1,4 @@
-//! Plans the move of a volume to another node.
+//! Plans moving a volume to another node.
 
 use std::collections::BTreeSet;
 
@@ -16,22 +16,22 @@ use crate::data::{data_mounts, engine_name, mounts, own_key};
 use crate::error::{MoveError, MoveObstacle};
 use crate::facts::Facts;
 
-/// Everything that goes to the new node with a volume: the services that mount it, their other volumes, and so on.
+/// Everything that moves to the new node with a volume: the services that mount it, their other volumes, and so on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeMove {
     /// The deployment of the services.
     pub deployment: DeploymentName,
     from: NodeId,
     to: NodeId,
-    /// The volumes, by their names in the engine.
+    /// The Docker names of the volumes.
     pub volumes: BTreeSet<String>,
-    /// The services whose replicas on the old node move.
+    /// The services whose replicas on the source node are moved.
     pub services: BTreeSet<ServiceName>,
     /// Their keys in [`RevisionCounter::data_nodes`].
     data_keys: BTreeSet<String>,
 }
 
-/// Why a service cannot follow its volumes to this node.
+/// Returns the reason why a service cannot move to this node with its volumes.
 fn obstacle(
     view: &View,
     spec: &DeploymentSpec,
@@ -46,7 +46,8 @@ fn obstacle(
     };
     let lacks =
         |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
-    // Each replica may have a host path of its own. The path of every replica that moves must be recorded on the new node already.
+    // Each replica may have its own host path. The path of every moving replica must already be recorded on the
+    // destination node.
     let on_old_node = view.on_node::<VolumeCopy>(from).flat_map(|copy| &copy.writers);
     let own = on_old_node.filter(|writer| writer.deployment == spec.name && writer.service == *name);
     let leaving = BTreeSet::from_iter(own.map(|writer| writer.number));
@@ -75,14 +76,14 @@ fn obstacle(
         (spec.host_paths(service).any(lacks), MoveObstacle::MissingPath),
         (volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()), MoveObstacle::SpecialVolume),
         (spec.fixed_subnets_of(service).next().is_some(), MoveObstacle::FixedSubnet),
-        // This comes last: following the advice stops the service until the move is done.
+        // Checked last, because following this advice stops the service until the move is complete.
         (!written_paths().all(is_recorded_on_new_node), MoveObstacle::PathNotBrought),
     ];
     obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, obstacle)| obstacle)
 }
 
 impl VolumeMove {
-    /// The active spec that a volume belongs to.
+    /// Returns the active spec that a volume belongs to.
     pub fn owner<'a>(view: &'a View, volume: &str) -> Option<&'a DeploymentSpec> {
         if let Some(copy) = view.unnamed_copy(volume) {
             return view.active_spec(&copy.deployment);
@@ -90,12 +91,14 @@ impl VolumeMove {
         let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
         let keys = specs
             .flat_map(|spec| spec.volumes.iter().filter(|(_, own)| !own.external).map(move |(key, _)| (spec, key)));
-        // A name with placeholders may match the volumes of other deployments too.
+        // A name with placeholders may also match other deployments' volumes.
         let matching = keys.filter(|(spec, key)| spec.is_volume_of(key, volume));
         matching.min_by_key(|(spec, key)| spec.engine_volume(key) != volume).map(|(spec, _)| spec)
     }
 
-    /// Errors: `conflict` when the move would lose data or leave a replica without a node.
+    /// Validates and plans a move.
+    ///
+    /// Errors: `conflict` if the move would lose data or leave a replica without a node.
     pub fn plan(view: &View, volume: &str, from: NodeId, to: &Node) -> Result<Self, UserError> {
         Ok(VolumeMove::checked(view, volume, from, to)?)
     }
@@ -106,13 +109,13 @@ impl VolumeMove {
         if !Cluster::new(view, &Default::default(), &Facts::default()).get(to.id).is_some_and(|node| node.eligible) {
             return Err(MoveError::NotEligible(to.hostname.clone()));
         }
-        // Neither node may have been put back to an earlier state. A move from such a node would hide that its data is old, and a move
-        // to it would block good data.
+        // Neither node may have unaccepted data from a snapshot restore. A move from such a node would hide that its
+        // data is stale, and a move to it would block good data.
         if let Some(node) = [from, to.id].into_iter().find(|node| view.data_waits(*node)) {
             let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());
             return Err(MoveError::DataWaits { host: hostname.to_owned() });
         }
-        // A service that was given the volumes of two nodes needs only those of one moved.
+        // If a service mounts volumes from two nodes, only one node's volumes need to move.
         let is_elsewhere = |volume: &str| {
             let nodes =
                 Vec::from_iter(view.copies_of(volume).filter(|copy| !copy.writers.is_empty()).map(|copy| copy.node));
@@ -132,10 +135,10 @@ impl VolumeMove {
                 volumes.insert(spec.engine_volume(key));
                 data_keys.extend(data_keys_of(spec, name, key));
             }
-            // A socket has no record, but its remembered node would draw the replica back.
+            // A socket has no record, but its remembered node would pull the replica back.
             let unrecorded = data_mounts(spec, service).filter(|mount| mount.recorded.is_none());
             data_keys.extend(unrecorded.map(|mount| own_key(&mount.key, name)));
-            // Also those that its present image does without: a rollback must find them.
+            // Include those that the current image does not use, because a rollback must find them.
             let unnamed =
                 view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_superseded() && copy.is_for(spec, name));
             volumes.extend(unnamed.map(|copy| copy.volume.clone()));
@@ -166,7 +169,8 @@ impl VolumeMove {
             .filter(|replica| replica.deployment == self.deployment && self.services.contains(&replica.service))
     }
 
-    /// The anonymous volumes and files that the replicas have left on the new node, in the place of those that move.
+    /// Returns the anonymous volumes and files that the replicas previously left on the destination node and that
+    /// conflict with the ones being moved.
     fn rivals<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a VolumeCopy> {
         view.on_node::<VolumeCopy>(self.to).filter(|other| {
             let mut moved = self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from));
@@ -210,7 +214,7 @@ impl VolumeMove {
             }
             let is_outdated =
                 spec.services.get(&replica.service).is_none_or(|service| service.hash() != replica.spec_hash);
-            // A move waits for a rollout, unless the rollout itself waits for the data to be moved.
+            // A move waits for a rollout, unless the rollout itself is waiting for the data to be moved.
             if is_outdated && !view.get::<Deployment>(self.deployment.as_str()).is_some_and(waits_for_data) {
                 return Err(MoveError::BeingReplaced(replica.id.clone()));
             }
@@ -218,7 +222,8 @@ impl VolumeMove {
         Ok(())
     }
 
-    /// Records that the data is on the new node, and deletes the replicas. The scheduler creates them again beside their data.
+    /// Records that the data is on the destination node, and deletes the replicas. The scheduler recreates them on the
+    /// node with their data.
     pub fn transaction(&self, view: &View, actor: &str) -> Transaction {
         let mut transaction = Transaction::new(actor);
         let name = self.deployment.as_str();
@@ -236,7 +241,7 @@ impl VolumeMove {
         for old in self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from)) {
             replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, ..old.clone() });
         }
-        // Their node could not tell which of the two to mount.
+        // Otherwise, their node could not determine which of the two copies to mount.
         for rival in self.rivals(view) {
             put(&mut transaction, view, rival.superseded());
         }
@@ -246,13 +251,14 @@ impl VolumeMove {
         transaction
     }
 
-    /// Whether the view has the move's transaction.
+    /// Whether the view includes the move's transaction.
     pub fn is_committed(&self, view: &View) -> bool {
         self.has_data_on(view, self.to) && !self.has_data_on(view, self.from)
     }
 
-    /// A transaction that changes nothing but a version that [`VolumeMove::transaction`] checks. Of the two, only the first to arrive is
-    /// committed. `None` when the deployment's records are gone, which has the same effect.
+    /// Returns a transaction that cancels the move by changing only a version that [`VolumeMove::transaction`] checks.
+    /// Only the first of the two to arrive is committed. Returns `None` if the deployment's records are gone, which has
+    /// the same effect.
     pub fn call_off(&self, view: &View, actor: &str) -> Option<Transaction> {
         let mut transaction = Transaction::new(actor);
         let name = self.deployment.as_str();
@@ -262,7 +268,7 @@ impl VolumeMove {
     }
 }
 
-/// The service's own entry for a volume, and the common one.
+/// Returns the keys of the service's own entry and the common entry for a volume.
 fn data_keys_of(spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> [String; 2] {
     let common = store_key(engine_name(spec, volume));
     [own_key(&common, service), common]

@@ -9,11 +9,12 @@ use super::{DataNodes, is_recorded, own_key};
 use crate::data::data_mounts::data_mounts;
 use crate::service_plan::ServicePlan;
 
-/// Maximum number of entries that are remembered of a deployment, without those that become records. Each apply writes them all, with some 50 bytes
-/// for each.
+/// Maximum number of remembered entries per deployment, excluding those that become records. Every apply rewrites all
+/// of them, at about 50 bytes each.
 const MAX_ENTRIES: usize = 1024;
 
-/// Number and node of the replicas that run the active revision. One with earlier settings may not have its volumes.
+/// Returns the index and node of the replicas that run the active revision. A replica with older settings may not mount
+/// that revision's volumes.
 fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32, NodeId)> + 'a {
     let current = plan.replicas.iter().filter(|replica| replica.is_current && !replica.record.is_old_copy());
     current.filter_map(|replica| match replica.record.index {
@@ -22,7 +23,7 @@ fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32,
     })
 }
 
-/// The nodes to remember after a pass.
+/// Returns the nodes to remember after a pass.
 pub(crate) fn nodes_after(
     view: &View,
     spec: &DeploymentSpec,
@@ -48,19 +49,19 @@ pub(crate) fn nodes_after(
             let most = if is_stored { room.saturating_sub(known) / 2 } else { usize::MAX };
             for (number, node) in current_replicas(plan).take(most) {
                 entries.insert((own.clone(), number), node);
-                // The common entry keeps its node while any replica writes there.
+                // The common entry keeps its node as long as any replica writes there.
                 let entry = entries.entry((common.clone(), number)).or_insert(node);
                 if entries_of(&common).any(|known| known == (&number, &node)) {
                     *entry = node;
                 }
             }
-            // Entries that become records in this pass take none of the room.
+            // Entries that become records in this pass do not count toward the limit.
             if !is_stored {
                 room += entries.len() - known;
             }
         }
     }
-    // Data without a replica gets the room that is left.
+    // Data without a replica uses the remaining capacity.
     for (key, nodes) in before {
         for (number, node) in nodes {
             let pair = (key.clone(), *number);
@@ -76,7 +77,8 @@ pub(crate) fn nodes_after(
     nodes
 }
 
-/// Removes the entries of volumes and paths that have their records. A service that comes back must not revive what was remembered of it.
+/// Removes the entries of volumes and host paths that have records, so that a service that is added again does not
+/// revive stale entries.
 fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: DataNodes) -> DataNodes {
     for (name, service) in &spec.services {
         for mount in data_mounts(spec, service).filter(|mount| is_recorded(view, spec, mount)) {

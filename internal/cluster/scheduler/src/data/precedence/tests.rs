@@ -1,4 +1,4 @@
-//! Compares the order of precedence with the decisions of release 0.0.3, so that an upgrade moves no replica.
+//! Compares the precedence order with the decisions of release 0.0.3, so that an upgrade reschedules no replica.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::*;
 use crate::data::data_nodes::{is_recorded, own_key};
 use crate::tests::{hosts, property_config, service, with_volume};
 
-/// The function of release 0.0.3.
+/// The implementation from release 0.0.3.
 fn reference(view: &View, spec: &DeploymentSpec, service: &ServiceName, mount: &DataMount<'_>) -> BTreeMap<u32, Home> {
     let copies = mount.copies(view, spec);
     let mut found = Vec::new();
@@ -20,7 +20,8 @@ fn reference(view: &View, spec: &DeploymentSpec, service: &ServiceName, mount: &
         let whose = Ownership::of(view, spec, service, &mount.key, writer);
         let is_of_replica =
             |data: Recorded<'_>| !data.has_placeholders() || data.is_copy(view, spec, (service, writer.number), copy);
-        // A path may come from another deployment with its service. A reader follows a present writer only, see below.
+        // A host path may move from another deployment together with its service. A reader follows only a current
+        // writer; see below.
         let is_drawn = || {
             mount.is_written
                 && still_writing(view, writer, copy).is_none_or(follows_paths)
@@ -44,7 +45,7 @@ fn reference(view: &View, spec: &DeploymentSpec, service: &ServiceName, mount: &
     if let ([], [only]) = (&found[..], &without_writers(view, spec, mount)[..]) {
         found.push((Ownership::Former, only.generation, 0, only.node));
     }
-    // No writer draws a reader to the copy that an operator has chosen.
+    // Without a writer, a reader uses the copy that an operator selected.
     if found.is_empty() && !mount.is_written && mount.is_plain_volume() {
         let chosen = copies.iter().filter(|copy| copy.is_written && !copy.is_superseded() && copy.was_chosen());
         found.extend(chosen.map(|copy| (Ownership::Former, copy.generation, 0, copy.node)));
@@ -62,7 +63,7 @@ fn reference(view: &View, spec: &DeploymentSpec, service: &ServiceName, mount: &
     found.into_iter().map(|(whose, _, number, node)| (number, Home { node, ownership: whose })).collect()
 }
 
-/// A source that begins with a slash is a host path. Any other is the `name:` of a volume.
+/// A source that starts with a slash is a host path. Any other source is the `name:` of a volume.
 const SOURCES: [&str; 5] = ["data", "db-{{.Task.Slot}}", "db-{{.Node.Hostname}}", "/srv/db", "/srv/db-{{.Task.Slot}}"];
 
 #[derive(Debug, Clone)]
@@ -108,7 +109,7 @@ fn spec(name: &str, source: &str, users: &[User]) -> DeploymentSpec {
 #[derive(Debug, Clone)]
 struct Record {
     node: NodeId,
-    /// The replica after which it is named.
+    /// The index of the replica that the copy is named after.
     number: u32,
     state: CopyState,
     generation: u64,
@@ -116,7 +117,7 @@ struct Record {
     writers: BTreeSet<Writer>,
 }
 
-/// The cluster has three nodes, so the fourth is gone.
+/// The cluster has three nodes, so the fourth is a removed node.
 fn node() -> impl Strategy<Value = NodeId> {
     (1..=4_u64).prop_map(NodeId)
 }

@@ -1,9 +1,10 @@
-//! Keeps an identity with a limit from running the images of other deployments. Pure.
+//! Prevents a scoped identity from running the images of other deployments. Pure.
 //!
-//! All deployments share the engines' images and the cluster's logins. So the image must come from a registry that has answered for its
-//! name, and a repository behind a login must not be that of another deployment.
+//! All deployments share the nodes' local Docker images and the cluster's registry credentials. An image must therefore
+//! come from a registry that resolved its name, and a repository that needs credentials must not belong to another
+//! deployment.
 //!
-//! Only an apply is judged. The images of a stored revision were allowed for its deployment once.
+//! Only an apply is checked. The images of a stored revision were already authorized for its deployment.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -18,12 +19,13 @@ use super::Reach;
 use crate::error::{Excess, ImageError, ImageObjection};
 use crate::intent::Lookups;
 
-/// The registry in the names that engines have for the cluster's own images.
+/// The registry name under which Docker stores the cluster's own images.
 const OWN_REGISTRY: &str = "jaco.internal";
-/// Docker Hub's official images are public, even if the cluster has a login there.
+/// Docker Hub's official images are public, even if the cluster has Docker Hub credentials.
 const OFFICIAL_IMAGES: &str = "docker.io/library/";
 
-/// Judges the images as the manifest names them. It must come before their lookup, which uses the cluster's logins.
+/// Authorizes the image names in the manifest. Must be called before they are resolved, because that uses the cluster's
+/// registry credentials.
 ///
 /// Errors: `permission_denied`.
 pub fn judge_image_names(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
@@ -37,9 +39,10 @@ pub fn judge_image_names(view: &View, spec: &DeploymentSpec, by: &Requester) -> 
     Ok(())
 }
 
-/// Judges a spec that has its pins. Without one a node may run its own copy of the tag, whoever has brought that there.
+/// Authorizes the images that still have no digest after pinning. For such an image, a node may run its local copy of
+/// the tag, no matter who put it there.
 ///
-/// Errors: `image_pull_failed` for a tag whose lookup has failed, otherwise `permission_denied`.
+/// Errors: `image_pull_failed` for a tag that could not be resolved, otherwise `permission_denied`.
 pub fn judge_unpinned_images(
     view: &View,
     spec: &DeploymentSpec,
@@ -62,10 +65,11 @@ pub fn judge_unpinned_images(
     Ok(())
 }
 
-/// The repositories that a build of this requester may not read, such as by `FROM`. They are those of other deployments that a node
-/// gets by the cluster's login or has a copy of, unless the requester's own deployments run them too.
+/// Returns the repositories that this requester's builds may not read, for example with `FROM`. These are other
+/// deployments' repositories that a node accesses with the cluster's credentials or has a local copy of, unless the
+/// requester's own deployments also run them.
 ///
-/// Errors: `permission_denied` for a deployment outside the limit.
+/// Errors: `permission_denied` for a deployment outside the scope.
 pub fn closed_repositories(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<BTreeSet<String>, UserError> {
     let Some(reach) = Reach::of(view, spec, by)? else { return Ok(BTreeSet::new()) };
     let is_private = |service: &&ServiceSpec| {
@@ -86,7 +90,8 @@ pub fn closed_repositories(view: &View, spec: &DeploymentSpec, by: &Requester) -
         .collect())
 }
 
-/// The cluster's own images are left out: a manifest cannot name them, so they are in a spec as the result of its build.
+/// Whether a node may run its local copy of the service's image. The cluster's own images are exempt: a manifest cannot
+/// name them, so they appear in a spec only as the result of its build.
 fn may_run_local_copy(service: &ServiceSpec) -> bool {
     let image = &service.container.image;
     digest_of(service).is_none() && service.pull_policy != PullPolicy::Always && host_of(image) != OWN_REGISTRY
@@ -96,12 +101,12 @@ fn digest_of(service: &ServiceSpec) -> Option<&str> {
     service.container.digest.as_deref().or(service.container.image.split_once('@').map(|(_, digest)| digest))
 }
 
-/// An engine takes any beginning of an id for the image, if it has no tag of that name.
+/// Whether Docker may interpret the name as an image ID. Docker accepts any ID prefix if no tag has that name.
 fn may_be_id(image: &str) -> bool {
     image.starts_with("sha256:") || image.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// The host of an image's registry, in lower case and without a port.
+/// Returns the host of an image's registry, in lowercase and without a port.
 fn host_of(image: &str) -> String {
     let registry = RegistryCredential::registry_of(image).unwrap_or_default();
     let host = registry.rsplit_once(':').filter(|(_, port)| !port.contains(']')).map_or(&*registry, |(host, _)| host);
@@ -117,14 +122,14 @@ impl<'a> Reach<'a> {
         self.granted().flat_map(|spec| spec.services.values())
     }
 
-    /// The services of all stored revisions outside the limit.
+    /// Returns the services of all stored revisions outside the scope.
     fn foreign_services(&self) -> impl Iterator<Item = &'a ServiceSpec> {
         let revisions = self.view.list::<DeploymentRevision>();
         let foreign = revisions.filter(|revision| !self.by.deployments.allows(&revision.deployment));
         foreign.flat_map(|revision| revision.spec.services.values())
     }
 
-    /// Why the requester may not name this image. A service that is built names none.
+    /// Returns the reason why the requester may not reference this image. A service that is built references no image.
     fn objection(&self, image: &str) -> Option<ImageObjection> {
         if image.is_empty() || self.granted_services().any(|service| service.container.image == image) {
             return None;
@@ -139,7 +144,7 @@ impl<'a> Reach<'a> {
         if host == OWN_REGISTRY {
             return Some(ImageObjection::NameOfCluster);
         }
-        // An engine may find an image by its digest under any name, and the image store does.
+        // Docker may find an image by its digest under any name, and the image store always does.
         if let Some((_, digest)) = image.split_once('@') {
             let has_it = |service: &ServiceSpec| {
                 let has_no_registry = service.image_source == ImageSource::Cluster;
@@ -168,7 +173,7 @@ impl<'a> Reach<'a> {
         None
     }
 
-    /// Whether an address is one of containers. A node reaches all of them.
+    /// Whether an address is in a container address range. Nodes can reach all such addresses.
     fn is_inside(&self, address: Ipv4Addr) -> bool {
         let fixed = self.view.list::<Claim>().filter(|claim| claim.kind == ClaimKind::FixedSubnet);
         let fixed = fixed.filter_map(|claim| claim.key.parse::<ipnet::Ipv4Net>().ok());
@@ -184,7 +189,8 @@ impl<'a> Reach<'a> {
         }
     }
 
-    /// Whether the requester's deployments run the nodes' copies of this image, or of a repository that no other deployment uses.
+    /// Whether the requester's deployments already run the nodes' local copies of this image, or of its repository if
+    /// no other deployment uses that.
     fn has_local_copy(&self, image: &str) -> bool {
         let granted = || self.granted_services().filter(|service| may_run_local_copy(service));
         let is_own = |repository: String| {
