@@ -1,41 +1,45 @@
-//! Decides what the cluster should run, and where: pure functions from a view to transactions.
+//! Decides what the cluster should run and where, using pure functions from a view of the cluster state to
+//! transactions.
 //!
-//! - [`plan`], and [`Planner`] for a sequence of views: the leader's changes that bring the desired replicas in line
-//!   with deployments, nodes and observations. They cover placement, scaling, rolling changes, dependencies, the status
-//!   of deployments, and old revisions.
-//! - [`Autoscaler`] and [`Rebalancer`]: the decisions that follow from measurements.
-//! - [`explain()`], [`rehearse`] and [`staying`]: the reasons for placements.
-//! - [`intent`]: a user's request as a transaction, or the reason why it is refused.
-//! - [`NodeOperations`], [`judge`] and [`membership_step`]: drains and removals of nodes, their liveness, and raft's
+//! - [`plan`], or [`Planner`] for a sequence of views: the changes with which the leader reconciles the desired
+//!   replicas with deployments, nodes and observed state. They cover placement, scaling, rolling updates, dependencies,
+//!   deployment status and the pruning of old revisions.
+//! - [`Autoscaler`] and [`Rebalancer`]: decisions based on usage metrics.
+//! - [`explain()`], [`rehearse`] and [`staying`]: explanations of placement decisions.
+//! - [`intent`]: turns a user request into a transaction, or rejects it with an error.
+//! - [`NodeOperations`], [`judge`] and [`membership_step`]: node drains and removals, node liveness, and Raft
 //!   membership.
 //!
-//! The top of `rollout.rs` explains rollouts as a whole, with the parts of the runtime and the API in them.
+//! The header of `rollout.rs` describes rollouts end to end, including the roles of the runtime and the API.
 //!
-//! Nothing here reads a clock, draws a random number or waits: the same input gives the same transactions. Each
-//! transaction checks the records that its decision relied on, so a transaction from an old view is refused and
-//! computed again.
+//! Nothing here reads a clock, generates a random number or blocks, so the same input yields the same transactions.
+//! Each transaction checks the records that its decision relied on. A transaction computed from a stale view is
+//! therefore rejected and recomputed.
 //!
 //! Invariants of the plan:
 //! - the plan for a converged view is empty;
-//! - replica ids are unique, and the replicas of a service that is not global have the indexes `0..n`. Higher ones stay until
-//!   the changeover that removes them has completed;
-//! - a replica moves only when its node is drained, removed or lost, when the manifest or its data demands another
-//!   node, to level out its service, or off a node under pressure;
-//! - services of a deployment that mount the same volume, or share a fixed subnet, are placed on one node. Without the mesh, so
-//!   are those that share a network;
-//! - a new replica goes to the node that has the data of its predecessor, until 30 days after its deployment was
+//! - replica ids are unique, and the replicas of a non-global service have the indexes `0..n`. Higher indexes remain
+//!   until the deployment update that removes them has completed;
+//! - a replica is rescheduled only when its node is drained, removed or lost, when the manifest or its data requires
+//!   another node, or by spread rebalancing or load rebalancing;
+//! - services of a deployment that mount the same volume or share a fixed subnet are placed on one node. Without the
+//!   mesh, so are services that share a network;
+//! - a new replica is placed on the node that stores its predecessor's data, until 30 days after its deployment was
 //!   deleted;
-//! - no node is given a replica beyond its resources, or against the service's constraints. Containers that overlap for a start-first
-//!   replacement, and a spare and its successor, count once;
-//! - a changed spec replaces at most `parallelism` serving replicas of a service at a time, and the next ones only after their trial;
-//! - an abort makes the baseline active in one transaction, never starts a stopped service or regains access to the host by itself, and only an operator makes the aborted revision active again;
-//! - no container of a changed service starts before the `pre_deploy` jobs have succeeded, unless these depend on it;
-//! - a replica of a silent node runs twice only if its service does nothing but answer requests;
-//! - an unchanged spec never leads to a new generation on the same node;
-//! - a start-first replica that moves serves on its old node until it runs on the new one. Meanwhile its old copy is a
-//!   desired replica of its own, with the id `<id>.old`. A stop-first replica is gone from a live node before it is
-//!   desired on another;
-//! - an exclusive replica is placed on a node only together with its slot ([`exclusive`]).
+//! - no placement exceeds a node's resources or violates the service's constraints. Containers that overlap during a
+//!   start-first replacement count once, as do a standby replica and its successor;
+//! - a spec change replaces at most `parallelism` serving replicas of a service at a time, and the next batch starts
+//!   only after they pass health verification;
+//! - an abort activates the last stable revision in one transaction, and never starts a stopped service or regains host
+//!   access automatically. Only an operator can reactivate the aborted revision;
+//! - no container of a changed service starts before the `pre_deploy` jobs have succeeded, unless those jobs depend on
+//!   it;
+//! - a replica on an unresponsive node runs twice only if its service does nothing but serve requests;
+//! - an unchanged spec never causes a new generation on the same node;
+//! - a rescheduled start-first replica keeps serving on its old node until it runs on the new one. Meanwhile, its old
+//!   copy is a separate desired replica with the id `<id>.old`. A stop-first replica is removed from a live node before
+//!   it is assigned to another;
+//! - an exclusive replica is assigned to a node only together with its slot ([`exclusive`]).
 
 mod admission;
 mod affinity;

@@ -1,11 +1,11 @@
-//! Decides which nodes are unreachable or down, and which have come back.
+//! Decides which nodes are unreachable or down, and which have recovered.
 //!
-//! The leader judges only by its own monotonic clock, and by how long each node's session has been silent. A new leader
-//! has no sessions yet. It grants every node a full period, counted from the time at which the nodes can have connected
+//! The leader uses only its own monotonic clock and the time since each node's last heartbeat. A new leader has no
+//! sessions yet, so it grants every node a full timeout, counted from the time by which the nodes could have connected
 //! to it.
 //!
-//! The previous leader is an exception. This node followed it, and has sent it raft's messages since the election. So
-//! it knows how long the previous leader has been silent, even without a session.
+//! The previous leader is an exception. This node was its follower, and has sent it Raft messages since the election.
+//! It therefore knows how long the previous leader has been unresponsive, even without a session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,37 +16,38 @@ use jaco_types::{Actor, Node, NodeId, NodeSchedulability, NodeState, NodeStatus,
 #[cfg(test)]
 mod tests;
 
-/// Silence after which a node is unreachable: three heartbeats.
+/// Time without a heartbeat after which a node is unreachable: three heartbeat intervals.
 pub const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
-/// Time in which nodes connect to a new leader, jitter included.
+/// Time that nodes need to connect to a new leader, including jitter.
 pub const RECONNECT: Duration = Duration::from_secs(2);
 
-/// The previous leader's silence before the election counts no more than this. An election takes about a second; during
-/// a longer silence this node may have been away itself.
+/// Maximum time before the election that counts toward the previous leader's unresponsiveness. An election takes about
+/// a second. During a longer gap, this node may have been disconnected itself.
 const BEFORE_ELECTION: Duration = Duration::from_secs(3);
 
-/// The leader's knowledge of its sessions with the nodes.
+/// The leader's view of its sessions with the nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sessions {
     /// How long this node has been the leader.
     pub leading_for: Duration,
-    /// How long each node has been silent. Nodes that this leader has not heard yet are missing.
+    /// The time since each node's last heartbeat. Nodes that this leader has not heard from yet are absent.
     pub silent_for: BTreeMap<NodeId, Duration>,
-    /// The previous leader, and how long it has sent nothing: neither as the leader, nor in answer to this one.
+    /// The previous leader, and the time since its last message, either as leader or in response to this leader.
     pub predecessor: Option<(NodeId, Duration)>,
-    /// The leader's wall clock. The time of a view is that of its last entry, which may be the node's going down.
+    /// The leader's wall clock. A view's time is that of its last entry, which may be the one that marked the node as
+    /// down.
     pub wall_ms: u64,
 }
 
-/// The transactions that change the state of nodes that have fallen silent or come back. `own` is the leader, which
-/// needs no session.
+/// Returns the transactions that update the state of nodes that have become unresponsive or have recovered. `own` is
+/// the leader, which needs no session.
 pub fn judge(view: &View, term: u64, own: NodeId, sessions: &Sessions) -> Vec<Transaction> {
     let Some(cluster) = view.cluster() else { return Vec::new() };
     let down_after = cluster.node_down_after();
     view.list::<Node>()
         .filter_map(|node| {
             let status = view.get::<NodeStatus>(&node.id.to_string())?;
-            // The leader is judged too: its record may still say `down` from before its election.
+            // Evaluate the leader too, because its record may still say `down` from before its election.
             let session =
                 if node.id == own { Some(Duration::ZERO) } else { sessions.silent_for.get(&node.id).copied() };
             let has_reported = view.get::<NodeSchedulability>(&node.id.to_string()).is_some();
@@ -59,25 +60,25 @@ pub fn judge(view: &View, term: u64, own: NodeId, sessions: &Sessions) -> Vec<Tr
         .collect()
 }
 
-/// How long a node has been silent, from all that the leader knows.
+/// Everything that the leader knows about how long a node has been unresponsive.
 struct Silence {
-    /// Silence of the node's session; `None` when this leader has not heard the node yet.
+    /// The time since the node's last heartbeat, or `None` if this leader has not heard from it yet.
     session: Option<Duration>,
-    /// If the node is the previous leader: how long it has sent nothing.
+    /// If the node is the previous leader: the time since its last message.
     as_predecessor: Option<Duration>,
     /// How long this node has been the leader.
     leading_for: Duration,
-    /// The node has reported its state at least once since it joined.
+    /// Whether the node has reported its state at least once since it joined.
     has_reported: bool,
 }
 
 impl Silence {
-    /// How long the node has certainly been silent.
+    /// Returns how long the node has definitely been unresponsive.
     fn certain(&self) -> Duration {
         let without_session = || self.leading_for.saturating_sub(RECONNECT);
         match (self.session, self.as_predecessor) {
             (Some(silence), _) => silence,
-            // Not earlier, as the previous leader may still be connecting to this one.
+            // Not earlier, because the previous leader may still be connecting to this one.
             (None, Some(silence)) if self.leading_for >= UNREACHABLE_AFTER => {
                 silence.min(self.leading_for.saturating_add(BEFORE_ELECTION)).max(without_session())
             }
@@ -86,7 +87,7 @@ impl Silence {
     }
 }
 
-/// The state that a node gets instead of `state`; `None` when it stays.
+/// Returns the state that a node transitions to from `state`, or `None` if it is unchanged.
 fn new_state(state: NodeState, silence: &Silence, down_after: Duration) -> Option<NodeState> {
     let session = silence.session;
     let silent = match silence.certain() {
@@ -95,10 +96,10 @@ fn new_state(state: NodeState, silence: &Silence, down_after: Duration) -> Optio
         _ => None,
     };
     match (state, silent) {
-        // A node that has never reported has no replicas that could be lost. `unheard` removes it later.
+        // A node that has never reported has no replicas to lose. `remove_unheard` removes it later.
         (NodeState::Joining, Some(_)) if session.is_none() && !silence.has_reported => None,
         (NodeState::Down, _) if session.is_some_and(|silence| silence < UNREACHABLE_AFTER) => Some(NodeState::Joining),
-        // A node stays down until it is heard: the period that a new leader grants does not bring it back.
+        // A node stays down until it sends a heartbeat. A new leader's grace period does not bring it back.
         (NodeState::Down, _) => None,
         (NodeState::Unreachable, None) if session.is_some() => Some(NodeState::Joining),
         (NodeState::Unreachable, Some(NodeState::Down)) => Some(NodeState::Down),
@@ -114,15 +115,16 @@ fn new_state(state: NodeState, silence: &Silence, down_after: Duration) -> Optio
     }
 }
 
-/// Writes a node's new state. A node that comes back is `joining` until it reports that it has stopped the replicas
-/// that have moved away.
+/// Writes a node's new state. A recovered node is `joining` until it reports that it has stopped the replicas that were
+/// rescheduled elsewhere.
 fn change(view: &View, term: u64, now_ms: u64, node: &Node, status: &NodeStatus, to: NodeState) -> Transaction {
     let id = node.id;
     let key = id.to_string();
     let mut transaction = Transaction::new(Actor::System);
     transaction.check_term(term).check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
     let has_returned = to == NodeState::Joining && view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-    // A node that was down may just have rebooted. After a short silence, it is more likely the same bad link.
+    // A node that was down may merely have rebooted. After a recent short outage, the same bad link is the more likely
+    // cause.
     let counts = status.state == NodeState::Unreachable || status.short_silences.has_recent(now_ms);
     let short_silences = match (has_returned, counts) {
         (true, true) => status.short_silences.one_more(now_ms),

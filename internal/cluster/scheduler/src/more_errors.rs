@@ -1,6 +1,6 @@
-//! Finds the rollouts after whose beginning a route answers with more errors. Pure.
+//! Finds rollouts during which a route's error rate has increased. Pure.
 //!
-//! A new container can pass its health check, and fail every real request.
+//! A new container can pass its health check and still fail every real request.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,15 @@ use jaco_types::{
 use crate::draft;
 use crate::usage::{RouteAnswers, Usage};
 
-/// Fewer errors may be chance.
+/// Fewer errors than this may be random noise.
 const LEAST_ERRORS: u64 = 5;
-/// A share has risen when it has doubled, by at least the first of these thousandths; or when it has grown by the second.
+/// An error rate has increased if it doubled and grew by at least the first value, or if it grew by the second. Both
+/// are in permille.
 const RISE: (u32, u32) = (5, 100);
-/// A known rise is written again when it has grown by this many thousandths.
+/// A recorded increase is rewritten when the rate has grown by this many permille.
 const WORTH_A_WRITE: u32 = 100;
 
-/// The transactions that note each rise on the rollouts that may have caused it.
+/// Returns the transactions that record each increase on the rollouts that may have caused it.
 pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transaction> {
     if !view.cluster().is_some_and(ClusterMeta::has_probes) {
         return Vec::new();
@@ -28,7 +29,8 @@ pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transactio
     for (name, answers) in &usage.answers {
         let Some(route) = view.get::<Route>(name) else { continue };
         let Some(deployment) = view.get::<Deployment>(route.deployment.as_str()) else { continue };
-        // On the way back the errors come from the revision that is taken back, and nothing is left to go back to.
+        // During a rollback, the errors come from the revision being replaced, and there is nothing further to roll
+        // back to.
         let active =
             view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
         let aborted = deployment.outcomes.last_abort.as_ref().map(|abort| abort.target_revision);
@@ -38,7 +40,7 @@ pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transactio
             continue;
         }
         let Some(found) = rise(route, deployment, *answers) else { continue };
-        // The route's own service may be a proxy, so the cause can be in any service of the deployment.
+        // The route's own service may be a proxy, so the cause can be any service of the deployment.
         let is_of_changeover = |rollout: &&Rollout| {
             rollout.target_revision == deployment.active_revision && rollout.state != RolloutState::Aborted
         };

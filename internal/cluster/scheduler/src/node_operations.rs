@@ -1,11 +1,11 @@
-//! Plans the steps of drains and removals of nodes.
+//! Plans the steps of node drains and removals.
 //!
-//! The planner moves the replicas. This module records where they went, ends an operation that takes too long, and
-//! deletes the records of a removed node. That comes last: after its replicas have moved and raft's membership is
-//! without the node.
+//! The planner reschedules the replicas. This module records where they went, times out an operation that takes too
+//! long, and deletes the records of a removed node. The deletion comes last, after the node's replicas have been
+//! rescheduled and the node has left the Raft membership.
 //!
-//! An operation is a record, so a new leader continues it. Only the time since the last move is in the leader's memory,
-//! and starts anew with another leader.
+//! An operation is stored as a record, so a new leader continues it. Only the time since the last progress is kept in
+//! the leader's memory, and it restarts under a new leader.
 
 mod emptying;
 mod removal;
@@ -26,10 +26,10 @@ pub use emptying::{check_drain, has_vacated};
 use removal::finish_removal;
 pub use removal::remove_unheard;
 
-/// How long a drain or removal may go on without a move. After that it has timed out, and the node stays in the
+/// How long a drain or removal may go without rescheduling a replica. It then times out, and the node stays in the
 /// cluster.
 pub const MOVE_LIMIT: Duration = Duration::from_secs(300);
-/// Maximum number of replicas that a message names.
+/// Maximum number of replicas that a message lists.
 const NAMED: usize = 20;
 
 fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
@@ -38,7 +38,7 @@ fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     if names.len() > NAMED { format!("{shown},… ({} in all)", names.len()) } else { shown }
 }
 
-/// The replicas that are assigned to a node, without the old copies of replicas that are moving off it.
+/// Returns the replicas assigned to a node, excluding the old copies of replicas that are being rescheduled off it.
 pub(crate) fn assigned_replicas(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
     let on_node = view.on_node::<ReplicaDesired>(node);
     on_node.filter(|replica| replica.role == ReplicaRole::Current).map(|replica| replica.id.clone()).collect()
@@ -47,14 +47,14 @@ pub(crate) fn assigned_replicas(view: &View, node: NodeId) -> BTreeSet<ReplicaId
 /// The leader's next steps for drains and removals.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeOperationsPlan {
-    /// At most one for each node. When one is refused, the others still hold.
+    /// At most one transaction per node. If one is rejected, the others remain valid.
     pub transactions: Vec<Transaction>,
-    /// When to make the next pass if nothing changes before, on the clock of the pass: an operation will have timed out
-    /// by then.
+    /// When to run the next pass if nothing changes earlier, on the clock of the pass. An operation times out at that
+    /// point.
     pub again_at: Option<Duration>,
 }
 
-/// Carries on drains and removals. Remembers for each of them how many replicas remain, and since when.
+/// Drives drains and removals. Tracks how many replicas remain in each operation, and since when.
 #[derive(Debug, Clone, Default)]
 pub struct NodeOperations {
     progress: BTreeMap<NodeId, Progress>,
@@ -62,25 +62,26 @@ pub struct NodeOperations {
 
 #[derive(Debug, Clone, Copy)]
 struct Progress {
-    /// A new request, and one that adds `force` or a removal, gets the whole time.
+    /// A new request, or one that adds `force` or a removal, restarts the timeout.
     request: (u64, NodeOperationKind, bool),
     remaining: usize,
     since: Duration,
 }
 
 impl NodeOperations {
-    /// Remembers nothing yet.
+    /// Creates an instance that tracks no operations yet.
     pub fn new() -> Self {
         NodeOperations::default()
     }
 
-    /// Forgets the times, so that every operation gets the whole [`MOVE_LIMIT`] again. To be called in a new term.
+    /// Resets the timers, so that every operation has the full [`MOVE_LIMIT`] again. Call this at the start of a new
+    /// term.
     pub fn forget(&mut self) {
         self.progress.clear();
     }
 
-    /// Returns the transactions that are due at `now`, on the leader's monotonic clock. `in_raft` are the nodes of
-    /// raft's committed membership.
+    /// Returns the transactions that are due at `now`, which is on the leader's monotonic clock. `in_raft` lists the
+    /// nodes in the committed Raft membership.
     pub fn pass(&mut self, view: &View, term: u64, now: Duration, in_raft: &BTreeSet<NodeId>) -> NodeOperationsPlan {
         let mut plan = NodeOperationsPlan::default();
         self.progress.retain(|node, _| view.get::<NodeOperation>(&node.to_string()).is_some());
@@ -107,7 +108,8 @@ impl NodeOperations {
             if remaining < progress.remaining || progress.remaining == 0 || request != progress.request {
                 *progress = fresh;
             }
-            // An empty node is never late: it waits for raft's membership or for an operator, not for replicas.
+            // An empty node never times out, because it is waiting for a Raft membership change or an operator rather
+            // than for replicas.
             let limit = progress.since.saturating_add(MOVE_LIMIT);
             let is_late = remaining > 0 && now >= limit;
             if is_late {
@@ -124,7 +126,7 @@ impl NodeOperations {
     }
 }
 
-/// A measure of the work that is left. A drain does not wait for the replicas that cannot move.
+/// Returns a measure of the remaining work. A drain does not wait for replicas that cannot be rescheduled.
 fn remaining(view: &View, operation: &NodeOperation) -> usize {
     let staying = match operation.kind {
         NodeOperationKind::Drain => crate::staying(view, operation.node),
@@ -145,7 +147,7 @@ fn begin(view: &View, term: u64, operation: &NodeOperation) -> Transaction {
     transaction
 }
 
-/// The operation, updated with the replicas that have moved or ended since it was last stored.
+/// Returns the operation, updated with the replicas that were rescheduled or removed since it was last stored.
 fn with_moves(view: &View, operation: &NodeOperation) -> NodeOperation {
     let mut updated = NodeOperation { replicas: Vec::new(), ..operation.clone() };
     let Some(from) = view.get::<Node>(&operation.node.to_string()) else { return operation.clone() };
@@ -174,7 +176,7 @@ fn with_moves(view: &View, operation: &NodeOperation) -> NodeOperation {
     updated
 }
 
-/// Ids of all replicas of the active revisions, without those of global services.
+/// Returns the ids of all replicas of the active revisions, excluding those of global services.
 fn expected_replicas(view: &View) -> BTreeSet<ReplicaId> {
     let mut expected = BTreeSet::new();
     for deployment in view.list::<Deployment>() {

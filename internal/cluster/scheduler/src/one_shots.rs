@@ -1,6 +1,7 @@
-//! Decides which one-shot services the way back leaves out.
+//! Decides which one-shot services a rollback skips.
 //!
-//! An old migration does not know a newer schema. It fails or does harm, and the services that wait for it would stay down.
+//! An old migration does not know a newer schema. It would fail or cause damage, and the services that wait for it
+//! would stay down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use crate::dependencies::companions;
 use crate::service::observed;
 use crate::service_plan::ServicePlan;
 
-/// The services that are not run when a deployment returns to this revision.
+/// Returns the services to skip when a deployment rolls back to this revision.
 pub(crate) fn to_skip(
     view: &View,
     outcomes: &RevisionOutcomes,
@@ -25,16 +26,16 @@ pub(crate) fn to_skip(
         outcomes.completed.get(&revision).is_some_and(|names| names.contains(name))
             || (outcomes.ran.contains(&revision) && spec.awaits_end_of(name))
     };
-    // Another service cannot start without the container whose volumes it takes.
+    // A service cannot start without the container whose volumes it mounts.
     let lenders: BTreeSet<ServiceName> = spec.services.values().flat_map(companions).collect();
     let mut skipped = BTreeMap::new();
     for (name, service) in spec.services.iter().filter(|(name, _)| had_completed(name) && !lenders.contains(*name)) {
         let hash = service.hash();
         let replicas: Vec<_> = view.replicas_of(&spec.name).filter(|replica| replica.service == *name).collect();
-        // No other version has run since, so it may run again where a new node or a new volume needs that.
+        // No other version has run since, so the service may run again if a new node or a new volume requires it.
         let is_untouched = replicas.iter().all(|replica| replica.spec_hash == hash)
             && any_seen(view, &replicas, |seen| seen.state == ReplicaState::Completed);
-        // A database that somebody had stopped looks as if it had completed.
+        // A database that someone stopped looks as if it had completed.
         let serves_data = !spec.awaits_end_of(name)
             && any_seen(view, &replicas, |seen| seen.has_anonymous_volumes && !seen.has_ended());
         if outcomes.skipped.get(name) == Some(&hash) || !(is_untouched || serves_data) {
@@ -48,7 +49,8 @@ fn any_seen(view: &View, replicas: &[&ReplicaDesired], is_so: impl Fn(&ReplicaOb
     replicas.iter().filter_map(|replica| observed(view, replica)).any(is_so)
 }
 
-/// Forgets the skipped services that must run with this spec, since they have changed. One that is stopped has not.
+/// Removes services from the skip list if this spec changes them, so that they run again. Stopping a service is not a
+/// change.
 pub(crate) fn forget_changed(skipped: &mut BTreeMap<ServiceName, SpecHash>, spec: &DeploymentSpec) {
     skipped.retain(|name, hash| spec.services.get(name).is_some_and(|service| service.hash() == *hash));
 }

@@ -9,32 +9,32 @@ use crate::cluster::{Cluster, ClusterNode};
 use crate::refusal::PlacementRequest;
 use crate::resources::{Lack, Need};
 
-/// Why replicas of a service have no node, for the status of the deployment.
+/// Why some replicas of a service cannot be placed, for the deployment status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortage {
     pub(crate) code: ErrorCode,
-    /// The host names or the number of replicas in the manifest.
+    /// The hostnames or the replica count in the manifest.
     pub(crate) requested: String,
-    /// Host names of the possible nodes that are ready and have room for a replica.
+    /// The hostnames of the candidate nodes that are ready and have capacity for a replica.
     pub(crate) eligible: String,
-    /// Requested host names that are not eligible, or the number of replicas without a node.
+    /// The requested hostnames that are not eligible, or the number of unplaced replicas.
     pub(crate) missing: String,
-    /// The resource that the nodes have too little of.
+    /// The resource that is insufficient on the nodes.
     pub(crate) lack: Option<Lack>,
-    /// The cause in words; `None` when the nodes are simply not ready.
+    /// A description of the cause, or `None` if the nodes are simply not ready.
     pub(crate) message: Option<String>,
-    /// The refusal of each node.
+    /// The reason why each node is ineligible.
     pub(crate) nodes: String,
 }
 
-/// The next step to level out a service, so that its nodes have about equally many replicas.
+/// The next step of spread rebalancing, which evens out a service's replica counts across nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Levelling {
-    /// None is needed: the nodes differ by at most one replica.
+    /// No step is needed, because the nodes differ by at most one replica.
     Even,
-    /// None is possible: no node with fewer replicas can take one.
+    /// No step is possible, because no node with fewer replicas can accept one.
     Full,
-    /// A replica should move from one node to the other.
+    /// A replica should be rescheduled from one node to the other.
     Move { from: NodeId, to: NodeId },
 }
 
@@ -43,15 +43,15 @@ pub(crate) struct Placer<'a> {
     mode: &'a Placement,
     rules: &'a NodeRules,
     need: Need,
-    /// Replicas of this service by node.
+    /// This service's replica count per node.
     pub(crate) counts: BTreeMap<NodeId, usize>,
-    /// For `spread` alone: the eligible nodes as (replicas of this service, load, position), so that the first is the
-    /// best.
+    /// Only for `spread`: the eligible nodes as (replicas of this service, load, position), so that the best node sorts
+    /// first.
     spread: BTreeSet<(usize, usize, usize)>,
 }
 
 impl<'a> Placer<'a> {
-    /// Starts with the replicas that stay where they are: `occupied` has the node of each of them.
+    /// Creates a placer from the replicas that stay in place. `occupied` yields the node of each.
     pub(crate) fn new(service: &'a ServiceSpec, cluster: &Cluster<'_>, occupied: impl Iterator<Item = NodeId>) -> Self {
         let mut counts = BTreeMap::new();
         for node in occupied {
@@ -70,7 +70,7 @@ impl<'a> Placer<'a> {
         Placer { mode: &service.placement, rules: &service.node_rules, need: Need::of(service), counts, spread }
     }
 
-    /// Chooses an allowed node for the replica with this number, and counts the replica there.
+    /// Chooses an allowed node for the replica with this index, and adds the replica to that node's load.
     pub(crate) fn place(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -88,7 +88,7 @@ impl<'a> Placer<'a> {
         let can_take = |node: NodeId| {
             is_allowed(node) && !full.contains(&node) && cluster.get(node).is_some_and(|node| node.can_take(need))
         };
-        // An unhealthy node gets only what can go nowhere else.
+        // An unhealthy node receives only replicas that cannot be placed anywhere else.
         let is_healthy = |node: NodeId| cluster.get(node).is_some_and(|node| node.is_healthy);
         let node = self
             .choose(cluster, number, |node| can_take(node) && is_healthy(node))
@@ -104,14 +104,14 @@ impl<'a> Placer<'a> {
             Placement::Spread => self.least_of_service(cluster, can_take),
             Placement::Pack => self.fullest(cluster, can_take),
             Placement::Hosts(hosts) => self.listed(cluster, hosts, number, can_take),
-            // The id of a global replica names its node, so there is nothing to choose.
+            // A global replica's id determines its node, so there is nothing to choose.
             Placement::Global => None,
         }
     }
 
-    /// The move that levels out the eligible nodes when two of them differ by two replicas or more. It goes from the
-    /// node with the most replicas of the service (then the most loaded, then the last by host name) to the one with
-    /// the fewest that can take a replica.
+    /// Returns the spread rebalancing step if two eligible nodes differ by at least two replicas. The source is the
+    /// node with the most replicas of the service, with ties going to the most loaded node and then the last by
+    /// hostname. The destination is the node with the fewest replicas that can accept one.
     pub(crate) fn levelling(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(&ClusterNode<'_>) -> bool) -> Levelling {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
         let fullest =
@@ -134,7 +134,7 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The node with the fewest replicas of the service; then the least loaded; then by host name.
+    /// Returns the node with the fewest replicas of the service. Ties are broken by lowest load, then by hostname.
     fn least_of_service(&mut self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let (entry, node) = self.spread.iter().find_map(|entry| {
             let node = cluster.at(entry.2)?.id;
@@ -146,7 +146,8 @@ impl<'a> Placer<'a> {
         Some(node)
     }
 
-    /// The node whose value of the first label has the fewest replicas; then the same for the next label; then as without labels.
+    /// Returns the node whose value of the first label has the fewest replicas. Ties are broken by the following
+    /// labels, then as without labels.
     fn least_by_labels(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let values = |node: NodeId| -> Vec<Option<&String>> {
             self.rules.spread_over.iter().map(|label| cluster.get(node)?.labels.get(label)).collect()
@@ -168,10 +169,11 @@ impl<'a> Placer<'a> {
             .map(|node| node.id)
     }
 
-    /// The node with the most replicas of the service; when no node has any, the least loaded; then by host name.
+    /// Returns the node with the most replicas of the service or, if no node has any, the least loaded node. Ties are
+    /// broken by hostname.
     fn fullest(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let candidates = cluster.eligible().filter(|node| is_allowed(node.id));
-        // `min_by_key` keeps the first of equals, and nodes come in the order of their host names.
+        // On a tie, `min_by_key` returns the first node, and nodes are sorted by hostname.
         let best = candidates.min_by_key(|node| match self.counts.get(&node.id) {
             Some(count) if *count > 0 => (0, usize::MAX - count),
             Some(_) | None => (1, node.load.replicas),
@@ -179,7 +181,7 @@ impl<'a> Placer<'a> {
         best.map(|node| node.id)
     }
 
-    /// The host with the replica's number in the list if it is free, else the first free host.
+    /// Returns the host at the replica's index in the list if it is free, or else the first free host.
     fn listed(
         &self,
         cluster: &Cluster<'_>,
@@ -197,7 +199,7 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// Explains why `unplaced` replicas of a service have no node.
+/// Explains why `unplaced` replicas of a service cannot be placed.
 pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, unplaced: usize) -> Shortage {
     let PlacementRequest { service, excluded, bound, .. } = *request;
     let need = &Need::of(service);
@@ -244,7 +246,7 @@ pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, un
     Shortage { code, requested, eligible, missing, lack, message, nodes: request.summary(cluster) }
 }
 
-/// Each reason with the nodes that it excludes.
+/// Formats each exclusion reason with the nodes that it applies to.
 fn exclusions(cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> String {
     let mut hosts: BTreeMap<String, Vec<&Hostname>> = BTreeMap::new();
     for (node, exclusion) in cluster.eligible().filter_map(|node| Some((node, excluded.get(&node.id)?))) {
@@ -259,7 +261,7 @@ fn not_enough(lack: &Lack, bound: Option<&str>) -> String {
     format!("a replica reserves {}; {node} has {}{rest}", lack.wanted_text(), lack.amount(lack.total))
 }
 
-/// Host names with commas between them, at most twenty.
+/// Joins up to twenty hostnames with commas.
 fn join<'h>(hosts: impl IntoIterator<Item = &'h Hostname>) -> String {
     const SHOWN: usize = 20;
     let names: Vec<&str> = hosts.into_iter().map(Hostname::as_str).collect();

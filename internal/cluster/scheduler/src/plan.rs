@@ -1,4 +1,4 @@
-//! Makes the leader's planning pass: finds the deployments that may need changes, and plans them.
+//! Runs the leader's planning pass: finds the deployments that may need changes, and plans them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,35 +21,37 @@ use crate::unused_slots::UnusedSlots;
 /// The changes that the leader proposes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Each belongs to one deployment, except the last, which may clean up revision counters or slots. So when one is
-    /// refused, the others still hold. The next pass does the rest; its view must have reached the refusal's index. Empty when
-    /// there is nothing to do.
+    /// Each transaction belongs to one deployment, except the last, which may clean up revision counters or slots. If
+    /// one is rejected, the others therefore remain valid. The next pass does the rest, and its view must have reached
+    /// the index of the rejection. Empty if there is nothing to do.
     pub transactions: Vec<Transaction>,
-    /// When to plan again if nothing changes before, on the clock of [`Facts::now`]: a lease or
-    /// a timer ends then.
+    /// When to plan again if nothing changes earlier, on the clock of [`Facts::now`]. A lease or a timer expires at
+    /// that point.
     pub again_at: Option<Duration>,
 }
 
-/// Plans everything that the leader of `term` has to change in this view. Pure and deterministic; looks at every
+/// Plans all changes that the leader of `term` must make in this view. Pure and deterministic, and examines every
 /// deployment.
 ///
-/// The leader must plan again after any change of a deployment, a node, its status, schedulability, mark or operation, a
-/// desired or an observed replica, a copy of a volume, an exclusive slot or the facts, and at [`Plan::again_at`].
+/// The leader must plan again at [`Plan::again_at`], and after any change to a deployment, a node, a node's status,
+/// schedulability, marker or operation, a desired or observed replica, a volume copy, an exclusive slot or the
+/// [`Facts`].
 pub fn plan(view: &View, term: u64, facts: &Facts) -> Plan {
     Planner::new().plan_with(view, term, facts)
 }
 
-/// Plans a sequence of views, at a cost that depends on how much has changed between them.
+/// Plans a sequence of views incrementally, at a cost that depends on how much changed between them.
 ///
-/// The result for each view is exactly that of [`plan`]. The planner's memory only tells it which deployments cannot
-/// need a change.
+/// The result for each view is exactly that of [`plan`]. The cached state only lets the planner skip deployments that
+/// cannot need a change.
 #[derive(Debug, Clone, Default)]
 pub struct Planner {
     /// The view of the last pass. The fields below describe it.
     last_view: View,
     replicas: BTreeMap<DeploymentName, BTreeSet<ReplicaId>>,
     load: BTreeMap<NodeId, Load>,
-    /// Deployments to plan: changed since the last pass, not converged, or with something left to do then.
+    /// The deployments to plan: those that changed since the last pass, have not converged, or had work left in that
+    /// pass.
     open: BTreeSet<DeploymentName>,
     /// The earliest timer of each deployment, on the wall clock.
     timers: BTreeMap<DeploymentName, u64>,
@@ -59,17 +61,17 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// A planner without a memory: its first pass looks at every deployment.
+    /// Creates a planner without cached state, so its first pass examines every deployment.
     pub fn new() -> Self {
         Planner::default()
     }
 
-    /// The same as [`Planner::plan_with`], with the default facts.
+    /// Like [`Planner::plan_with`], with the default [`Facts`].
     pub fn plan(&mut self, view: &View, term: u64) -> Plan {
         self.plan_with(view, term, &Facts::default())
     }
 
-    /// Plans everything that the leader of `term` has to change in this view. Views may come in any order, also from
+    /// Plans all changes that the leader of `term` must make in this view. Views may arrive in any order, even from
     /// different stores.
     pub fn plan_with(&mut self, view: &View, term: u64, facts: &Facts) -> Plan {
         self.follow(view);
@@ -109,14 +111,14 @@ impl Planner {
             .map(|at_ms| facts.now + Duration::from_millis(at_ms.saturating_sub(facts.wall_ms)));
         plan.again_at = plan.again_at.into_iter().chain(timer).min();
         plan.transactions.extend(self.orphaned_counters.plan(view, term));
-        // A replica that waits for its slot has no record yet, and would take the slot in this same pass.
+        // A replica that is waiting for its slot has no record yet, and could acquire the slot in this same pass.
         if plan.transactions.is_empty() {
             plan.transactions.extend(self.unused_slots.plan(view, term, facts));
         }
         plan
     }
 
-    /// Updates the planner's memory with the changes between the last view and this one.
+    /// Updates the cached state with the changes between the last view and this one.
     fn follow(&mut self, view: &View) {
         let mut concerns_all = false;
         let mut fell_silent = false;
@@ -130,7 +132,7 @@ impl Planner {
                     fell_silent = true
                 }
                 Kind::NodeSchedulability => concerns_all = true,
-                // The details of a status change often, and decisions depend only on their sum.
+                // Status details change often, but decisions depend only on the conditions derived from them.
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| {
                         status.map(|status| (status.state, status.conditions(), status.is_evicted()))
@@ -168,7 +170,8 @@ impl Planner {
                 }
                 Kind::Preview => self.reopen::<jaco_types::Preview>(&change, |preview| &preview.name),
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
-                // The table of kinds says which others the scheduler decides by, such as nodes. These may concern every deployment.
+                // The table of record kinds lists the other kinds that affect scheduling, such as nodes. These may
+                // affect every deployment.
                 other => concerns_all |= other.wakes(Part::Scheduler),
             }
         }
@@ -184,7 +187,8 @@ impl Planner {
         self.last_view = view.clone();
     }
 
-    /// A replica follows the paths that other deployments write to.
+    /// Reopens the deployments that mount host paths, because their placement depends on the paths that other
+    /// deployments write to.
     fn reopen_users_of_paths(&mut self, view: &View) {
         for deployment in view.list::<Deployment>() {
             let mut services = view.active_spec(&deployment.name).into_iter().flat_map(|spec| spec.services.values());
@@ -194,7 +198,8 @@ impl Planner {
         }
     }
 
-    /// A silent node offers nothing new, so only the deployments with replicas on such nodes have work to do.
+    /// Reopens the deployments with replicas on unresponsive nodes. Such nodes offer no new capacity, so no other
+    /// deployment is affected.
     fn reopen_by_silent_nodes(&mut self, view: &View) {
         for status in view.list::<NodeStatus>().filter(|status| status.is_silent()) {
             self.open.extend(view.on_node::<ReplicaDesired>(status.id).map(|replica| replica.deployment.clone()));
@@ -206,8 +211,8 @@ impl Planner {
         self.open.extend(names.cloned());
     }
 
-    /// Reopens the deployment of a slot's replica. While a replica waits for its slot it may not exist, but then its
-    /// deployment is open anyway.
+    /// Reopens the deployment of a slot's replica. A replica that is waiting for its slot may not exist yet, but its
+    /// deployment is then open anyway.
     fn reopen_by_slot(&mut self, change: &Change, view: &View) {
         let slots = [change.before::<ExclusiveSlot>(), change.after::<ExclusiveSlot>()];
         let replicas = slots.into_iter().flatten().filter_map(|slot| view.get::<ReplicaDesired>(slot.replica.as_str()));
@@ -237,7 +242,7 @@ impl Planner {
     }
 }
 
-/// Whether a deployment that has written to a path of a host has another revision, or none, after this change.
+/// Whether this change activates another revision of, or deletes, a deployment that has written to a host path.
 fn changes_writers_of_paths(change: &Change, view: &View) -> bool {
     let revision = |deployment: Option<&Deployment>| deployment.map(|deployment| deployment.active_revision);
     let mut writers = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX).flat_map(|copy| &copy.writers);

@@ -1,17 +1,19 @@
-//! Decides about previews: short-lived copies of a deployment. Pure.
+//! Manages the lifecycle of previews, which are short-lived copies of a deployment. Pure.
 //!
-//! A preview is an ordinary deployment with a [`Preview`] record beside it. Its life has three parts:
+//! A preview is a regular deployment with an additional [`Preview`] record. Its lifecycle has three phases:
 //!
-//! 1. An apply [confines](confine) the spec of its files, and writes the record with a time of expiry. Each later change is
-//!    [judged](judge) by the rules that the original has then.
-//! 2. `jaco delete`, or the leader at that time, deletes the deployment and marks the record as ended.
-//! 3. Each node deletes the volumes that the preview has made there, and notes that in the record. Then the leader deletes the record.
+//! 1. An apply [confines](confine) the spec from its files, and writes the record with an expiry time. Each later
+//!    change is [validated](validate) against the original's current rules.
+//! 2. `jaco delete`, or the leader at the expiry time, deletes the deployment and marks the record as ended.
+//! 3. Each node deletes the volumes that the preview created there, and notes that in the record. The leader then
+//!    deletes the record.
 //!
 //! Invariants:
-//! - nothing in a preview's own files widens what it may reach;
-//! - a preview begins only under a name that has no data, so all data under that name is its own. Records can lack a volume, so the nodes
-//!   are asked too. One that has not answered looks later, and until it has found nothing, nothing starts or is deleted there;
-//! - while the record exists, no other deployment gets that name.
+//! - nothing in a preview's own files extends what it may access;
+//! - a preview starts only under a name that has no data, so all data under that name belongs to it. Volumes may be
+//!   missing from the records, so the nodes are queried too. A node that did not respond checks later, and nothing is
+//!   started or deleted there until it has confirmed that it has no such data;
+//! - while the record exists, no other deployment can use that name.
 
 mod confine;
 mod ending;
@@ -30,7 +32,7 @@ use crate::error::{Excess, Forbidden, MissingFeature, PreviewError};
 pub use confine::confine;
 pub use ending::{end_previews, note_cleared, note_empty};
 
-/// The active spec of a deployment that may have previews.
+/// Returns the active spec of a deployment that may have previews.
 fn original<'v>(view: &'v View, name: &DeploymentName) -> Result<&'v DeploymentSpec, PreviewError> {
     let spec = view.active_spec(name).ok_or_else(|| PreviewError::NoOriginal(name.clone()))?;
     if spec.preview.is_some() {
@@ -47,7 +49,8 @@ fn check_level(view: &View) -> Result<(), MissingFeature> {
     if view.cluster().is_some_and(ClusterMeta::has_previews) { Ok(()) } else { Err(MissingFeature::Previews) }
 }
 
-/// Checks any spec that is to become active: a preview's by the present rules of its original, another for its name.
+/// Validates any spec that is about to become active. A preview is checked against its original's current rules, and
+/// any other deployment for name conflicts with previews.
 ///
 /// Errors: `permission_denied`, `privilege_denied`, `conflict`, `deployment_not_found`, `version_incompatible`.
 pub(crate) fn judge(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
@@ -60,7 +63,7 @@ pub(crate) fn judge(view: &View, spec: &DeploymentSpec, by: &Requester) -> Resul
     if let Some(what) = beyond_rules(spec, &rules) {
         return Err(PreviewError::BeyondRules { original: mark.original.clone(), what }.into());
     }
-    // Also for an admin, who may be trying the files of a stranger.
+    // This also applies to admins, who may be previewing untrusted files.
     if let Some((service, access)) = host_access(spec, |_| rules.paths.clone()).pop_first() {
         let fields = Vec::from_iter(access.fields());
         return Err(PreviewError::ReachesHost { service: service.clone(), fields }.into());
@@ -68,7 +71,7 @@ pub(crate) fn judge(view: &View, spec: &DeploymentSpec, by: &Requester) -> Resul
     Ok(())
 }
 
-/// The first thing in a confined spec that the original allows no longer.
+/// Returns the first item in a confined spec that the original no longer allows.
 fn beyond_rules(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<Forbidden> {
     if let Some(name) = spec.external_secrets().find(|name| !rules.secrets.values().any(|given| given == *name)) {
         return Some(Forbidden::Secret(name.clone()));
@@ -99,7 +102,7 @@ fn judge_ordinary(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<
     if view.preview(name).is_some() {
         return Err(PreviewError::NameOfPreview(name.clone()).into());
     }
-    // Such a token goes by the name alone, and would reach this deployment.
+    // A token for previews matches by name alone, and would gain access to this deployment.
     let mut tokens = view.list::<Token>().filter(|token| token.revoked_at_ms.is_none());
     if let Some(original) = tokens.find_map(|token| token.deployments.original_of(name)) {
         return Err(PreviewError::NameKept { name: name.clone(), original: original.clone() }.into());
@@ -107,7 +110,8 @@ fn judge_ordinary(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<
     Ok(())
 }
 
-/// An external volume can be any data of a node, so only a requester who could mount one may open it.
+/// An external volume can contain any data on a node, so only a requester who could mount it may share it with
+/// previews.
 fn check_opened_volumes(
     view: &View,
     name: &DeploymentName,
@@ -122,9 +126,9 @@ fn check_opened_volumes(
     Err(PreviewError::OpensVolume { identity: by.identity.clone(), volume: added.clone() })
 }
 
-/// Adds the record of a preview to the transaction of its apply, or gives it a new time of expiry.
+/// Adds a preview's record to its apply transaction, or updates its expiry time.
 ///
-/// Errors: `conflict`; `request_too_large` if the original has all its previews.
+/// Errors: `conflict`; `request_too_large` if the original has reached its preview limit.
 pub(crate) fn record_apply(
     transaction: &mut Transaction,
     view: &View,
@@ -134,7 +138,7 @@ pub(crate) fn record_apply(
 ) -> Result<(), PreviewError> {
     let Some(mark) = &spec.preview else { return Ok(()) };
     let name = &spec.name;
-    // The clock of this node may be behind.
+    // This node's clock may be behind.
     let expires_at_ms = now_ms.max(view.now_ms()).saturating_add(mark.ttl_ms);
     let preview = match view.preview(name) {
         Some(ended) if ended.has_ended => {
@@ -169,7 +173,7 @@ pub(crate) fn record_apply(
     Ok(())
 }
 
-/// The end of a preview deletes all data under its name.
+/// Checks that nothing exists under the preview's name, because deleting a preview deletes all data under that name.
 fn check_name_is_unused(view: &View, spec: &DeploymentSpec) -> Result<(), PreviewError> {
     let name = &spec.name;
     if view.get::<Deployment>(name.as_str()).is_some() {

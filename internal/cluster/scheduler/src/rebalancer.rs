@@ -1,4 +1,5 @@
-//! Moves one replica at a time off a node that has been busy for minutes. Pure.
+//! Implements load rebalancing: reschedules one replica at a time off a node whose utilization has been high for
+//! minutes. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,21 +20,22 @@ use crate::usage::{Pressure, ReplicaUsage, Usage};
 const CYCLE: Duration = Duration::from_secs(30);
 /// Time constant of the moving average.
 const SMOOTHING: Duration = Duration::from_secs(300);
-/// A node must have this pressure for [`HOT_CYCLES`] in a row.
+/// The utilization that a node must reach for [`HOT_CYCLES`] consecutive cycles.
 const HOT: f64 = 0.85;
 const HOT_CYCLES: u32 = 2;
-/// Least difference between the hottest node and the coolest.
+/// Minimum utilization difference between the busiest and the least busy node.
 const GAP: f64 = 0.25;
-/// Least pressure that a move must take off the hot node.
+/// Minimum reduction in the busy node's utilization that a move must achieve.
 const RELIEF: f64 = 0.10;
-/// The new node must stay below this pressure.
+/// The destination node must stay below this utilization.
 const TARGET_CAP: f64 = 0.75;
 const REPLICA_COOLDOWN: Duration = Duration::from_secs(600);
 const NODE_COOLDOWN: Duration = Duration::from_secs(120);
-/// The same skip is audited once in this time.
+/// The same skip is written to the audit log at most once per this period.
 const SKIP_COOLDOWN: Duration = Duration::from_secs(600);
 
-/// Why nothing moves, in the order of the checks. The audit log names the check that came nearest to a move.
+/// Why no replica is rescheduled, in the order of the checks. The audit log reports the check that came closest to
+/// allowing a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Skip {
     NoCandidate,
@@ -61,12 +63,12 @@ impl Skip {
     }
 }
 
-/// The rebalancer of one term.
+/// The rebalancer state for one leader term.
 #[derive(Debug, Default)]
 pub struct Rebalancer {
     next_cycle: Duration,
     nodes: BTreeMap<NodeId, Smoothed>,
-    /// The ends of the three cooldowns.
+    /// The expiry times of the three cooldowns.
     moved: BTreeMap<ReplicaId, Duration>,
     targets: BTreeMap<NodeId, Duration>,
     skips: BTreeMap<(NodeId, Skip), Duration>,
@@ -78,7 +80,7 @@ struct Smoothed {
     hot_cycles: u32,
 }
 
-/// One end of a move, with its pressure before and after.
+/// The source or destination of a move, with its utilization before and after.
 #[derive(Clone, Copy)]
 struct End<'a> {
     node: &'a ClusterNode<'a>,
@@ -98,7 +100,7 @@ impl Move<'_> {
         self.src.before.level() - self.src.after.level()
     }
 
-    /// The amount by which the higher pressure of the two nodes falls.
+    /// Returns how much the higher utilization of the two nodes decreases.
     fn score(&self) -> f64 {
         self.src.before.level() - self.src.after.level().max(self.dst.after.level())
     }
@@ -127,7 +129,8 @@ impl Move<'_> {
 }
 
 impl Rebalancer {
-    /// Returns a move, or the audit event of a skip. Does nothing until a cycle has passed since the last decision.
+    /// Returns a move, or the audit event for a skip. Does nothing until a full cycle has passed since the last
+    /// decision.
     pub fn pass(&mut self, view: &View, term: u64, now: Duration, usage: &Usage) -> Option<Transaction> {
         if now < self.next_cycle {
             return None;
@@ -167,7 +170,7 @@ impl Rebalancer {
         self.skips.retain(|_, until| *until > now);
         self.nodes.retain(|node, _| usage.nodes.contains_key(node));
         for (node, sample) in &usage.nodes {
-            // The average begins below `HOT`, so that one busy moment after an election moves nothing.
+            // The average starts below `HOT`, so that a brief spike after an election does not trigger a move.
             let first = Pressure { cpu: sample.cpu.min(TARGET_CAP), memory: sample.memory.min(TARGET_CAP) };
             let known = self.nodes.entry(*node).or_insert(Smoothed { pressure: first, hot_cycles: 0 });
             known.pressure = known.pressure.plus(CYCLE.div_duration_f64(SMOOTHING), sample.plus(-1.0, known.pressure));
@@ -181,7 +184,7 @@ impl Rebalancer {
         (hottest.hot_cycles >= HOT_CYCLES && has_gap).then_some(*node)
     }
 
-    /// Every move of a movable replica to another measured node, each with the check that forbids it.
+    /// Returns every move of a movable replica to another measured node, each with the check that forbids it, if any.
     fn moves<'a>(
         &self,
         view: &'a View,
@@ -216,7 +219,7 @@ impl Rebalancer {
             .collect()
     }
 
-    /// A node that gains (`sign` 1) or loses (-1) a replica with this usage.
+    /// Returns the effect on a node of gaining (`sign` 1) or losing (-1) a replica with this usage.
     fn end<'a>(&self, node: &'a ClusterNode<'a>, sign: f64, used: ReplicaUsage) -> Option<End<'a>> {
         let share = |amount: u64, resource| Some(amount as f64 / *node.capacity.get(resource)? as f64);
         let before = self.nodes.get(&node.id)?.pressure;
@@ -233,7 +236,7 @@ impl Rebalancer {
         let src = option.src.node;
         let dst = option.dst.node;
         let count = |node: NodeId| request.counts.get(&node).copied().unwrap_or(0);
-        // Levelling would undo a move that makes the spread worse.
+        // Spread rebalancing would undo a move that makes the spread worse.
         let keeps_placement = count(dst.id) < count(src.id)
             && (service.placement == Placement::Spread || count(src.id) == 1)
             && service.node_rules.spread_over.iter().all(|label| src.labels.get(label) == dst.labels.get(label));
@@ -250,12 +253,13 @@ impl Rebalancer {
         checks.into_iter().find_map(|(passes, skip)| (!passes).then_some(skip))
     }
 
-    /// Begins a start-first move. The planner ends it like any other.
+    /// Starts a start-first move. The planner completes it like any other.
     fn carry_out(&mut self, view: &View, term: u64, now: Duration, chosen: Move<'_>) -> Transaction {
         let Move { replica, src, dst } = chosen;
         self.moved.insert(replica.id.clone(), now + REPLICA_COOLDOWN);
         self.targets.insert(dst.node.id, now + NODE_COOLDOWN);
-        // The averages would show the move only after minutes, and more replicas would leave meanwhile.
+        // The averages would reflect the move only after minutes, and more replicas would be rescheduled in the
+        // meantime.
         self.nodes.extend([src, dst].map(|end| (end.node.id, Smoothed { pressure: end.after, hot_cycles: 0 })));
         let record = ReplicaDesired {
             node: dst.node.id,

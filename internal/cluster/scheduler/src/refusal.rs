@@ -1,4 +1,4 @@
-//! Says why a node does not take a replica, and what would make it.
+//! Explains why a node is ineligible for a replica, and what would make it eligible.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use crate::admission::{Excluded, Exclusion};
 use crate::cluster::{Availability, Cluster, ClusterNode};
 use crate::resources::Need;
 
-/// Maximum number of nodes whose refusal the status of a deployment names.
+/// Maximum number of ineligible nodes that a deployment status lists.
 const NAMED: usize = 5;
 
-/// Why a node does not take a replica.
+/// Why a node is ineligible for a replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The first rule that the node does not meet.
+    /// The first condition that the node does not meet.
     pub reason: String,
-    /// The change after which it would meet that rule.
+    /// The change that would make the node meet that condition.
     pub remedy: String,
 }
 
@@ -24,12 +24,12 @@ fn refused(reason: impl Into<String>, remedy: impl Into<String>) -> Option<Refus
     Some(Refusal { reason: reason.into(), remedy: remedy.into() })
 }
 
-/// Why replicas may go to one node only.
+/// Why replicas can be placed on only one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BoundBy {
     /// Their data is on that node.
     Data,
-    /// Their service only works on one node with other services, and these are on that node.
+    /// Their service must be co-located with other services, which are on that node.
     Services,
 }
 
@@ -42,23 +42,23 @@ impl BoundBy {
     }
 }
 
-/// A replica that looks for a node.
+/// A replica that needs a node.
 pub(crate) struct PlacementRequest<'a> {
     pub(crate) service: &'a ServiceSpec,
     pub(crate) excluded: &'a Excluded<'a>,
-    /// The only node that it may go to, if there is one, and why.
+    /// The only node that the replica may be placed on, if any, and the reason.
     pub(crate) bound: Option<(NodeId, BoundBy)>,
-    /// The replicas of its service, by node.
+    /// The service's replica count per node.
     pub(crate) counts: BTreeMap<NodeId, usize>,
 }
 
 impl PlacementRequest<'_> {
-    /// `None` when the node would take the replica. Lasting reasons come before passing ones.
+    /// Returns `None` if the node is eligible for the replica. Permanent reasons take precedence over temporary ones.
     pub(crate) fn refusal(&self, cluster: &Cluster<'_>, node: &ClusterNode<'_>) -> Option<Refusal> {
         self.by_rules(cluster, node).or_else(|| by_state(cluster, node)).or_else(|| self.by_room(node))
     }
 
-    /// The refusals of all nodes in one line.
+    /// Returns the reasons of all ineligible nodes as one line.
     pub(crate) fn summary(&self, cluster: &Cluster<'_>) -> String {
         let mut lines = cluster.nodes().filter_map(|node| {
             let Refusal { reason, remedy } = self.refusal(cluster, node)?;

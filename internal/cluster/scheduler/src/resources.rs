@@ -1,4 +1,4 @@
-//! Adds up the reservations of replicas, and compares them with the resources of a node.
+//! Sums the resource reservations of replicas, and compares them with a node's capacity.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use jaco_types::{Amounts, CPUS, MEMORY, Placement, ReplicaDesired, ReplicaRole, 
 pub(crate) struct Need(Amounts);
 
 impl Need {
-    /// The reservations in the service's settings. Where one is missing, the limit counts for a packed service, so that its replicas fill a
-    /// node up to their limits.
+    /// Returns the service's reservations. For a packed service, a limit is used in place of a missing reservation, so
+    /// that its replicas fill a node up to their limits.
     pub(crate) fn of(service: &ServiceSpec) -> Self {
         let declared = &service.container.resources;
         let if_packed = |limit: Option<u64>| if service.placement == Placement::Pack { limit } else { None };
@@ -23,7 +23,7 @@ impl Need {
         Need(built_in.chain(service.generic_resources.clone()).collect())
     }
 
-    /// The need of a desired replica, by the revision that it is to run.
+    /// Returns the reservation of a desired replica, according to the revision that it should run.
     pub(crate) fn of_replica(view: &View, replica: &ReplicaDesired) -> Self {
         if replica.role == ReplicaRole::EndedRun {
             return Need::default();
@@ -32,7 +32,7 @@ impl Need {
         spec.and_then(|spec| spec.services.get(&replica.service)).map(Need::of).unwrap_or_default()
     }
 
-    /// The need of all replicas of these services.
+    /// Returns the total reservation of all replicas of these services.
     pub(crate) fn of_all<'a>(services: impl Iterator<Item = &'a ServiceSpec>) -> Self {
         let mut sum = Amounts::new();
         for service in services {
@@ -44,7 +44,7 @@ impl Need {
         Need(sum)
     }
 
-    /// The amounts by which this need exceeds another.
+    /// Returns the amounts by which this reservation exceeds another.
     pub(crate) fn beyond(&self, other: &Need) -> Need {
         Need(
             self.0
@@ -55,7 +55,7 @@ impl Need {
     }
 }
 
-/// The load of a node: all its desired replicas, of all deployments.
+/// A node's load: its desired replicas across all deployments.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub(crate) replicas: usize,
@@ -80,10 +80,11 @@ impl Load {
         }
     }
 
-    /// The resource that is too scarce for one more replica, preferably one of which even the empty node has too little.
+    /// Returns a resource that is insufficient for another replica, preferring one that would be insufficient even on
+    /// an empty node.
     pub(crate) fn lack(&self, need: &Need, capacity: &Amounts) -> Option<Lack> {
         let lacks = need.0.iter().filter_map(|(name, &wanted)| {
-            // Every node has processors and memory, also before it has reported how much.
+            // Every node has CPUs and memory, even before it has reported how much.
             let total =
                 capacity.get(name).copied().unwrap_or(if name == CPUS || name == MEMORY { u64::MAX } else { 0 });
             let free = total.saturating_sub(self.reserved.get(name).copied().unwrap_or(0));
@@ -108,7 +109,7 @@ impl Lack {
         self.wanted > self.total
     }
 
-    /// An amount of the resource, always in the same unit, so that two can be compared at a glance.
+    /// Formats an amount of the resource, always in the same unit so that amounts are easy to compare.
     pub(crate) fn amount(&self, amount: u64) -> String {
         match self.resource.as_str() {
             MEMORY => format!("{} MiB", amount >> 20),
@@ -117,7 +118,7 @@ impl Lack {
         }
     }
 
-    /// The wanted amount with the name of the resource.
+    /// Formats the requested amount with the resource name.
     pub(crate) fn wanted_text(&self) -> String {
         let name = match self.resource.as_str() {
             MEMORY => "of memory",

@@ -1,4 +1,4 @@
-//! Plans the replicas of one service: their number, nodes and settings, and which of them change now.
+//! Plans the replicas of one service: their count, nodes and settings, and which of them change in this pass.
 
 mod companion;
 mod evictions;
@@ -29,7 +29,7 @@ use crate::resources::Need;
 use crate::service_plan::{Change, Obstacle, PlannedReplica, Put, ServicePlan};
 use crate::ties::Ties;
 
-/// The input for the plan of a service.
+/// The input for planning a service.
 pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) view: &'a View,
     pub(crate) facts: &'a Facts,
@@ -38,17 +38,17 @@ pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) spec: &'a ServiceSpec,
     /// Required dependencies that are not met yet.
     pub(crate) unmet: Vec<ServiceName>,
-    /// Those of them that wait for a failed node.
+    /// The unmet dependencies that are waiting for a failed node.
     pub(crate) stranded: Vec<ServiceName>,
-    /// Services that hold back only its rollout. New and moved replicas start all the same.
+    /// Services that hold back only this service's rollout. New and rescheduled replicas start regardless.
     pub(crate) unsettled: Vec<ServiceName>,
-    /// Plans of its companions: the services whose namespaces or volumes its containers share.
+    /// The plans of the co-located services, whose namespaces or volumes this service's containers share.
     pub(crate) companions: Vec<&'p ServicePlan<'a>>,
     pub(crate) ties: Ties<'a>,
     pub(crate) changeover: &'p Changeover<'a>,
-    /// A `pre_deploy` job, or a service that must complete first, is among `unmet`.
+    /// Whether `unmet` includes a `pre_deploy` job or a service that must complete first.
     pub(crate) awaits_migration: bool,
-    /// A route or a published port leads to it.
+    /// Whether a route or a published port forwards to the service.
     pub(crate) gets_requests: bool,
     /// See [`Changeover::takes_over`].
     pub(crate) takes_over: bool,
@@ -56,26 +56,27 @@ pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) services: &'a BTreeMap<ServiceName, ServiceSpec>,
 }
 
-/// A replica that the service should have: one for each number, or for a global service one for each node.
+/// An instance that the service should have, whether or not its replica exists yet: one per replica index, or one per
+/// node for a global service.
 struct Place<'a> {
     index: ReplicaIndex,
     id: ReplicaId,
-    /// Its number; 0 for a global service.
+    /// The replica index, or 0 for a global service.
     number: u32,
-    /// Its node, for a global service.
+    /// The node, for a global service.
     pinned: Option<NodeId>,
     replica: Option<ExistingReplica<'a>>,
 }
 
-/// The replica of a place, as it is before the pass.
+/// An instance's replica as it was before the pass.
 struct ExistingReplica<'a> {
     record: &'a ReplicaDesired,
     observed: Option<&'a ReplicaObserved>,
-    /// It has the settings of the active revision.
+    /// Whether it has the settings of the active revision.
     same_spec: bool,
-    /// It stays on its node.
+    /// Whether it stays on its node.
     stays: bool,
-    /// It was observed running, on a node that is alive.
+    /// Whether it was observed running on a live node.
     serves: bool,
 }
 
@@ -88,24 +89,26 @@ impl ExistingReplica<'_> {
         self.observed.is_some_and(|observed| observed.trial.is_some())
     }
 
-    /// Whether it serves and has passed its trial, or has done its work.
+    /// Whether the replica is serving and has passed health verification, or has completed.
     fn is_good(&self) -> bool {
         (self.serves && !self.is_on_trial()) || is_completed(self.observed)
     }
 
-    /// The revision of the container that gets its requests: that of its predecessor until it has passed its trial.
+    /// Returns the revision of the container that receives the replica's requests, which is the old container until the
+    /// new one passes health verification.
     fn serving_revision(&self) -> Option<u64> {
         if self.can_stop_safely() { self.record.outgoing_revision } else { Some(self.record.revision) }
     }
 
-    /// Whether its container can go without a loss: it does not serve, or its predecessor still does.
+    /// Whether the container can be stopped without losing capacity, because it is not serving or its predecessor still
+    /// is.
     fn can_stop_safely(&self) -> bool {
         !self.serves
             || (self.stays && self.is_on_trial() && self.observed.is_some_and(|observed| observed.outgoing.is_some()))
     }
 }
 
-/// The observation of a desired replica, if it is of the record's generation and node.
+/// Returns the observation of a desired replica, if it matches the record's generation and node.
 pub(crate) fn observed<'a>(view: &'a View, record: &ReplicaDesired) -> Option<&'a ReplicaObserved> {
     view.get::<ReplicaObserved>(record.id.as_str())
         .filter(|observed| observed.generation == record.generation && observed.node == record.node)
@@ -115,7 +118,7 @@ fn is_completed(observed: Option<&ReplicaObserved>) -> bool {
     observed.is_some_and(|observed| observed.state == ReplicaState::Completed)
 }
 
-/// Plans one service. `existing` are its desired replicas in the view.
+/// Plans one service. `existing` lists its desired replicas in the view.
 pub(crate) fn plan_service<'a>(
     input: &ServiceInput<'a, '_>,
     cluster: &mut Cluster<'_>,
@@ -152,7 +155,8 @@ pub(crate) fn plan_service<'a>(
         .filter_map(|place| place.replica.as_ref())
         .filter(|replica| replica.stays)
         .map(|replica| replica.record.node);
-    // The replica of a lost node may take the room of its spare, which ends as soon as the replica serves.
+    // A replica from a lost node may use the capacity reserved by its standby, which is removed as soon as the replica
+    // is serving.
     let has_lost = existing.iter().any(|record| !cluster.availability(record.node).is_alive());
     let lenders = if has_lost { &spares[..] } else { &[] };
     let lent: Vec<_> = lenders.iter().map(|spare| (spare.node, Need::of_replica(input.view, spare))).collect();
@@ -167,22 +171,22 @@ pub(crate) fn plan_service<'a>(
 struct ServicePlanner<'a, 'i, 'p> {
     input: &'i ServiceInput<'a, 'p>,
     hash: SpecHash,
-    /// The order of moves between nodes.
+    /// The replacement order for rescheduling between nodes.
     order: ReplaceOrder,
     policy: RolloutPolicy,
     need: Need,
     bonds: Bonds,
     plan: ServicePlan<'a>,
-    /// Number of empty places that must wait until an earlier container is gone.
+    /// The number of missing replicas that must wait until an earlier container is gone.
     waiting: usize,
-    /// Numbers of the replicas that have an old copy on another node, or had one until this pass.
+    /// The indexes of the replicas that have an old copy on another node, or had one until this pass.
     moving: BTreeSet<u32>,
-    /// Replicas found on each node so far; counted only with `max_replicas_per_node`.
+    /// The number of replicas found on each node so far. Counted only with `max_replicas_per_node`.
     staying: BTreeMap<NodeId, u32>,
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    /// Creates, replaces, moves or keeps the replica of each place.
+    /// Creates, replaces, reschedules or keeps the replica of each instance.
     fn plan_places(&mut self, cluster: &mut Cluster<'_>, placer: &mut Placer<'_>, places: &[Place<'a>]) {
         let created = self.create_missing(cluster, placer, places);
         let replaced = self.choose_replacements(cluster, places, created.len());
@@ -233,15 +237,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// No observation of an earlier replica with this id must be taken for one of a new replica. The revision's number helps when that
-    /// observation has not arrived yet, as these numbers go on after a delete.
+    /// Returns the generation for a new replica. An observation of an earlier replica with the same id must not be
+    /// mistaken for one of the new replica. The revision number covers the case where that observation has not arrived
+    /// yet, because revision numbers continue after a deletion.
     fn first_generation(&self, id: &ReplicaId) -> u64 {
         let next_observed =
             self.input.view.get::<ReplicaObserved>(id.as_str()).map_or(0, |observed| observed.generation + 1);
         next_observed.max(self.input.deployment.active_revision)
     }
 
-    /// The order in which a container is replaced on its node.
+    /// Returns the order in which a container is replaced on its node.
     fn replace_order(&self) -> ReplaceOrder {
         if self.input.ties.is_awaited {
             ReplaceOrder::StopFirst
@@ -283,8 +288,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.put(cluster, Put { record, placed: Some(node), old_copy: None, slot: None }, true);
     }
 
-    /// Gives a replica its new settings, and a new node if it needs one. Returns `false` when it needs one and there is
-    /// none: then the replica stays as it is.
+    /// Gives a replica its new settings, and a new node if it needs one. Returns `false`, and leaves the replica
+    /// unchanged, if it needs a new node and none is available.
     fn replace(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -302,7 +307,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return true;
         }
         let owner = self.preferred_owner(cluster, place);
-        // A replica that has outgrown its node never gives up data for that.
+        // A replica that no longer fits on its node never abandons data for that reason.
         let may_leave = !replica.stays
             || (self.input.spec.reschedule != jaco_types::Reschedule::Never
                 && !cluster.keeps_data(self.input.spec, replica.record));
@@ -322,7 +327,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         true
     }
 
-    /// The record of a replica that gets a new container on `node`, with the settings of the active revision unless the rollout is frozen.
+    /// Returns the record for a replica that gets a new container on `node`. It has the active revision's settings
+    /// unless the rollout is frozen.
     fn renewed(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) -> ReplicaDesired {
         let hostname = cluster.get(node).map_or_else(|| replica.record.hostname.clone(), |node| node.hostname.clone());
         if !replica.same_spec && self.is_frozen() {
@@ -351,8 +357,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// Keeps a replica's container. If its settings are those of the active revision, its record takes over that
-    /// revision and the attempt.
+    /// Keeps a replica's container. If its settings match the active revision, its record is updated to that revision
+    /// and the current attempt.
     fn refresh(&mut self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>) {
         if !replica.same_spec {
             self.plan.replicas.push(self.planned(cluster, Cow::Borrowed(replica.record), false));
@@ -377,7 +383,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// The trial of a container that stays. One that has none gets none, and one that has passed it loses it when the rollout is over.
+    /// Returns the health verification request for a container that is kept. A container without one never gets one,
+    /// and a container that has passed loses it when the rollout ends.
     fn remaining_trial(&self, replica: &ExistingReplica<'a>) -> Option<Trial> {
         let own = replica.record.trial?;
         match self.trial() {
@@ -387,8 +394,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// The dependencies that an existing replica waits for. They only hold back a start: once they are met the
-    /// container does not wait again, unless a new attempt finds it not running.
+    /// Returns the dependencies that an existing replica waits for. They only delay a start: once they are met, the
+    /// container does not wait again unless a new attempt finds it not running.
     fn waiting_on(&self, replica: &ExistingReplica<'a>) -> Vec<ServiceName> {
         let runs = replica.observed.is_some_and(|observed| {
             matches!(observed.state, ReplicaState::Running | ReplicaState::Degraded | ReplicaState::Completed)
@@ -403,7 +410,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// A container would not stop for a dependency whose node has failed, so a replica does not begin to wait for one either.
+    /// Returns the dependencies that a replica keeps waiting for. A running container would not stop because a
+    /// dependency's node failed, so a replica does not start waiting for such a dependency either.
     fn still_unmet(&self, record: &ReplicaDesired) -> Vec<ServiceName> {
         let is_awaited = |name: &&ServiceName| record.waiting_on.contains(name) || !self.input.stranded.contains(name);
         self.input.unmet.iter().filter(is_awaited).cloned().collect()
@@ -424,7 +432,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn planned(&self, cluster: &Cluster<'_>, record: Cow<'a, ReplicaDesired>, is_settled: bool) -> PlannedReplica<'a> {
         let observed = observed(self.input.view, &record);
         let is_fresh = observed.is_some_and(|observed| observed.attempt == record.attempt);
-        // A silent node counts only as `node_lost`, so that a restart of its daemon changes the status of no deployment.
+        // An unresponsive node counts only as `node_lost`, so that restarting its daemon does not change any
+        // deployment's status.
         let is_unobserved = cluster.get(record.node).is_some_and(|node| !node.can_run)
             && observed.is_some_and(|observed| observed.state == ReplicaState::Running);
         let (state, code) = match observed {

@@ -1,4 +1,5 @@
-//! Describes the result of planning one service. Its dependents and the status of its deployment are decided from that.
+//! Defines the result of planning one service, which is the basis for planning its dependents and for the deployment
+//! status.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -11,33 +12,35 @@ use jaco_types::{
 
 use crate::placement::Shortage;
 
-/// The plan of a service for this pass.
+/// A service's plan for this pass.
 #[derive(Debug, Default)]
 pub(crate) struct ServicePlan<'a> {
-    /// Its replicas after the pass, in the order of their indexes.
+    /// The service's replicas after the pass, sorted by index.
     pub(crate) replicas: Vec<PlannedReplica<'a>>,
     pub(crate) changes: Vec<Change>,
     pub(crate) obstacle: Option<Obstacle>,
-    /// Unmet dependencies that hold back the change of a running replica.
+    /// Unmet dependencies that hold back the replacement of a running replica.
     pub(crate) held_for: Vec<ServiceName>,
-    /// Something must end before the service has converged: a replica of an earlier placement mode or node that still
-    /// serves, or a container that must be gone before its successor is created.
+    /// Whether something must stop before the service converges: a replica from an earlier placement mode or node that
+    /// is still serving, or a container that must be gone before its successor is created.
     pub(crate) has_leftovers: bool,
-    /// The number of replicas in its settings; `None` for a global service.
+    /// The configured replica count, or `None` for a global service.
     pub(crate) wanted: Option<u32>,
-    /// Nodes whose data is given up in this pass, by the number of the replica that moves away.
+    /// The nodes whose data is abandoned in this pass, by the index of the replica that leaves.
     pub(crate) abandoned_data: BTreeMap<u32, NodeId>,
-    /// A spare or a move that levels it out is not possible now, and a change elsewhere may make it possible.
+    /// Whether a standby replica or a spread rebalancing move is currently impossible, but a change elsewhere may make
+    /// it possible.
     pub(crate) needs_another_pass: bool,
-    /// When the lease that one of its replicas waits for will have ended.
+    /// When the lease that one of the replicas is waiting for expires.
     pub(crate) again_at: Option<Duration>,
     /// When to plan again, on the wall clock.
     pub(crate) wake_at_ms: Option<u64>,
-    /// It is global and the changeover leaves it no node, so its replicas stay and the changeover does not complete.
+    /// Whether the service is global and the update leaves it no eligible node. Its replicas are then kept, and the
+    /// update does not complete.
     pub(crate) has_no_eligible_node: bool,
-    /// It is a one-shot service that a way back has left out, and counts as completed.
+    /// Whether this is a one-shot service that a rollback skipped, which counts as completed.
     pub(crate) is_skipped: bool,
-    /// Its rollout after the pass, if one was open.
+    /// The service's rollout after the pass, if one was open.
     pub(crate) rollout: Option<Rollout>,
 }
 
@@ -57,32 +60,33 @@ impl ServicePlan<'_> {
     }
 }
 
-/// A replica after the pass, with what its node has reported of it.
+/// A replica after the pass, with the state that its node has reported.
 #[derive(Debug)]
 pub(crate) struct PlannedReplica<'a> {
     pub(crate) record: Cow<'a, ReplicaDesired>,
-    /// It is to run the active revision.
+    /// Whether it should run the active revision.
     pub(crate) is_current: bool,
-    /// Nothing about it is left to change.
+    /// Whether it needs no further changes.
     pub(crate) is_settled: bool,
-    /// Its node is down or removed, so nothing is known of the replica.
+    /// Whether its node is down or removed, so that the replica's state is unknown.
     pub(crate) node_lost: bool,
-    /// It ran until its node lost the engine.
+    /// Whether it was running when Docker became unavailable on its node.
     pub(crate) is_unobserved: bool,
-    /// Its container has not passed its trial yet.
+    /// Whether its container has yet to pass health verification.
     pub(crate) is_on_trial: bool,
-    /// Its container has started, and its health check has not passed yet.
+    /// Whether its container has started but has not passed its health check yet.
     pub(crate) awaits_health: bool,
-    /// Its state, if the observation is of the record's generation.
+    /// Its state, if the observation matches the record's generation.
     pub(crate) state: Option<ReplicaState>,
-    /// The code of that state, if the observation is of the record's attempt.
+    /// The error code of that state, if the observation matches the record's attempt.
     pub(crate) code: Option<ErrorCode>,
-    /// The observation is of the record's attempt, not of an earlier one.
+    /// Whether the observation is from the record's attempt rather than an earlier one.
     pub(crate) is_fresh: bool,
 }
 
 impl PlannedReplica<'_> {
-    /// Whether it has the active revision, and runs after its trial or has done its work.
+    /// Whether the replica has the active revision, and is either running after passing health verification or has
+    /// completed.
     pub(crate) fn works(&self) -> bool {
         self.is_current
             && !self.is_on_trial
@@ -113,13 +117,13 @@ impl Change {
     }
 }
 
-/// A replica's record to be stored, with the records that must be stored together with it.
+/// A replica record to store, with the records that must be stored in the same transaction.
 #[derive(Debug)]
 pub(crate) struct Put {
     pub(crate) record: ReplicaDesired,
     /// The replica's node, if it was chosen in this pass.
     pub(crate) placed: Option<NodeId>,
-    /// The replica's old copy, which goes on serving on the old node.
+    /// The replica's old copy, which keeps serving on the old node.
     pub(crate) old_copy: Option<ReplicaDesired>,
     /// The slot of an exclusive replica, if it changes.
     pub(crate) slot: Option<ExclusiveSlot>,
@@ -128,9 +132,9 @@ pub(crate) struct Put {
 /// Why a replica that should exist cannot be created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    /// No node can take it.
+    /// No node is eligible.
     Shortage(Shortage),
-    /// Its data is out of reach, for this reason.
+    /// Its data is unavailable, for this reason.
     DataMissing(String),
     /// Its id belongs to a replica of another service or deployment.
     NameTaken(ReplicaId),

@@ -1,4 +1,5 @@
-//! Words the warnings of an apply about services that share a volume or a path of the node, or may leave theirs. Pure.
+//! Builds the apply warnings for services that share a volume or a host path, or that may leave their data behind.
+//! Pure.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +12,15 @@ use jaco_types::{
 use crate::affinity::groups;
 use crate::data::{follows_paths, foreign_writers, node_name};
 
-/// The warnings for a spec. Those that follow from the files alone are given once: not if they hold for the active revision too.
+/// Returns the warnings for a spec. Warnings that follow from the files alone are shown only once, so they are omitted
+/// if they also apply to the active revision.
 pub fn shared_data_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let known = view.active_spec(&spec.name).map(of_files).unwrap_or_default();
     let new = of_files(spec).into_iter().filter(|(subject, _)| known.iter().all(|(old, _)| old != subject));
     new.map(|(_, warning)| warning).chain(running_apart(view, spec)).chain(drawn_by_others(view, spec)).collect()
 }
 
-/// A path of one service that the other binds too, if either writes there.
+/// Returns a host path that both services mount and at least one of them writes to.
 fn shared_path<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a str> {
     let mut shared = one.data_paths().filter(|(own, writes)| {
         other.data_paths().any(|(path, other_writes)| (*writes || other_writes) && paths_overlap(own, path))
@@ -28,7 +30,8 @@ fn shared_path<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a str>
 
 type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
 
-/// Each two services that share a path, with that path. A global service is on every node, so nothing keeps it from the other.
+/// Returns each pair of services that share a host path, with that path. Global services are omitted, because they run
+/// on every node and are never separated from the other service.
 fn pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &str)> {
     let binds =
         |(_, service): &Service<'_>| service.placement != Placement::Global && service.data_paths().next().is_some();
@@ -38,7 +41,7 @@ fn pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &str)> {
     all.filter_map(|(one, other)| Some((one, other, shared_path(one.1, other.1)?))).collect()
 }
 
-/// Each warning with the services that it is about.
+/// Returns the warnings that follow from the files alone, each with a key that identifies its subject.
 fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
     let mut warnings = Vec::new();
     for ((name, one), (other_name, other), path) in pairs(spec) {
@@ -76,7 +79,8 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
     warnings
 }
 
-/// Data that is named after its node looks like each replica's own, and is that only until two of them meet on a node.
+/// Warns about data that is named after its node. It appears to be per-replica, but only until two replicas are placed
+/// on the same node.
 fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Option<(String, String)> {
     let has_several = service.replicas > 1 || service.autoscale.is_some();
     if !has_several || !service.placement.is_free() || service.node_rules.max_replicas_per_node == Some(1) {
@@ -98,7 +102,8 @@ fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Op
     Some((format!("{name} meets"), text))
 }
 
-/// `reschedule: always` is a choice to start empty, so each volume that it concerns is named. A share is the same on all nodes.
+/// Warns about each volume that `reschedule: always` affects, because that setting is a choice to start empty. Network
+/// shares are exempt, because they are the same on all nodes.
 fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<(String, String)> {
     if service.reschedule != Reschedule::Always || service.placement == Placement::Global {
         return Vec::new();
@@ -120,7 +125,8 @@ fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<
     written.map(warning).collect()
 }
 
-/// No replica is moved for a shared path, so services may still run apart.
+/// Warns about services that share a host path but run on different nodes, because running replicas are not rescheduled
+/// for a shared path.
 fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let hosts = |name: &ServiceName| -> BTreeSet<&str> {
         let replicas = view.list_prefix::<ReplicaDesired>(spec.name.as_str());
@@ -142,7 +148,8 @@ fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     warnings
 }
 
-/// The replicas that follow a path of another deployment. The warning comes when a service gets the bind, or a second replica.
+/// Warns about replicas that are placed according to another deployment's host path. The warning appears when a service
+/// gains the bind mount or a second replica.
 fn drawn_by_others(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let has_several =
         |service: &ServiceSpec| follows_paths(service) && (service.replicas > 1 || service.autoscale.is_some());

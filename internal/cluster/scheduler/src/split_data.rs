@@ -1,6 +1,7 @@
-//! Says what a change of the number of replicas does to a service's data, and refuses one that would split a database. Pure.
+//! Warns about the effect of scaling on a service's data, and rejects scaling that would split a database. Pure.
 //!
-//! Each node has its own volume of a name. So a further replica starts empty on another node, or shares the files on the same one.
+//! A volume name refers to a separate volume on each node. An additional replica therefore starts empty on another
+//! node, or shares the files on the same node.
 
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,7 @@ use crate::error::{SplitDatabase, TwinDatabase};
 
 /// A volume or a host path that a service writes to.
 struct Written {
-    /// As a message names it.
+    /// Its name in messages.
     name: String,
     /// Its path in the container.
     target: String,
@@ -28,12 +29,12 @@ struct Written {
 
 #[derive(PartialEq, Eq)]
 enum WrittenKind {
-    /// It has one name for all replicas.
+    /// A volume with the same name for all replicas.
     Volume,
     Anonymous,
-    /// A placeholder gives each replica its own.
+    /// A placeholder gives each replica its own volume or path.
     PerReplica,
-    /// A host path, an external volume or a share, which may be the same on all nodes.
+    /// A host path, an external volume or a network share, which may be the same on all nodes.
     Outside,
 }
 
@@ -45,9 +46,12 @@ struct Change<'a> {
     service: &'a ServiceSpec,
 }
 
-/// Errors: `conflict` if this spec gives an existing database with one replica a second one, or a second service on its files.
+/// Rejects a spec that adds a second replica to an existing single-replica database, or runs a second service on its
+/// files.
+///
+/// Errors: `conflict`.
 pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-    // `reschedule: always` declares the data expendable, as that of a cache.
+    // `reschedule: always` declares the data disposable, like that of a cache.
     let keeps_data = |service: &ServiceSpec| service.reschedule != Reschedule::Always;
     for change in changes(view, spec).filter(|change| keeps_data(change.service) && change.grows() && change.exists()) {
         let is_split = |data: &Written| data.kind != WrittenKind::PerReplica && change.is_database(data);
@@ -63,7 +67,7 @@ pub fn refuse_split_database(view: &View, spec: &DeploymentSpec) -> Result<(), U
     Ok(())
 }
 
-/// The warnings for services with data that this spec grows, shrinks, or runs twice on the same files.
+/// Returns the warnings for stateful services that this spec scales up, scales down, or runs twice on the same files.
 pub fn scaling_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let warnings =
         |change: Change<'_>| [change.on_growth(), change.on_twin()].into_iter().flatten().chain(change.on_shrinking());
@@ -75,7 +79,7 @@ fn changes<'a>(view: &'a View, spec: &'a DeploymentSpec) -> impl Iterator<Item =
     services.map(move |(name, service)| Change { view, spec, name, service })
 }
 
-/// The most replicas that a service may get, also after a `start` or by autoscaling.
+/// Returns the maximum number of replicas that a service can have, including after a `start` or through autoscaling.
 fn max_replicas(service: &ServiceSpec) -> u32 {
     let (replicas, placement) = match &service.stopped {
         Some(stopped) => (stopped.replicas, &stopped.placement),
@@ -87,12 +91,13 @@ fn max_replicas(service: &ServiceSpec) -> u32 {
     service.autoscale.as_ref().map_or(replicas, |autoscale| autoscale.max)
 }
 
-/// The mount on which both services run the same database, whichever of them has further mounts.
+/// Returns the mount on which both services run the same database, regardless of which one has additional mounts.
 fn twin_mount<'a>(one: &'a ServiceSpec, other: &'a ServiceSpec) -> Option<&'a Mount> {
     shared_database(one, other).or_else(|| shared_database(other, one))
 }
 
-/// The mount with the database of `one`, if `other` runs that too. A service with another command may be a client, such as a backup.
+/// Returns the mount that holds the database of `one`, if `other` runs the same database. A service with a different
+/// command may be a client, such as a backup.
 fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a Mount> {
     let program = |service: &ServiceSpec| {
         let ContainerSpec { image, entrypoint, command, .. } = &service.container;
@@ -104,7 +109,8 @@ fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a 
         let mounts = one.container.mounts.iter().filter(is_named);
         mounts.filter(|mount| mount.is_writable_state() && is_data_path(mount.target()))
     };
-    // Two databases with data of their own may share a folder for dumps. An anonymous volume may only mask the default directory.
+    // Two databases with separate data may share a directory for dumps. An anonymous volume may merely mask the default
+    // directory.
     let mut deliberate = other.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
     let has_directory = deliberate.any(|mount| is_database_directory(mount.target()));
     let shares_all =
@@ -115,7 +121,8 @@ fn shared_database<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a 
 }
 
 impl Change<'_> {
-    /// An earlier service of the spec that runs the same database on the same volume, unless the active revision has that too.
+    /// Returns an earlier service in the spec that runs the same database on the same volume, unless that is already
+    /// the case in the active revision.
     fn new_twin(&self, counts: impl Fn(&ServiceSpec) -> bool) -> Option<(&ServiceName, String)> {
         let was_twin = |name: &ServiceName| {
             let other = self.view.active_spec(&self.spec.name).and_then(|active| active.services.get(name));
@@ -162,7 +169,7 @@ impl Change<'_> {
         }
         match self.active().map(max_replicas) {
             Some(before @ 1..) => before == 1,
-            // It comes back from 0 replicas, another name or a deletion.
+            // The service is returning from 0 replicas, a rename or a deletion.
             Some(0) | None => {
                 let writers =
                     self.copies().flat_map(|copy| copy.writers.iter().map(|writer| (copy.node, writer.number)));
@@ -194,7 +201,7 @@ impl Change<'_> {
         };
         let mounts = self.service.container.mounts.iter().filter(|mount| mount.is_writable_state());
         let mut written = Vec::from_iter(mounts.filter_map(of_mount));
-        // Only the records know the volumes that the image declares.
+        // Volumes that the image declares are known only from the records.
         for copy in self.copies().filter(|copy| !copy.is_file() && !copy.writers.is_empty()) {
             let path = copy.owner().map(|owner| owner.data.path());
             let is_new = |path: &&str| written.iter().all(|known| known.target != *path);
@@ -204,7 +211,8 @@ impl Change<'_> {
     }
 
     fn is_database(&self, data: &Written) -> bool {
-        // With a numbered volume the program is meant to replicate itself, and its other mounts hold sockets or scripts.
+        // A per-replica volume indicates that the database replicates itself, and that its other mounts hold sockets or
+        // scripts.
         let is_replicated = self.written().iter().any(|other| other.kind == WrittenKind::PerReplica);
         is_database_directory(&data.target) || (is_database_image(&self.service.container.image) && !is_replicated)
     }
@@ -226,7 +234,8 @@ impl Change<'_> {
                      one node share its files. Run one replica. If the program replicates itself, give each replica a volume \
                      by a `name:` with `{{{{ .Replica.Index }}}}`"
                 )),
-                // A new global service, or one with placeholders or anonymous volumes, is written to have data of its own.
+                // A new global service, or a new service with placeholders or anonymous volumes, is designed to have
+                // separate data per replica.
                 WrittenKind::PerReplica | WrittenKind::Anonymous | WrittenKind::Outside if !exists => None,
                 WrittenKind::Volume if !exists && is_global => None,
                 WrittenKind::PerReplica if grows_further => None,
@@ -249,7 +258,8 @@ impl Change<'_> {
         self.written().into_iter().find_map(warning)
     }
 
-    /// A scale to 0 hides no data from clients, as the service has none then.
+    /// Returns the warnings for scaling down. Scaling to 0 causes none, because the service then has no clients that
+    /// could miss the data.
     fn on_shrinking(&self) -> Vec<String> {
         let (now, before) = (max_replicas(self.service), self.active().map_or(0, max_replicas));
         if now == 0 || now >= before {
@@ -277,8 +287,8 @@ impl Change<'_> {
     }
 }
 
-/// Whether a scale down has removed all replicas of a copy. A service with 0 replicas counts as stopped, and its first replica as still
-/// wanted.
+/// Whether scaling down has removed all replicas of a copy. A service with 0 replicas counts as stopped, so its first
+/// replica is still wanted.
 pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     let is_removed = |writer: &Writer| {
         let present = view.get::<Deployment>(writer.deployment.as_str()).zip(view.present_writer(writer, copy));
@@ -290,7 +300,8 @@ pub fn is_scaled_down(view: &View, copy: &VolumeCopy) -> bool {
     !copy.writers.is_empty() && copy.writers.iter().all(is_removed)
 }
 
-/// Whether a remaining replica would mount such a copy in a second deployment. The volume of one replica has no other.
+/// Whether a remaining replica would mount this unused copy in a second deployment. No other replica would mount a
+/// per-replica volume.
 pub fn can_be_opened_unused(spec: &DeploymentSpec, copy: &VolumeCopy) -> bool {
     spec.volumes.keys().any(|key| spec.holds_its_data(key) && spec.engine_volume(key) == copy.volume)
 }

@@ -1,4 +1,4 @@
-//! Judges whether a deployment has converged, and if not, why.
+//! Determines whether a deployment has converged, and if not, why.
 
 use std::collections::BTreeMap;
 
@@ -7,18 +7,18 @@ use jaco_types::{DeploymentStatus, ErrorCode, ReplicaState, ServiceName};
 use crate::jobs::pre_deploy::PreDeploy;
 use crate::service_plan::{Obstacle, PlannedReplica, ServicePlan};
 
-/// The status of a deployment, with its details.
+/// A deployment status and its details.
 pub(crate) type Judgement = (DeploymentStatus, BTreeMap<String, String>);
 
-/// The reason when nothing is wrong, and replicas are only still starting, moving or stopping.
+/// The reason used when nothing is wrong and replicas are merely starting, moving or stopping.
 pub(crate) const WAITING: &str = "waiting";
 
-/// Active when every replica runs the active revision. Otherwise pending, with the most serious reason: a replica that
-/// cannot be created, then a failure, then the code of a replica that does not run yet, then plain waiting. Of equally
-/// serious ones it is the first by service and index.
+/// Returns the deployment status. It is active if every replica runs the active revision, and otherwise pending with
+/// the most serious reason: a replica that cannot be created, then a failure, then the error code of a replica that is
+/// not running yet, then plain waiting. Ties are broken by service and replica index.
 pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_deploy: &PreDeploy<'_>) -> Judgement {
     let obstacles = services.iter().filter_map(|(name, plan)| Some((name, plan.obstacle.as_ref()?)));
-    // Missing data also holds back the services that must share its node.
+    // Missing data comes first, because it also holds back the services that must share its node.
     let reason = obstacles
         .min_by_key(|(_, obstacle)| !matches!(obstacle, Obstacle::DataMissing(_)))
         .map(|(name, obstacle)| obstacle_details(name, obstacle))
@@ -37,7 +37,7 @@ pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_depl
     }
 }
 
-/// A pending status of this reason.
+/// Returns a pending status with this reason.
 pub(crate) fn pending(reason: &str) -> Judgement {
     (DeploymentStatus::Pending, details([("reason", reason)]))
 }
@@ -86,7 +86,7 @@ fn obstacle_details(service: &ServiceName, obstacle: &Obstacle) -> BTreeMap<Stri
     }
 }
 
-/// The status details for the first replica that has this kind of problem.
+/// Returns the status details for the first replica that has this kind of problem.
 fn first_replica(
     services: &BTreeMap<&ServiceName, ServicePlan<'_>>,
     problem: impl Fn(&PlannedReplica<'_>) -> Option<&'static str>,
@@ -120,7 +120,7 @@ fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
     }
 }
 
-/// The code of a replica that does not run yet.
+/// Returns the error code of a replica that is not running yet.
 fn holdup(replica: &PlannedReplica<'_>) -> Option<&'static str> {
     if runs(replica) { None } else { replica.code.map(ErrorCode::as_str) }
 }

@@ -1,6 +1,6 @@
 //! Tests the scheduler with real transactions.
 //!
-//! Plans are committed to a [`MemoryStore`], and [`World`] acts for the nodes.
+//! Plans are committed to a [`MemoryStore`], and [`World`] simulates the nodes.
 
 mod affinity;
 mod awaited;
@@ -55,7 +55,8 @@ use jaco_types::*;
 use crate::intent::{self, Applied, ApplyRequest};
 use crate::{Facts, Plan, Planner, plan};
 
-/// `make soak` tries all cases of a property, and `make test` a third. Each commit gets other ones.
+/// Returns the property test configuration. `make soak` runs all cases, and `make test` runs a third. Each commit gets
+/// different cases.
 pub(crate) fn property_config(all_cases: u32) -> proptest::test_runner::Config {
     let is_soak = std::env::var_os("JACO_SOAK").is_some_and(|value| !value.is_empty());
     let cases = if is_soak { all_cases } else { all_cases / 3 };
@@ -83,7 +84,8 @@ pub(crate) fn node_id(name: &str) -> NodeId {
     NodeId(name.bytes().fold(7, fold))
 }
 
-/// A stateless service on a plain image. It shares no network, so that it needs no companion.
+/// Returns a stateless service with a plain image. It joins no network, so it does not need to be co-located with
+/// another service.
 pub(crate) fn service(replicas: u32) -> ServiceSpec {
     let mut service = jaco_testkit::service("web:1", replicas);
     service.container.networks.clear();
@@ -124,17 +126,17 @@ pub(crate) fn hosts(names: &[&str]) -> Placement {
     Placement::Hosts(names.iter().map(|name| host(name)).collect())
 }
 
-/// A cluster whose nodes do what the test tells them.
+/// A cluster whose nodes are controlled by the test.
 pub(crate) struct World {
     store: MemoryStore,
     clock: Arc<CountingClock>,
-    /// Plans one view after the other. Its result must be that of a planner without a memory.
+    /// An incremental planner, whose result must match that of a planner without cached state.
     planner: RefCell<Planner>,
     facts: RefCell<Facts>,
 }
 
 impl World {
-    /// A cluster of the first feature level with these nodes, all ready.
+    /// Creates a cluster at the first feature level with these nodes, all ready.
     pub(crate) fn new(nodes: &[&str]) -> Self {
         let clock = Arc::new(CountingClock::default());
         let world = World {
@@ -153,13 +155,13 @@ impl World {
         world
     }
 
-    /// A copy that goes its own way.
+    /// Returns an independent copy of the cluster.
     fn fork(&self) -> World {
         let store = MemoryStore::with_state(self.clock.clone(), self.view().into(), Default::default());
         World { store, clock: self.clock.clone(), planner: RefCell::default(), facts: self.facts.clone() }
     }
 
-    /// A cluster with the newest feature level.
+    /// Creates a cluster at the newest feature level.
     pub(crate) fn current(nodes: &[&str]) -> Self {
         let world = World::new(nodes);
         world.put(ClusterMeta { feature_level: ClusterMeta::DIVERGENCE_LEVEL, ..cluster_meta() });
@@ -201,7 +203,7 @@ impl World {
         .unwrap();
     }
 
-    /// Lets time pass on all clocks, and plans.
+    /// Advances all clocks, and plans.
     fn wait(&self, seconds: u64) {
         self.clock.0.fetch_add(seconds * 1000, Ordering::Relaxed);
         self.facts.borrow_mut().now += Duration::from_secs(seconds);
@@ -209,7 +211,7 @@ impl World {
         self.plan_all();
     }
 
-    /// Plans until nothing is left that the leader can do alone.
+    /// Plans until the leader can make no more progress on its own.
     fn plan_all(&self) {
         assert!((0..20).any(|_| !self.plan_once()), "the planner does not come to an end");
     }
@@ -218,14 +220,14 @@ impl World {
         self.put(ReplicaObserved { trial: Some(trial), ..observation(&self.replica(id), state, None) });
     }
 
-    /// Lets the trial of a replica fail, and plans.
+    /// Fails a replica's health verification, and plans.
     fn fail(&self, id: &str) {
         self.plan_all();
         self.observe_trial(id, ReplicaState::Failed, TrialState::Failed);
         self.plan_all();
     }
 
-    /// The reason of each audit event of this type.
+    /// Returns the reason of each audit event of this type.
     fn audited(&self, event: &str) -> Vec<String> {
         self.view()
             .audit()
@@ -334,7 +336,7 @@ impl World {
         })
     }
 
-    /// Ends the replicas that live nodes must not run any more, and gives back their slots. Returns whether there was
+    /// Stops the replicas that live nodes must no longer run, and releases their slots. Returns whether there was
     /// anything to do.
     fn stop_all(&self) -> bool {
         let view = self.view();
@@ -360,7 +362,7 @@ impl World {
         any
     }
 
-    /// Starts every replica that may start, and stops the runs that are over, on live nodes, after [`World::stop_all`].
+    /// Calls [`World::stop_all`], then starts every replica that may start and stops finished job runs, on live nodes.
     /// Returns whether there was anything to do.
     pub(crate) fn start_all(&self) -> bool {
         let stopped = self.stop_all();
@@ -392,7 +394,7 @@ impl World {
         stopped || !started.is_empty()
     }
 
-    /// Plans and starts replicas until nothing changes any more.
+    /// Plans and starts replicas until nothing changes.
     pub(crate) fn settle(&self) {
         for _ in 0..200 {
             let planned = self.plan_once();
@@ -420,7 +422,7 @@ impl World {
         self.replicas(deployment).into_iter().map(|replica| replica.id.to_string()).collect()
     }
 
-    /// The number of replicas of a deployment on each host that has any.
+    /// Returns a deployment's replica count on each host that has any.
     fn spread(&self, deployment: &str) -> BTreeMap<String, usize> {
         let mut counts = BTreeMap::new();
         for replica in self.replicas(deployment) {

@@ -1,4 +1,5 @@
-//! Collects, for each service of a deployment, everything that ties its replicas to some nodes or keeps them off others.
+//! Collects the placement constraints of each service in a deployment: everything that binds its replicas to nodes or
+//! excludes them from nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,25 +13,25 @@ use crate::data::{self, ReplicaData};
 use crate::dependencies::companions;
 use crate::refusal::BoundBy;
 
-/// The ties of one service.
+/// The placement constraints of one service.
 #[derive(Debug, Default)]
 pub(crate) struct Ties<'a> {
-    /// It is the companion of another service.
+    /// Whether another service shares this service's namespaces or volumes.
     pub(crate) is_companion: bool,
-    /// Another service waits for its end. Like a migration, it must not run twice at a time.
+    /// Whether another service waits for this one to complete. Like a migration, it must not run twice concurrently.
     pub(crate) is_awaited: bool,
-    /// The node for its new replicas, when it only works on one node with other services.
+    /// The node for new replicas, if the service must be co-located with other services.
     pub(crate) shared_node: Option<NodeId>,
-    /// The nodes that take none of its new replicas.
+    /// The nodes that new replicas are excluded from.
     pub(crate) excluded: Excluded<'a>,
-    /// The data of its replicas, by their number.
+    /// The data of the service's replicas, by replica index.
     pub(crate) data: BTreeMap<u32, ReplicaData>,
-    /// The nodes on which it waits for the data of a lost host, each with the reason.
+    /// The nodes on which the service waits for a lost host's data, each with the reason.
     pub(crate) waiting_nodes: BTreeMap<NodeId, String>,
 }
 
 impl<'a> Ties<'a> {
-    /// `existing` are the deployment's replicas and their old copies.
+    /// Returns the constraints of each service. `existing` lists the deployment's replicas and their old copies.
     pub(crate) fn of_services(
         view: &View,
         cluster: &Cluster<'_>,
@@ -71,7 +72,8 @@ impl<'a> Ties<'a> {
         excluded.into_iter().map(of_service).collect()
     }
 
-    /// Whether a replica can start on another node while it still runs, without losing data or a companion.
+    /// Whether a replica can start on another node while it is still running, without being separated from data or a
+    /// co-located service.
     pub(crate) fn is_free(&self, service: &ServiceSpec) -> bool {
         service.placement.is_free()
             && service.move_order() == ReplaceOrder::StartFirst
@@ -83,12 +85,12 @@ impl<'a> Ties<'a> {
             && self.shared_node.is_none()
     }
 
-    /// Why the replica with this number gets no new container, if its data is out of reach.
+    /// Returns the reason why the replica with this index gets no new container, if its data is unavailable.
     pub(crate) fn missing_data(&self, number: u32) -> Option<&String> {
         self.data.get(&number)?.missing.as_ref()
     }
 
-    /// The only node for the replica with this number, if there is one, and why.
+    /// Returns the only node allowed for the replica with this index, if any, and the reason.
     pub(crate) fn bound(&self, number: u32) -> Option<(NodeId, BoundBy)> {
         let data_node = self.data.get(&number).and_then(ReplicaData::node);
         data_node.map(|node| (node, BoundBy::Data)).or(self.shared_node.map(|node| (node, BoundBy::Services)))

@@ -1,4 +1,4 @@
-//! Replaces the records of a removed node by its tombstone.
+//! Replaces the records of a removed node with a tombstone.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
@@ -6,10 +6,11 @@ use jaco_types::{
     Stored, Tombstone,
 };
 
-/// Maximum number of keys in a tombstone, the newest ones. A node has one key, but an old record may have two.
+/// Maximum number of public keys in a tombstone, which keeps the newest. A node has one key, but an old record may have
+/// two.
 const BURIED_KEYS: usize = 2;
 
-/// Replaces the records of a node by its tombstone.
+/// Replaces a node's records with a tombstone.
 pub fn replace_by_tombstone(transaction: &mut Transaction, view: &View, node: &Node, now_ms: u64) {
     let key = node.id.to_string();
     for peer in view.on_node::<MeshPeer>(node.id) {
@@ -25,7 +26,7 @@ pub fn replace_by_tombstone(transaction: &mut Transaction, view: &View, node: &N
     if view.version::<HostPaths>(&key).is_some() {
         transaction.delete::<HostPaths>(key.clone());
     }
-    // Also when the view has none: the node's first mark may be on its way.
+    // Delete the marker even if the view has none, because the node's first marker may be in flight.
     if view.cluster().is_some_and(ClusterMeta::has_marks) {
         transaction.delete::<NodeMark>(key.clone());
     }

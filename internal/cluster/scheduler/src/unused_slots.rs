@@ -1,5 +1,5 @@
-//! Deletes the slots of exclusive replicas that no longer exist. Without that, every replica that was ever exclusive would keep a
-//! record in the store.
+//! Deletes the slots of exclusive replicas that no longer exist. Otherwise, every replica that was ever exclusive would
+//! leave a record in the cluster state.
 
 use std::collections::BTreeSet;
 
@@ -9,21 +9,21 @@ use jaco_types::{Actor, ExclusiveSlot, ReplicaDesired, ReplicaId};
 use crate::exclusive::{MayStart, free_from};
 use crate::facts::Facts;
 
-/// Maximum number of slots that one transaction deletes; the next pass deletes the rest.
+/// Maximum number of slots that one transaction deletes. The next pass deletes the rest.
 const AT_ONCE: usize = 500;
 
-/// The slots without a replica. Kept up to date from view to view, so that a pass need not search all slots.
+/// The slots that have no replica. Updated incrementally from view to view, so that a pass does not scan all slots.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UnusedSlots(BTreeSet<ReplicaId>);
 
 impl UnusedSlots {
-    /// Takes note of a changed slot.
+    /// Handles a changed slot.
     pub(crate) fn follow_slot(&mut self, change: &Change, view: &View) {
         let slots = [change.before::<ExclusiveSlot>(), change.after::<ExclusiveSlot>()];
         slots.into_iter().flatten().for_each(|slot| self.judge(&slot.replica, view));
     }
 
-    /// Takes note of a replica that was created, changed or deleted.
+    /// Handles a created, changed or deleted replica.
     pub(crate) fn follow_replica(&mut self, change: &Change, view: &View) {
         let replicas = [change.before::<ReplicaDesired>(), change.after::<ReplicaDesired>()];
         replicas.into_iter().flatten().for_each(|replica| self.judge(&replica.id, view));
@@ -39,7 +39,7 @@ impl UnusedSlots {
         }
     }
 
-    /// Deletes the slots whose last owner cannot run the replica any more.
+    /// Deletes the slots whose last owner can no longer be running the replica.
     pub(crate) fn plan(&self, view: &View, term: u64, facts: &Facts) -> Option<Transaction> {
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term);

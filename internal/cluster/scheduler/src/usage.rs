@@ -1,23 +1,23 @@
-//! Describes the measurements that nodes send with their heartbeats. They are only in the leader's memory.
+//! Defines the usage metrics that nodes send with their heartbeats. They exist only in the leader's memory.
 
 use std::collections::BTreeMap;
 
 use jaco_types::{NodeId, ReplicaId};
 
-/// The recent measurements of all nodes. Stale ones are left out.
+/// The recent metrics of all nodes. Stale metrics are omitted.
 #[derive(Debug, Clone, Default)]
 pub struct Usage {
-    /// The load of each machine.
+    /// The utilization of each node.
     pub nodes: BTreeMap<NodeId, Pressure>,
-    /// The replicas of autoscaled services and of busy nodes.
+    /// The usage of replicas that belong to autoscaled services or run on busy nodes.
     pub replicas: BTreeMap<ReplicaId, ReplicaUsage>,
-    /// The requests for autoscaled services at all nodes together, by [`jaco_types::service_key`].
+    /// The requests to autoscaled services, summed over all nodes, by [`jaco_types::service_key`].
     pub requests: BTreeMap<String, Requests>,
-    /// The answers of the routes whose deployments have just changed, at all nodes together, by domain and path.
+    /// The response counts of routes whose deployments changed recently, summed over all nodes, by domain and path.
     pub answers: BTreeMap<String, RouteAnswers>,
 }
 
-/// The answers of a route in the minutes before the present attempt of its deployment, and since.
+/// A route's response counts in the minutes before its deployment's current attempt, and since then.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct RouteAnswers {
@@ -25,17 +25,17 @@ pub struct RouteAnswers {
     pub since: Answers,
 }
 
-/// A count of answers.
+/// Response counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Answers {
-    /// With any status.
+    /// Responses with any status.
     pub all: u64,
-    /// With a status of 5xx.
+    /// Responses with a 5xx status.
     pub errors: u64,
 }
 
 impl Answers {
-    /// Adds those of another node.
+    /// Adds the counts of another node.
     pub fn add(&mut self, all: u64, errors: u64) {
         (self.all, self.errors) = (self.all.saturating_add(all), self.errors.saturating_add(errors));
     }
@@ -45,7 +45,7 @@ impl Answers {
     }
 }
 
-/// The shares of a node's resources that are in use, from 0 to 1.
+/// The fractions of a node's resources that are in use, from 0 to 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[allow(missing_docs)]
 pub struct Pressure {
@@ -54,31 +54,31 @@ pub struct Pressure {
 }
 
 impl Pressure {
-    /// The share of the scarcer resource.
+    /// Returns the utilization of the busier resource.
     pub fn level(self) -> f64 {
         self.cpu.max(self.memory)
     }
 
-    /// This pressure plus a multiple of another.
+    /// Returns this utilization plus `factor` times `other`.
     pub(crate) fn plus(self, factor: f64, other: Pressure) -> Pressure {
         Pressure { cpu: self.cpu + factor * other.cpu, memory: self.memory + factor * other.memory }
     }
 }
 
-/// The resources that a container uses.
+/// A container's resource usage.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReplicaUsage {
-    /// Billionths of a core.
+    /// CPU, in billionths of a core.
     pub nano_cpus: u64,
-    /// Bytes.
+    /// Memory, in bytes.
     pub memory: u64,
 }
 
-/// The requests for a service.
+/// The request load of a service.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Requests {
-    /// Those that have ended lately.
+    /// The rate of recently completed requests.
     pub per_second: f64,
-    /// Those that are held or being answered, WebSockets included.
+    /// The requests that are being held or served, including WebSockets.
     pub in_flight: u64,
 }

@@ -1,46 +1,46 @@
-//! Finds the next change of raft's membership, so that it follows the nodes of the cluster.
+//! Computes the next Raft membership change that reconciles the membership with the cluster's nodes.
 //!
-//! The node records decide. Raft's membership follows them one step at a time, and the leader asks again after each
-//! step. The policy:
+//! The node records are the source of truth. The Raft membership follows them one step at a time, and the leader calls
+//! this module again after each step. The policy:
 //! - the number of voters is odd, and at most seven;
-//! - a new node begins as a learner. Learners whose log has caught up are promoted in the order of their host names;
-//! - when there are too many voters the last by host name is demoted. A dead voter is demoted before any live one, and
-//!   the leader never.
+//! - a new node starts as a learner. Learners whose log has caught up are promoted in hostname order;
+//! - if there are too many voters, the last by hostname is demoted. A dead voter is demoted before any live one, and
+//!   the leader is never demoted.
 
 use jaco_types::{Hostname, NodeId};
 
 #[cfg(test)]
 mod tests;
 
-/// A node, as its record and raft's membership show it.
+/// A node's state according to its record and the Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeRaftState {
-    /// Its id.
+    /// The node id.
     pub id: NodeId,
-    /// Its name.
+    /// The node's hostname.
     pub hostname: Hostname,
-    /// Its heartbeats arrive, or have been missing for less than `node_down_after`.
+    /// Whether its heartbeats are arriving, or have been missing for less than `node_down_after`.
     pub live: bool,
-    /// It is being removed from the cluster, and its replicas have moved.
+    /// Whether it is being removed from the cluster and its replicas have been rescheduled.
     pub leaving: bool,
-    /// Its role in raft's membership.
+    /// Its role in the Raft membership.
     pub suffrage: Suffrage,
-    /// Its log has nearly all entries of the leader.
+    /// Whether its log has nearly all of the leader's entries.
     pub caught_up: bool,
 }
 
-/// The role of a node in raft's membership.
+/// A node's role in the Raft membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Suffrage {
     /// The node is not in the membership.
     None,
-    /// It receives the log and has no vote.
+    /// The node replicates the log but does not vote.
     Learner,
-    /// It receives the log and votes.
+    /// The node replicates the log and votes.
     Voter,
 }
 
-/// One change of raft's membership.
+/// One Raft membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MembershipStep {
     /// The node becomes a learner.
@@ -49,13 +49,13 @@ pub enum MembershipStep {
     Promote(NodeId),
     /// A voter becomes a learner.
     Demote(NodeId),
-    /// A learner is taken out of the membership.
+    /// A learner is removed from the membership.
     Remove(NodeId),
-    /// The leader hands leadership over to this voter, because it is being removed itself.
+    /// The leader, which is being removed, transfers leadership to this voter.
     TransferLeadership(NodeId),
 }
 
-/// The number of voters for a cluster of so many nodes, from 1.
+/// Returns the number of voters, at least 1, for a cluster with this many nodes.
 pub fn voters_for(nodes: usize) -> usize {
     match nodes {
         0..=2 => 1,
@@ -65,9 +65,9 @@ pub fn voters_for(nodes: usize) -> usize {
     }
 }
 
-/// The next step; `None` when nothing is left to do, or when a learner must catch up first.
+/// Returns the next step, or `None` if there is nothing to do or a learner must catch up first.
 ///
-/// `removed` are nodes that are in raft's membership and have no record any more.
+/// `removed` lists the nodes that are still in the Raft membership but no longer have a record.
 pub fn membership_step(
     nodes: &[NodeRaftState],
     removed: &[(NodeId, Suffrage)],
@@ -83,7 +83,7 @@ pub fn membership_step(
     removal(&nodes, &staying, removed, leader).or_else(|| balance(&staying, leader))
 }
 
-/// The next step to take removed nodes, and those that are being removed, out of the membership.
+/// Returns the next step for taking removed and leaving nodes out of the membership.
 fn removal(
     nodes: &[&NodeRaftState],
     staying: &[&NodeRaftState],
@@ -100,11 +100,11 @@ fn removal(
     let voters: Vec<NodeId> =
         removed.into_iter().filter(|(_, suffrage)| *suffrage == Suffrage::Voter).map(|(id, _)| id).collect();
     let first = voters.first()?;
-    // A live voter must remain. So in a cluster of two nodes with one voter, the other node is promoted first.
+    // A live voter must remain, so in a two-node cluster with one voter, the other node is promoted first.
     if !staying.iter().any(|node| node.suffrage == Suffrage::Voter && node.live) {
         return promotion(staying);
     }
-    // The leader comes last, as it cannot demote itself.
+    // The leader goes last, because it cannot demote itself.
     match voters.iter().find(|id| **id != leader) {
         Some(voter) => Some(MembershipStep::Demote(*voter)),
         None => staying
@@ -114,7 +114,7 @@ fn removal(
     }
 }
 
-/// The next step towards the right number of live voters.
+/// Returns the next step toward the desired number of live voters.
 fn balance(staying: &[&NodeRaftState], leader: NodeId) -> Option<MembershipStep> {
     let voters: Vec<&&NodeRaftState> = staying.iter().filter(|node| node.suffrage == Suffrage::Voter).collect();
     let wanted = voters_for(staying.len());
@@ -124,11 +124,11 @@ fn balance(staying: &[&NodeRaftState], leader: NodeId) -> Option<MembershipStep>
         return last.map(|node| MembershipStep::Demote(node.id));
     }
     let dead = voters.iter().any(|node| !node.live);
-    // With a dead voter there is one voter too many for a moment: the next step demotes the dead one.
+    // Replacing a dead voter briefly leaves one voter too many. The next step demotes the dead one.
     if voters.len() < wanted || dead { promotion(staying) } else { None }
 }
 
-/// Promotes the first learner by host name that is live and has caught up.
+/// Promotes the first learner by hostname that is live and has caught up.
 fn promotion(staying: &[&NodeRaftState]) -> Option<MembershipStep> {
     staying
         .iter()

@@ -1,6 +1,7 @@
-//! Finds the containers that may still do the work of a job, so that no run starts beside them.
+//! Finds containers that may still be running a job, so that no new run overlaps with them.
 //!
-//! Only a node's report or an operator ends that doubt. Silence does not: containers go on without their daemon.
+//! Only a node's report or an operator resolves this uncertainty. An unresponsive node does not, because containers
+//! keep running without their daemon.
 
 use jaco_state::View;
 use jaco_types::{Job, JobRun, NodeId, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaState};
@@ -8,14 +9,14 @@ use jaco_types::{Job, JobRun, NodeId, ReplicaDesired, ReplicaId, ReplicaObserved
 use crate::cluster::Cluster;
 use crate::service::observed;
 
-/// A container whose end is not known.
+/// A container that is not known to have exited.
 pub(super) struct Unfinished<'a> {
     replica: &'a ReplicaId,
     node: NodeId,
 }
 
 impl Unfinished<'_> {
-    /// The end of a sentence that begins with "it waits for".
+    /// Returns the text that completes "it is waiting for".
     pub(super) fn awaited(&self, cluster: &Cluster<'_>) -> String {
         let is_alive = cluster.availability(self.node).is_alive();
         match cluster.get(self.node) {
@@ -25,26 +26,27 @@ impl Unfinished<'_> {
     }
 }
 
-/// Names a node that is down, with the way out.
+/// Describes a node that is down, with the remedy.
 pub(super) fn silent(hostname: &str) -> String {
     format!("{hostname}, which does not answer; if that node is off for good, run `jaco node remove {hostname}`")
 }
 
-/// The container of a run, until its node has reported that it is over.
+/// Returns a run's container until its node has reported that it exited.
 pub(super) fn of_run<'a>(view: &View, cluster: &Cluster<'_>, run: &'a JobRun) -> Option<Unfinished<'a>> {
     let replica = view.get::<ReplicaDesired>(run.replica.as_str()).filter(|replica| replica.is_run())?;
     let is_over = observed(view, replica).is_some_and(|seen| seen.has_ended() || seen.state == ReplicaState::Stopped);
     (!is_over && !cluster.is_given_up(replica.node)).then_some(Unfinished { replica: &run.replica, node: replica.node })
 }
 
-/// A container with the job's name whose desired record is gone, such as one of a deleted deployment.
+/// Returns a container with the job's name whose desired record is gone, such as one from a deleted deployment.
 pub(super) fn left_over<'a>(view: &'a View, cluster: &Cluster<'_>, job: &'a Job) -> Option<Unfinished<'a>> {
     let is_left_over = |seen: &&ReplicaObserved| {
         seen.deployment == job.deployment
             && seen.service == job.name
             && view.version::<ReplicaDesired>(seen.id.as_str()).is_none()
     };
-    // A node reports `stopped` while it is still stopping such a container. If it is down by now, that stop has ended long ago.
+    // A node reports `stopped` while it is still stopping such a container. If the node is down by now, the stop
+    // completed long ago.
     let may_work = |seen: &&ReplicaObserved| {
         let was_stopped = seen.state == ReplicaState::Stopped && !cluster.availability(seen.node).is_alive();
         !(seen.has_ended() || was_stopped || cluster.is_given_up(seen.node))

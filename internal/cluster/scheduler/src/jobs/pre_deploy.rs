@@ -1,4 +1,4 @@
-//! Holds back the changed services of a changeover until its `pre_deploy` jobs have succeeded.
+//! Holds back the changed services of a deployment update until its `pre_deploy` jobs have succeeded.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,14 @@ use jaco_types::{Deployment, DeploymentSpec, Job, JobRun, RunState, RunTrigger, 
 use crate::changeover::{Changeover, have_same_containers};
 use crate::dependencies::planning_order;
 
-/// The state of the `pre_deploy` jobs of the active revision.
+/// The state of the active revision's `pre_deploy` jobs.
 #[derive(Default)]
 pub(crate) struct PreDeploy<'a> {
-    /// The jobs that have not succeeded yet. They run one after another, in this order.
+    /// The jobs that have not succeeded yet. They run sequentially, in this order.
     pub(crate) awaited: Vec<&'a ServiceName>,
-    /// The run of the first of them, once there is one.
+    /// The run of the first awaited job, once it exists.
     pub(crate) run: Option<&'a JobRun>,
-    /// The services that the first of them depends on, directly or not. They cannot wait for it.
+    /// The direct and transitive dependencies of the first awaited job, which cannot wait for it.
     needed: BTreeSet<&'a ServiceName>,
 }
 
@@ -36,8 +36,8 @@ impl<'a> PreDeploy<'a> {
         if !spec.services.keys().any(|name| is_pre_deploy(&name)) || !changeover.needs_pre_deploy(spec) {
             return PreDeploy::default();
         }
-        // A run counts for its own revision, and for another one with the same containers. A failed run counts for another one only
-        // if a command such as `jaco scale` made that revision.
+        // A run counts for its own revision and for any revision with the same containers. A failed run counts for
+        // another revision only if a command such as `jaco scale` created that revision.
         let counts = |run: &&JobRun| {
             let is_alike =
                 || view.spec(&spec.name, run.revision).is_some_and(|earlier| have_same_containers(earlier, spec));
@@ -64,12 +64,12 @@ impl<'a> PreDeploy<'a> {
         PreDeploy { run: awaited.first().and_then(|name| run_of(name)), awaited, needed }
     }
 
-    /// The job that a changed service must wait for.
+    /// Returns the job that a changed service must wait for.
     pub(crate) fn awaited_by(&self, service: &ServiceName) -> Option<&'a ServiceName> {
         if self.needed.contains(service) { None } else { self.awaited.first().copied() }
     }
 
-    /// Whether the next job depends on a service that the baseline does not have.
+    /// Whether the next job depends on a service that is not in the last stable revision.
     pub(crate) fn needs_new_service(&self, changeover: &Changeover<'_>) -> bool {
         self.needed.iter().any(|name| changeover.before(name).is_none())
     }
@@ -78,7 +78,7 @@ impl<'a> PreDeploy<'a> {
         self.awaited.first() == Some(&job) && self.run.is_none()
     }
 
-    /// The job that has failed, and the reason as a sentence.
+    /// Returns the failed job and a sentence that gives the reason.
     pub(crate) fn failure(&self) -> Option<(&'a ServiceName, String)> {
         let (name, run) = self.awaited.first().zip(self.run.filter(|run| run.state == RunState::Failed))?;
         Some((name, format!("the pre_deploy job {name} failed: {}", run.reason)))

@@ -1,4 +1,4 @@
-//! Takes one run of a job through its states: finds it a node, and notices its end.
+//! Advances a job run through its states: places it on a node, and detects when it finishes.
 
 use jaco_types::{NodeId, ReplaceOrder, ReplicaIndex, ReplicaRole, ReplicaState, Trial, TrialState};
 
@@ -9,18 +9,18 @@ use crate::service::observed;
 use crate::service_plan::Put;
 use crate::{admission, data, dependencies, failure};
 
-/// Maximum number of characters of a run's reason, so that a job with its whole history stays small.
+/// Maximum length of a run's reason in characters, so that a job record with its full history stays small.
 const REASON_CHARACTERS: usize = 1000;
 
 impl JobPlanner<'_> {
-    /// The run after this pass.
+    /// Returns the run's state after this pass.
     pub(super) fn advance(&mut self, run: JobRun, cluster: &mut Cluster<'_>, data: &mut DataNodes) -> JobRun {
         let is_own = |replica: &&ReplicaDesired| {
             replica.is_run() && replica.deployment == self.job.deployment && replica.service == self.job.name
         };
         let replica = self.input.pass.view.get::<ReplicaDesired>(run.replica.as_str()).filter(is_own);
         if !run.is_active() {
-            // A container that is kept for its log only must not hold up a drain.
+            // A container that is kept only for its logs must not block a drain.
             let is_over = overlap::of_run(self.input.pass.view, cluster, &run).is_none();
             let must_go = |replica: &&ReplicaDesired| {
                 cluster.get(replica.node).is_none_or(|node| node.is_abandoned || (node.has_operation && is_over))
@@ -59,7 +59,7 @@ impl JobPlanner<'_> {
         }
     }
 
-    /// The result of an active run, if it ends now. An error is the reason of its failure.
+    /// Returns the result of an active run if it finishes in this pass. An error contains the reason for the failure.
     fn result(
         &self,
         run: &JobRun,
@@ -75,7 +75,7 @@ impl JobPlanner<'_> {
         let is_called_off =
             run.trigger == RunTrigger::PreDeploy && !self.input.pre_deploy.awaited.contains(&&self.job.name);
         let is_newest = self.job.runs.last().is_some_and(|last| last.number == run.number);
-        // A failure would abort the changeover, and stop the migration halfway when its node is back.
+        // Failing the run would abort the update, and stop the migration halfway when its node returns.
         let is_lost = |replica: &ReplicaDesired| {
             let is_awaited = run.trigger == RunTrigger::PreDeploy && cluster.is_missed(replica.node);
             !cluster.availability(replica.node).is_alive() && !is_awaited
@@ -95,7 +95,7 @@ impl JobPlanner<'_> {
         reasons.into_iter().find_map(|(applies, reason)| applies.then(|| Err(reason.to_owned())))
     }
 
-    /// Creates the replica of a pending run. An error says what the run waits for.
+    /// Creates the replica for a pending run. An error describes what the run is waiting for.
     fn start(
         &mut self,
         run: &JobRun,
@@ -155,7 +155,7 @@ impl JobPlanner<'_> {
         Ok(())
     }
 
-    /// The service, job or container that must be ready or gone before a run starts.
+    /// Returns the service, job or container that must be ready or gone before a run starts.
     fn awaited(&self, run: &JobRun, service: &ServiceSpec, cluster: &Cluster<'_>) -> Option<String> {
         let JobsInput { pass: Pass { view, .. }, spec, services, pre_deploy, .. } = *self.input;
         let migration = pre_deploy.awaited.first().filter(|name| ***name != self.job.name);
@@ -165,7 +165,7 @@ impl JobPlanner<'_> {
         if let Some(unfinished) = self.in_the_way(run, cluster) {
             return Some(unfinished.awaited(cluster));
         }
-        // The view lacks a run that this pass has started.
+        // A run that this pass has started is not in the view yet.
         let is_migration = |run: &JobRun| run.trigger == RunTrigger::PreDeploy;
         let mut running = self.job.runs.iter().filter(|other| other.state == RunState::Running);
         if let Some(other) = running.find(|other| is_migration(run) || is_migration(other)) {
@@ -175,7 +175,7 @@ impl JobPlanner<'_> {
         is_name_taken.then(|| format!("the name {}, which a replica has", run.replica))
     }
 
-    /// A container beside which a run must not start: a migration of its deployment, or another run of its job.
+    /// Returns a container that a run must not overlap with: a migration of its deployment, or another run of its job.
     fn in_the_way(&self, run: &JobRun, cluster: &Cluster<'_>) -> Option<overlap::Unfinished<'_>> {
         let view = self.input.pass.view;
         let all_runs = view.of_deployment::<Job>(&self.job.deployment).flat_map(|job| &job.runs);
@@ -189,14 +189,14 @@ impl JobPlanner<'_> {
         earlier.or_else(|| overlap::left_over(view, cluster, &self.job))
     }
 
-    /// The node of the job's data, or else that of a network with a fixed subnet.
+    /// Returns the node that stores the job's data, or else the node of its fixed-subnet network.
     fn bound(&self, service: &ServiceSpec, cluster: &Cluster<'_>, data: &DataNodes) -> Option<(NodeId, BoundBy)> {
         let spec = self.input.spec;
         let owner = self.spec.copy_of.as_ref().unwrap_or(&self.job.name);
         let data_node = data::data_mounts(spec, service).find_map(|mount| {
             let stored =
                 data::homes(self.input.pass.view, spec, owner, &mount).into_values().next().map(|home| home.node);
-            // The view lacks the replicas that this pass has placed.
+            // Replicas that this pass has placed are not in the view yet.
             let keys = [data::own_key(&mount.key, owner), mount.key.clone()];
             let placed = keys.iter().find_map(|key| data.get(key)?.values().next().copied());
             stored.into_iter().chain(placed).find(|node| has_data(cluster, service, &mount, *node))
@@ -216,7 +216,7 @@ impl JobPlanner<'_> {
     }
 }
 
-/// Whether the data on a node still counts: no operator has given it up.
+/// Whether the data on a node is still valid, because no operator has abandoned it.
 fn has_data(cluster: &Cluster<'_>, service: &ServiceSpec, mount: &data::DataMount<'_>, node: NodeId) -> bool {
     if mount.recorded.is_some() && service.reschedule != jaco_types::Reschedule::Always {
         !cluster.gives_up_volumes(node)

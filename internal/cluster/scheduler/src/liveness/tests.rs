@@ -12,12 +12,12 @@ fn unheard(leading_for: Duration) -> Sessions {
     Sessions { leading_for, ..Sessions::default() }
 }
 
-/// The node is the previous leader, and has answered nothing for this long.
+/// Sessions in which the node is the previous leader and has not responded for this long.
 fn deposed(leading_for: Duration, silence: Duration) -> Sessions {
     Sessions { leading_for, predecessor: Some((NODE, silence)), ..Sessions::default() }
 }
 
-/// The new state of a node that has reported before.
+/// Returns the new state of a node that has reported before.
 fn judged(state: NodeState, sessions: &Sessions) -> Option<NodeState> {
     new_state(state, &silence(sessions, true), DOWN)
 }
@@ -54,10 +54,10 @@ fn the_previous_leader_has_the_same_period_from_its_last_message() {
     assert_eq!(judged(NodeState::Ready, &deposed(3 * SECOND, 4 * SECOND)), Some(NodeState::Unreachable));
     assert_eq!(judged(NodeState::Unreachable, &deposed(8 * SECOND, 9 * SECOND)), None);
     assert_eq!(judged(NodeState::Unreachable, &deposed(9 * SECOND, 10 * SECOND)), Some(NodeState::Down));
-    // It answers raft's messages, and only its session is late.
+    // It responds to Raft messages, and only its session is late.
     assert_eq!(judged(NodeState::Ready, &deposed(4 * SECOND, SECOND)), None);
     assert_eq!(judged(NodeState::Ready, &deposed(RECONNECT + 3 * SECOND, SECOND)), Some(NodeState::Unreachable));
-    // A session in this term is newer than its silence as the leader.
+    // A session in this term is more recent than its last message as leader.
     let reconnected = Sessions { predecessor: Some((NODE, 60 * SECOND)), ..heard(60 * SECOND, SECOND) };
     assert_eq!(judged(NodeState::Ready, &reconnected), None);
 }

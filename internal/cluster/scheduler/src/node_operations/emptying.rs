@@ -1,4 +1,4 @@
-//! Judges whether a node can be emptied before its removal, and whether it is empty.
+//! Checks whether a node can be drained for removal, and whether the drain is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,9 @@ use crate::error::{NodeError, Stranded};
 use crate::explain::Survey;
 use crate::facts::Facts;
 
-/// Refuses to remove a node that has replicas which cannot move, unless `force` accepts that.
+/// Rejects the removal of a node that has replicas that cannot be rescheduled, unless `force` is set.
 ///
-/// Errors: `drain_no_placement`, naming the replicas.
+/// Errors: `drain_no_placement`, listing the replicas.
 pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserError> {
     let stranded = stranded(view, node.id, false);
     if force || stranded.is_empty() {
@@ -34,7 +34,7 @@ pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserErro
     Err(NodeError::CannotBeEmptied { hostname: node.hostname.clone(), stranded }.into())
 }
 
-/// Refuses to remove a node on which stopped services have their data.
+/// Rejects the removal of a node that stores data of stopped services.
 pub(crate) fn check_stopped_data(view: &View, node: &Node) -> Result<(), NodeError> {
     let services = data::stopped_services(view, node.id);
     if services.is_empty() {
@@ -44,9 +44,9 @@ pub(crate) fn check_stopped_data(view: &View, node: &Node) -> Result<(), NodeErr
     Err(NodeError::HasStoppedData { hostname: node.hostname.clone(), services })
 }
 
-/// The replicas of a node that cannot move: their data keeps them there (not with `force`), or no other node may take
-/// them. Global replicas do not count, as they simply end. Free capacity is not checked, because it is not in the
-/// store: in a full cluster the drain times out.
+/// Returns the replicas of a node that cannot be rescheduled, because their data keeps them there (unless `force` is
+/// set) or no other node is eligible. Global replicas do not count, because they are simply removed. Free capacity is
+/// not checked, because it is not in the cluster state: in a full cluster, the drain times out.
 fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
     let targets = open_nodes(view, node);
     let cluster = Cluster::new(view, &BTreeMap::new(), &Facts::default());
@@ -75,15 +75,15 @@ fn is_free(view: &View, replica: &ReplicaDesired, node: NodeId) -> bool {
         .any(|other| other.deployment == replica.deployment && other.service == replica.service)
 }
 
-/// The replica's service in the active revision; `None` when the service or its deployment is gone, and the replica
-/// ends anyway.
+/// Returns the replica's service in the active revision, or `None` if the service or its deployment is gone and the
+/// replica is removed anyway.
 fn active_service<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<&'a ServiceSpec> {
     let deployment = view.get::<Deployment>(replica.deployment.as_str())?;
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
     view.get::<DeploymentRevision>(&key)?.spec.services.get(&replica.service)
 }
 
-/// The nodes that take new replicas, except one.
+/// Returns the nodes that accept new replicas, other than `except`.
 fn open_nodes(view: &View, except: NodeId) -> Vec<&Node> {
     let is_open = |node: &&Node| {
         let key = node.id.to_string();
@@ -96,10 +96,10 @@ fn open_nodes(view: &View, except: NodeId) -> Vec<&Node> {
     view.list::<Node>().filter(is_open).collect()
 }
 
-/// Whether a node that is being removed has no replicas left, and can be taken out of raft's membership.
+/// Whether a node that is being removed has no replicas left and can be removed from the Raft membership.
 ///
-/// No replica may be assigned to it and, while the node is alive, none may run there. With `force`, replicas that
-/// cannot move do not count, nor do containers that are still stopping.
+/// No replica may be assigned to the node and, while the node is alive, none may be running there. With `force`,
+/// replicas that cannot be rescheduled and containers that are still stopping are ignored.
 pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
     let node = operation.node;
     let is_removal = operation.kind == NodeOperationKind::Remove && !operation.timed_out;
@@ -119,7 +119,8 @@ pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
     assigned.next().is_none() && operation.replicas.is_empty() && (!is_alive(view, node) || !runs_any())
 }
 
-/// The replicas of a node that a forced removal leaves waiting for their volumes, and those that cannot run without them.
+/// Returns the replicas of a node that wait for their volumes after a forced removal, and those that cannot run without
+/// these replicas.
 fn waiting_for_volumes(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
     let cluster = Cluster::new(view, &BTreeMap::new(), &Facts::default());
     let deployments: BTreeSet<_> = view.on_node::<ReplicaDesired>(node).map(|replica| &replica.deployment).collect();

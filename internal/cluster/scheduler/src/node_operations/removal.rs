@@ -1,4 +1,4 @@
-//! Deletes the records of a node that leaves the cluster, and puts its tombstone in their place.
+//! Deletes the records of a node that leaves the cluster, and replaces them with a tombstone.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use jaco_types::{
 use super::{NAMED, join, with_moves};
 use crate::tombstone::replace_by_tombstone;
 
-/// Maximum number of records of one kind that a transaction deletes: far below the store's limit.
+/// Maximum number of records of one kind that a transaction deletes. Far below the transaction size limit.
 const AT_ONCE: usize = 400;
 
-/// The last transaction of a removal: replaces the node's records by its tombstone, and frees its subnets. When the
-/// node has too many records for one transaction, it only deletes a part of them, and the next pass goes on.
+/// Returns the final transaction of a removal, which replaces the node's records with a tombstone and frees its
+/// subnets. If the node has too many records for one transaction, only some are deleted and the next pass continues.
 pub(super) fn finish_removal(
     view: &View,
     mut transaction: Transaction,
@@ -58,8 +58,8 @@ pub(super) fn finish_removal(
     transaction
 }
 
-/// The transaction that removes a node which joined and has never reported since, so that its name is free again.
-/// `None` for any other node. The caller decides when that is due, as it has the clock.
+/// Returns the transaction that removes a node that joined but never reported, which frees its name. Returns `None` for
+/// any other node. The caller decides when this is due, because it has the clock.
 pub fn remove_unheard(view: &View, term: u64, node: &Node) -> Option<Transaction> {
     let key = node.id.to_string();
     let is_joining = view.get::<NodeStatus>(&key).is_none_or(|status| status.state == NodeState::Joining);

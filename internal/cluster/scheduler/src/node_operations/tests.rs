@@ -22,7 +22,7 @@ fn state(world: &World, name: &str) -> Option<NodeState> {
     world.view().get::<NodeStatus>(&node_id(name).to_string()).map(|status| status.state)
 }
 
-/// Makes a pass and commits its transactions. Returns whether there were any.
+/// Runs a pass and commits its transactions. Returns whether there were any.
 fn pass(world: &World, departures: &mut NodeOperations, now: Duration, in_raft: &[&str]) -> bool {
     let in_raft = in_raft.iter().map(|name| node_id(name)).collect();
     let plan = departures.pass(&world.view(), TERM, now, &in_raft);
@@ -33,7 +33,7 @@ fn pass(world: &World, departures: &mut NodeOperations, now: Duration, in_raft: 
     !plan.transactions.is_empty()
 }
 
-/// Plans, starts replicas and makes passes until nothing is left to do.
+/// Plans, starts replicas and runs passes until nothing is left to do.
 fn settle(world: &World, departures: &mut NodeOperations, in_raft: &[&str]) {
     for _ in 0..100 {
         world.settle();
@@ -160,7 +160,7 @@ fn a_refused_removal_names_the_replicas_that_cannot_move_and_changes_nothing() {
     let services: BTreeSet<&str> = named.iter().filter_map(|id| id.split('-').nth(1)).collect();
     assert_eq!(services, BTreeSet::from(["db", "never", "pinned"]));
     request(&world, "b", NodeOperationKind::Remove, true).unwrap();
-    // A repeated request without force continues the removal, as that was accepted before.
+    // A repeated request without `force` continues the removal, because it was already accepted.
     request(&world, "b", NodeOperationKind::Remove, false).unwrap();
 }
 
@@ -220,7 +220,7 @@ fn a_removal_times_out_after_five_minutes_without_a_move_and_goes_on_when_it_is_
     let mut departures = NodeOperations::new();
     let all = ["a", "b", "c"];
     let in_raft: BTreeSet<NodeId> = all.iter().map(|name| node_id(name)).collect();
-    // Nothing moves, because the test does not plan.
+    // Nothing is rescheduled, because the test does not run the planner.
     let first = departures.pass(&world.view(), TERM, 10 * SECOND, &in_raft);
     assert_eq!(first, NodeOperationsPlan { transactions: Vec::new(), again_at: Some(10 * SECOND + MOVE_LIMIT) });
     assert!(!pass(&world, &mut departures, 9 * SECOND + MOVE_LIMIT, &all));

@@ -1,4 +1,4 @@
-//! Turns the spec of a preview's files into one that shares nothing with others, but what the original allows. Pure.
+//! Confines a preview's spec, so that it shares nothing with other deployments except what the original allows. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -13,13 +13,14 @@ use jaco_types::{
 use super::{check_level, original, routes, rules_of};
 use crate::error::PreviewError;
 
-/// Of one preview. Each network takes subnets from the pool of all deployments.
+/// Limits per preview. Each network allocates subnets from the address pool that all deployments share.
 const MOST_SERVICES: usize = 32;
 const MOST_NETWORKS: usize = 8;
 
-/// Confines a spec that has a preview's name. Returns a sentence for each thing that it has lost.
+/// Confines a spec that has a preview name. Returns a note for each setting that was removed or replaced.
 ///
-/// Errors: `validation_failed`, `permission_denied` for a secret, `route_conflict`, `deployment_not_found`, `version_incompatible`.
+/// Errors: `validation_failed`, `permission_denied` for a secret, `route_conflict`, `deployment_not_found`,
+/// `version_incompatible`.
 pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> Result<Vec<String>, UserError> {
     check_level(view)?;
     let name = spec.name.clone();
@@ -78,7 +79,8 @@ fn check_size(spec: &DeploymentSpec) -> Result<(), PreviewError> {
     Ok(())
 }
 
-/// The stored spec has no builds, so they cannot be judged with its other settings that reach the host.
+/// Rejects builds with host networking. The stored spec contains no builds, so they cannot be checked later with its
+/// other host access settings.
 fn check_builds(spec: &DeploymentSpec) -> Result<(), PreviewError> {
     let is_on_host =
         |service: &ServiceSpec| service.build.as_ref().is_some_and(|build| build.network == BuildNetwork::Host);
@@ -101,7 +103,7 @@ fn replace_secrets(
     Ok(())
 }
 
-/// Each volume gets the name that follows from the preview's, and begins empty. An external one that is allowed is only read.
+/// Names each volume after the preview, so that it starts empty. An allowed external volume is mounted read-only.
 fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) {
     let mut shared = BTreeSet::new();
     for (key, volume) in &mut spec.volumes {
@@ -125,16 +127,17 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
                 if !*read_only {
                     losses.push(format!("volume {source} is read-only"));
                 }
-                // The engine would copy the image's files into an empty volume, also for a reader.
+                // Docker would copy the image's files into an empty volume, even for a read-only mount.
                 (*read_only, *nocopy) = (true, true);
-                // A backup of the volume would run this command, and trust it in place of stopping the writers.
+                // A backup of the volume would run this command and rely on it instead of stopping the writers.
                 container.hooks.pre_backup.clear();
             }
         }
     }
 }
 
-/// A directory of the node to which a service writes becomes a volume. Other paths are left out, unless they are allowed.
+/// Replaces each host directory that a service writes to with a volume. Other host paths are dropped unless they are
+/// allowed.
 fn replace_binds(
     spec: &mut DeploymentSpec,
     rules: &PreviewRules,
@@ -172,7 +175,7 @@ fn replace_binds(
     Ok(())
 }
 
-/// An external network becomes one of its own, or the one that the rules give in its place.
+/// Replaces each external network with a private network, or with the substitute that the rules specify.
 fn own_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) {
     for (key, network) in &mut spec.networks {
         if let Some(named) = network.external.take() {
@@ -186,7 +189,8 @@ fn own_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Ve
         }
     }
     for container in spec.services.values_mut().map(|service| &mut service.container) {
-        // The original has claimed this name. As an alias it still leads the preview's other services here.
+        // The original has claimed this name. As an alias, it still resolves to this container for the preview's other
+        // services.
         let alias = container.container_name.take();
         if alias.is_some() && container.networks.is_empty() && container.network_mode == NetworkMode::Networks {
             container.networks.extend(jaco_types::NetworkName::new("default").map(|key| (key, Default::default())));
@@ -212,17 +216,17 @@ pub(super) fn has_schedule(spec: &DeploymentSpec) -> bool {
     spec.services.values().filter_map(|service| service.job.as_ref()).any(|job| job.schedule.is_some())
 }
 
-/// Lets all services that keep running sleep together, if a request to any route would wake them.
+/// Makes all long-running services scale to zero together, if a request to any route would wake them.
 fn let_sleep(spec: &mut DeploymentSpec, after_ms: u64) {
     let mut sleepers = BTreeSet::new();
     for (name, service) in &spec.services {
-        // One that ends by itself would run again at each waking.
+        // A service that exits by itself would run again on every wake-up.
         let may_end = service.job.is_some() || service.restart == RestartMode::No || spec.awaits_end_of(name);
         if service.replicas > 0 && !may_end && service.templates != Some(Templates::Peers) {
             sleepers.insert(name.clone());
         }
     }
-    // The ingress neither counts nor holds a connection that it passes through, or its own question to `forward_auth`.
+    // The ingress neither counts nor holds passthrough connections, or its own `forward_auth` requests.
     let wakes = |route: &jaco_types::RouteSpec| {
         sleepers.contains(&route.service) && route.tls != RouteTls::Passthrough && route.options.forward_auth.is_none()
     };

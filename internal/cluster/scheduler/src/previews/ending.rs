@@ -1,4 +1,4 @@
-//! Ends previews, and forgets them once their data is gone. Pure.
+//! Deletes expired previews, and removes their records once their data is gone. Pure.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ fn check_unchanged(transaction: &mut Transaction, view: &View, preview: &Preview
     transaction.check_unchanged::<Preview>(preview.key(), view.version::<Preview>(&preview.key()));
 }
 
-/// The leader's next step for each preview that needs one. `now_ms` is its own wall time.
+/// Returns the leader's next step for each preview that needs one. `now_ms` is the leader's wall clock time.
 pub fn end_previews(view: &View, term: u64, now_ms: u64) -> Vec<Transaction> {
     let step = |preview: &Preview| {
         let mut transaction = if preview.has_ended { forget(view, preview)? } else { expire(view, preview, now_ms)? };
@@ -23,7 +23,8 @@ pub fn end_previews(view: &View, term: u64, now_ms: u64) -> Vec<Transaction> {
     view.list::<Preview>().filter_map(step).collect()
 }
 
-/// Only the cluster's time decides, as one wrong clock must not delete data. That time stands still while nothing is written.
+/// Expires a preview. Only the cluster time decides, because a single wrong clock must not delete data. The cluster
+/// time advances only when something is written.
 fn expire(view: &View, preview: &Preview, now_ms: u64) -> Option<Transaction> {
     if view.now_ms() >= preview.expires_at_ms {
         let mut transaction = intent::delete(view, &preview.name, Actor::System.as_str()).ok()?.transaction;
@@ -39,11 +40,11 @@ fn expire(view: &View, preview: &Preview, now_ms: u64) -> Option<Transaction> {
     Some(advances_time)
 }
 
-/// The nodes that may still have something of an ended preview.
+/// Returns the nodes that may still have leftovers of a deleted preview.
 pub(super) fn awaited_nodes<'v>(view: &'v View, preview: &Preview) -> Vec<&'v Node> {
     let copies = view.list::<VolumeCopy>().filter(|copy| view.is_data_of(preview, copy));
     let with_leftovers = BTreeSet::from_iter(copies.map(|copy| copy.node).chain(view.nodes_of_preview(preview)));
-    // A node may have a volume without a record, which only that node can see.
+    // A node may have an unrecorded volume, which only that node can see.
     let has_not_looked = |node: NodeId| {
         let is_ready = view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state == NodeState::Ready);
         is_ready && !preview.cleared_by.contains(&node)
@@ -58,7 +59,7 @@ fn forget(view: &View, preview: &Preview) -> Option<Transaction> {
     let mut transaction = Transaction::new(Actor::System);
     check_unchanged(&mut transaction, view, preview);
     transaction.delete::<Preview>(preview.key());
-    // The next preview of this name must not wait for data that was on a removed node.
+    // The next preview with this name must not wait for data that was on a removed node.
     for copy in view.list::<VolumeCopy>().filter(|copy| view.is_data_of(preview, copy)) {
         transaction.delete::<VolumeCopy>(copy.key());
     }
@@ -70,7 +71,8 @@ fn forget(view: &View, preview: &Preview) -> Option<Transaction> {
     Some(transaction)
 }
 
-/// Notes that a node has no volume under the name of a preview. `None` if that is known, or if the preview has ended.
+/// Records that a node has no volume under a preview's name. Returns `None` if that is already recorded, or if the
+/// preview has been deleted.
 pub fn note_empty(view: &View, name: &DeploymentName, node: NodeId) -> Option<Transaction> {
     let present = view.preview(name).filter(|preview| !preview.has_ended && !preview.began_empty_on.contains(&node))?;
     let mut transaction = Transaction::new(Actor::System);
@@ -81,7 +83,8 @@ pub fn note_empty(view: &View, name: &DeploymentName, node: NodeId) -> Option<Tr
     Some(transaction)
 }
 
-/// Notes that a node has deleted the data of a preview. `None` if that is known, or if `preview` is not the ended one any more.
+/// Records that a node has deleted a preview's data. Returns `None` if that is already recorded, or if `preview` is no
+/// longer the one awaiting cleanup.
 pub fn note_cleared(view: &View, preview: &Preview, node: NodeId) -> Option<Transaction> {
     let present = view.preview(&preview.name)?;
     if !present.has_ended || present.expires_at_ms != preview.expires_at_ms || present.cleared_by.contains(&node) {

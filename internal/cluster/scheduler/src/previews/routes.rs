@@ -1,4 +1,4 @@
-//! Gives the routes of a preview domains of their own. Pure.
+//! Assigns a preview's routes their own domains. Pure.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use jaco_types::{DeploymentSpec, Domain, Route, UserError};
 use super::rules_of;
 use crate::error::PreviewError;
 
-/// Moves each route below a domain that the original has chosen. One that has no place there is left out.
+/// Moves each route to a subdomain of a domain that the original chose. Routes that have no such subdomain are omitted.
 pub(super) fn move_below(
     view: &View,
     spec: &mut DeploymentSpec,
@@ -21,13 +21,13 @@ pub(super) fn move_below(
         std::mem::take(&mut spec.routes).into_iter().partition(|route| route.domain.wildcard_base().is_some());
     losses.extend(wildcards.iter().map(|route| format!("the wildcard route {} is left out", route.domain)));
     let main = routes.first().map(|route| route.domain.clone());
-    // For each new domain, the one that the files have.
+    // Maps each new domain to the domain in the files.
     let mut written_as: BTreeMap<String, Domain> = BTreeMap::new();
     for mut route in routes {
         let written = &route.domain;
         let moved = match &base {
             Some(base) if Some(written) == main.as_ref() => format!("{label}.{base}"),
-            // One level below the base, so that one wildcard of DNS and one certificate cover all.
+            // Use one level below the base, so that one wildcard DNS record and one certificate cover all routes.
             Some(base) => format!("{label}--{}.{base}", written.as_str().split('.').next().unwrap_or_default()),
             None if original.routes.iter().any(|own| own.domain == *written) => format!("{label}.{written}"),
             None => {
@@ -40,7 +40,8 @@ pub(super) fn move_below(
             continue;
         }
         route.domain = Domain::new(&moved)?;
-        // A wildcard over the base is meant to lose its names to previews. One of the original's own domains is not.
+        // Previews are expected to take names from a wildcard route on the base domain, but not from one on the
+        // original's own domains.
         let is_taken =
             |other: &Route| other.domain == route.domain || (base.is_none() && other.domain.covers(&route.domain));
         if view.list::<Route>().any(|other| other.deployment != spec.name && is_taken(other)) {
@@ -57,7 +58,7 @@ pub(super) fn move_below(
     Ok(())
 }
 
-/// A redirect to one of the deployment's own domains must not lead a tester to the original.
+/// Rewrites a redirect to one of the deployment's own domains, so that it does not send a tester to the original.
 fn within_preview(url: &str, written_as: &BTreeMap<String, Domain>) -> String {
     let host = url.split_once("://").and_then(|(_, rest)| rest.split(['/', ':', '?', '#']).next()).unwrap_or_default();
     match written_as.iter().find(|(_, written)| written.as_str().eq_ignore_ascii_case(host)) {

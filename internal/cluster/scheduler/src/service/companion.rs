@@ -1,6 +1,6 @@
-//! Binds the replicas of a service to the nodes of its companions.
+//! Binds the replicas of a service to the nodes of the services that it must be co-located with.
 //!
-//! Companions are the services whose containers the service shares namespaces or volumes with.
+//! These are the services whose container namespaces or volumes it shares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,20 +8,20 @@ use jaco_types::{NodeId, ReplicaIndex};
 
 use super::ServicePlan;
 
-/// The bonds of a service, one for each companion.
+/// A service's co-location rules, one for each co-located service.
 pub(super) struct Bonds(Vec<Bond>);
 
 enum Bond {
-    /// Replica `i` must run on the node of the companion's replica `i mod count`.
+    /// Replica `i` must run on the same node as replica `i mod count` of the other service.
     Pairs { count: u32, nodes: BTreeMap<u32, NodeId> },
-    /// The companion is global, and any node that has a replica of it will do.
+    /// The other service is global, so any node that runs one of its replicas qualifies.
     Any(BTreeSet<NodeId>),
 }
 
 impl Bonds {
     pub(super) fn new(companions: &[&ServicePlan<'_>]) -> Self {
         let bond = |plan: &&ServicePlan<'_>| match plan.wanted {
-            // A companion without replicas binds nothing.
+            // A service without replicas imposes no constraint.
             Some(0) => None,
             Some(count) => {
                 let nodes = plan.replicas.iter().filter_map(|replica| match replica.record.index {
@@ -39,7 +39,7 @@ impl Bonds {
         self.0.is_empty()
     }
 
-    /// Whether the replica with this number finds all its companions on this node.
+    /// Whether this node runs all replicas that the replica with this index must be co-located with.
     pub(super) fn allow(&self, number: u32, node: NodeId) -> bool {
         self.0.iter().all(|bond| match bond {
             Bond::Pairs { count, nodes } => {

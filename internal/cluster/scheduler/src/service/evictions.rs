@@ -1,7 +1,7 @@
-//! Moves replicas off an evicted node, and off one on which their container cannot be created.
+//! Reschedules replicas off an evicted node, or off a node on which their container cannot be created.
 //!
-//! These moves are offers: a replica stays as it is unless a healthy node takes it. A replica with a writable mount stays, and so does a
-//! global one.
+//! This is best effort: a replica stays where it is unless a healthy node accepts it. Replicas with a writable mount
+//! and global replicas always stay.
 
 use jaco_state::AuditRecord;
 use jaco_types::{DeploymentRevision, ErrorCode, NodeStatus, REPEATED_DETAIL, RestartMode};
@@ -10,12 +10,12 @@ use super::*;
 use crate::cluster::ClusterNode;
 use crate::dependencies::all_dependencies;
 
-/// A replica that has failed on this many nodes is at fault itself.
+/// If a replica has failed on this many nodes, the fault is the replica's and not the nodes'.
 const MAX_NODES_TRIED: usize = 3;
 const START_FAILED: &str = "start_failed";
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    /// Moves a replica if its node cannot run it, and another can. Returns whether it has.
+    /// Reschedules a replica if its node cannot run it and another node can. Returns whether it was rescheduled.
     pub(super) fn evict(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -52,7 +52,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     fn is_free_to_leave(&self, cluster: &Cluster<'_>, place: &Place<'a>, replica: &ExistingReplica<'a>) -> bool {
         let (spec, data) = (self.input.spec, self.input.ties.data.get(&place.number));
-        // Containers outlive an engine that hangs, or has `live-restore`.
+        // Containers outlive a Docker daemon that hangs or uses `live-restore`.
         let node = cluster.get(replica.record.node);
         let may_overlap = spec.exclusive && node.is_some_and(ClusterNode::has_lost_engine);
         let is_evicted = node.is_some_and(|node| node.is_evicted);
@@ -62,14 +62,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             || data.is_some_and(|data| data.is_held_by_follower(replica.record.node))
             || (is_evicted && self.is_with_its_data(cluster, replica.record.node))
             || !may_move(cluster, spec, replica.record);
-        // A move would never end if its new node is evicted, or cannot create the container.
+        // A move would never complete if its destination is evicted or cannot create the container.
         let is_moving = self.moving.contains(&place.number) && !is_evicted && !self.cannot_be_created(replica);
         let moves_anyway = !replica.stays || is_moving;
         !(may_overlap || runs_once || is_bound || moves_anyway)
     }
 
-    /// Whether this node runs a service of the deployment that has one replica and stays for its data. This replica may be the only one
-    /// that reaches it, so it moves only if it is a single one that declares no need for that data.
+    /// Whether this node runs a single-replica service of the deployment that must stay with its data. This replica may
+    /// be the only one that can reach that service, so it is rescheduled only if it is the sole replica of its own
+    /// service and declares no dependency on the other.
     fn is_with_its_data(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
         let ServiceInput { view, deployment, services, name, spec, .. } = self.input;
         let needed = all_dependencies(services, name);
@@ -84,8 +85,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         cluster.get(node).is_some_and(|node| node.can_run) && neighbours.any(is_its_data)
     }
 
-    /// Whether its node has not learned of it, or the pull or the creation of its container keeps failing for a reason that may be the
-    /// node's. A container that starts and exits would do so anywhere, and a rollout judges its own containers.
+    /// Whether the replica's node has not received its assignment, or the image pull or container creation keeps
+    /// failing for a reason that may be specific to the node. A container that starts and then exits would do so on any
+    /// node, and a rollout verifies its own containers.
     pub(super) fn cannot_be_created(&self, replica: &ExistingReplica<'a>) -> bool {
         let is_of_node = |seen: &ReplicaObserved| {
             matches!(seen.code, Some(ErrorCode::DockerError | ErrorCode::ImagePullFailed))
@@ -99,7 +101,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 && is_of_node(seen)
                 && has_never_run(seen)
         };
-        // The node may have just started it. It has had no traffic then, and the move deletes nothing.
+        // The node may have just started the container. In that case it has received no traffic, and rescheduling
+        // deletes nothing.
         let is_unknown_to_node = || {
             view.get::<ReplicaObserved>(record.id.as_str()).is_none_or(|seen| seen.node != record.node)
                 && view.get::<NodeStatus>(&record.node.to_string()).is_some_and(NodeStatus::is_log_blocked)
@@ -107,7 +110,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         !self.input.spec.exclusive && replica.observed.map_or_else(is_unknown_to_node, keeps_failing)
     }
 
-    /// The hosts that these replicas have left for such failures, since the active revision was applied.
+    /// Returns the hosts that the selected replicas have left because of start failures since the active revision was
+    /// applied.
     pub(super) fn hosts_left(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<&'a str> {
         let ServiceInput { view, deployment, .. } = self.input;
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);

@@ -1,6 +1,6 @@
-//! Moves replicas between nodes.
+//! Reschedules replicas between nodes.
 //!
-//! Decides when a replica may stay, how it moves, and what must end before it starts on the new node.
+//! Decides when a replica may stay, how it is moved, and what must stop before it starts on the new node.
 
 use std::cell::LazyCell;
 
@@ -11,26 +11,26 @@ use crate::cluster::ClusterNode;
 use crate::exclusive::{Assignment, MayStart};
 use crate::placement::Levelling;
 
-/// Whether the replica's node reports that the container of this record runs, and no earlier one beside it.
+/// Whether the replica's node reports that this record's container is running, with no earlier container alongside it.
 fn runs_alone(view: &View, record: &ReplicaDesired) -> bool {
     observed(view, record)
         .is_some_and(|observed| observed.state == ReplicaState::Running && observed.outgoing.is_none())
 }
 
-/// How a replica moves off its node.
+/// How a replica is moved off its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MoveKind {
-    /// Its old copy serves on the old node until the replica runs on the new one.
+    /// Its old copy keeps serving on the old node until the replica is running on the new one.
     Overlapping,
-    /// It does not serve on the old node, so its record simply gets the new node.
+    /// It is not serving on the old node, so its record is simply assigned to the new node.
     AtOnce,
-    /// Its record is deleted, and created for the new node when the old node has confirmed that the container is gone.
+    /// Its record is deleted, and recreated for the new node after the old node confirms that the container is gone.
     StopFirst,
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    /// Whether a replica stays on its node. An exclusive replica also stays on a lost node until its lease there has
-    /// ended, and a migration until its end is known.
+    /// Whether a replica stays on its node. An exclusive replica also stays on a lost node until its lease there
+    /// expires, and a migration stays until it is known to have exited.
     pub(super) fn may_stay(
         &mut self,
         cluster: &Cluster<'_>,
@@ -46,7 +46,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let node_allows_it = match availability {
             Availability::Active => true,
             Availability::Draining => must_stay,
-            // Work that is done is not done again because its node has died.
+            // Completed work is not repeated just because its node has failed.
             Availability::Down => {
                 must_stay
                     || (record.spec_hash == self.hash
@@ -60,7 +60,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Placement::Spread | Placement::Pack => self.bonds.allow(number, record.node),
             Placement::Global => true,
         };
-        // The service may have got a volume that another service has written to on another node.
+        // The service may have gained a volume that another service has written to on another node.
         let may_go_to_data = spec.reschedule != Reschedule::Never && self.bonds.is_empty();
         let data_allows_it = !(may_go_to_data && data.is_some_and(|data| data.is_elsewhere(record.node)));
         let rules_allow_it = self.rules_allow(record) || must_stay;
@@ -72,7 +72,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             || (!availability.is_alive() && self.may_still_run(record))
     }
 
-    /// Whether `deploy.placement` and the paths of its node let a replica stay. Counts the replica on its node.
+    /// Whether `deploy.placement` and the node's host paths allow a replica to stay. Also counts the replica toward its
+    /// node.
     fn rules_allow(&mut self, record: &ReplicaDesired) -> bool {
         let has_room = self.input.spec.node_rules.max_replicas_per_node.is_none_or(|most| {
             let count = self.staying.entry(record.node).or_default();
@@ -83,13 +84,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             && matches!(self.input.ties.excluded.get(&record.node), None | Some(crate::admission::Exclusion::Undecided))
     }
 
-    /// Whether this is an exclusive replica that may still run on its lost node.
+    /// Whether this is an exclusive replica that may still be running on its lost node.
     fn may_still_run(&mut self, record: &ReplicaDesired) -> bool {
         if !self.input.spec.exclusive {
             return false;
         }
         let slot = self.input.view.get::<ExclusiveSlot>(record.id.as_str());
-        // A replica without a slot is treated as if its node had one.
+        // Treat a replica without a slot as if its node owned one.
         let assumed = ExclusiveSlot {
             replica: record.id.clone(),
             owner: record.node,
@@ -100,7 +101,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.must_wait_for_slot(exclusive::free_from(slot.unwrap_or(&assumed), self.input.facts))
     }
 
-    /// Whether a replica must wait for its slot. If the wait has a known end, the plan asks for another pass then.
+    /// Whether a replica must wait for its slot. If the wait has a known end, schedules another pass for that time.
     fn must_wait_for_slot(&mut self, may_start: MayStart) -> bool {
         match may_start {
             MayStart::Now => false,
@@ -112,14 +113,14 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// The node for all new replicas of the service, if it has one. `None` for a service with companions, as its
-    /// replicas follow those.
+    /// Returns the node for all new replicas of the service, if there is one. Returns `None` for a service that shares
+    /// another service's namespaces or volumes, because its replicas follow that service.
     pub(super) fn shared_node(&self) -> Option<NodeId> {
         if self.bonds.is_empty() { self.input.ties.shared_node } else { None }
     }
 
-    /// The node that has the slot of an exclusive replica, if it can take the replica. Any other node would have to
-    /// wait for the slot.
+    /// Returns the node that owns an exclusive replica's slot, if it can accept the replica. Any other node would have
+    /// to wait for the slot.
     pub(super) fn preferred_owner(&self, cluster: &Cluster<'_>, place: &Place<'a>) -> Option<NodeId> {
         let slot = self.input.view.get::<ExclusiveSlot>(place.id.as_str()).filter(|slot| !slot.released)?;
         let may_run = self.only_node(place).is_none_or(|node| node == slot.owner)
@@ -128,8 +129,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         (self.input.spec.exclusive && may_run).then_some(slot.owner)
     }
 
-    /// The node with the data of a place's replica. A replica with companions follows those, but it waits rather than start
-    /// without the data that it writes.
+    /// Returns the node that stores an instance's data. A replica that shares another service's namespaces or volumes
+    /// follows that service, but waits rather than start without the data that it writes.
     pub(super) fn data_node(&self, place: &Place<'a>) -> Option<NodeId> {
         let data = self.input.ties.data.get(&place.number)?;
         if self.bonds.is_empty() {
@@ -141,13 +142,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         data.written_node()
     }
 
-    /// The only node for a place's replica, if there is one: the node with its data, else the node of the services that
-    /// it only works with.
+    /// Returns the only node allowed for an instance, if any: the node with its data, or else the node of the services
+    /// that it must be co-located with.
     fn only_node(&self, place: &Place<'a>) -> Option<NodeId> {
         self.data_node(place).or_else(|| self.shared_node())
     }
 
-    /// Whether a place's replica may go to a node. `owner` is its [`ServicePlanner::preferred_owner`].
+    /// Whether an instance may be placed on a node. `owner` is its [`ServicePlanner::preferred_owner`].
     pub(super) fn may_go_to(&self, owner: Option<NodeId>, place: &Place<'a>, node: NodeId) -> bool {
         !self.input.ties.excluded.contains_key(&node)
             && !self.input.ties.waiting_nodes.contains_key(&node)
@@ -159,7 +160,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     /// Whether something must end before a replica may be created on this node: its stop-first container on another
-    /// node, a container that may write to the same volume, or another node's right to run the replica.
+    /// node, a container that may write to the same volume, or another node's lease on the replica.
     pub(super) fn must_wait(&mut self, cluster: &Cluster<'_>, id: &ReplicaId, node: NodeId) -> bool {
         let view = self.input.view;
         let elsewhere = view.get::<ReplicaObserved>(id.as_str()).filter(|observed| observed.node != node);
@@ -177,8 +178,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             || self.must_wait_for_slot(exclusive::may_start(slot, node, self.input.facts))
     }
 
-    /// Whether this node still runs a container that is to end, and may write to the same volume or file as the replica `id`. That is a
-    /// replica of this service under its earlier name, with another number, or of an earlier placement mode.
+    /// Whether this node still runs a container that is being removed and may write to the same volume or file as the
+    /// replica `id`. Such a container is a replica of this service under its former name, with another index, or from
+    /// an earlier placement mode.
     fn may_write_beside_another(&self, id: &ReplicaId, node: NodeId) -> bool {
         let ServiceInput { view, deployment, spec, services, name, .. } = self.input;
         let is_deleted_now = |id: &ReplicaId| {
@@ -199,8 +201,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 .any(|observed| observed.node == node && observed.deployment == deployment.name && is_to_end(observed))
     }
 
-    /// Whether this service is new, and one that it may have been still has a file of theirs on any node. Only after that one's end do the
-    /// records say whether the file is data, and where.
+    /// Whether this service is new, and a service that it may have been renamed from is still using a file that both
+    /// write to, on any node. Only after that service exits do the records show whether the file holds data, and where.
     fn awaits_forerunners_file(&self, cluster: &Cluster<'_>) -> bool {
         let ServiceInput { view, deployment, spec, services, changeover, name, .. } = self.input;
         let is_forerunner = |observed: &ReplicaObserved| {
@@ -217,7 +219,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             && view.list_prefix::<ReplicaObserved>(deployment.name.as_str()).any(is_forerunner)
     }
 
-    /// The slot that must be stored together with this record; `None` when the stored one is right, or the service is
+    /// Returns the slot to store together with this record, or `None` if the stored slot is correct or the service is
     /// not exclusive.
     pub(super) fn changed_exclusive_slot(&self, record: &ReplicaDesired) -> Option<ExclusiveSlot> {
         if !self.input.spec.exclusive {
@@ -234,8 +236,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         exclusive::take(view.get(record.id.as_str()), &assignment, view.index())
     }
 
-    /// Moves a replica to `node`, which has its load already. When the old container must stop first, this pass only
-    /// begins that, and a later one creates the replica again.
+    /// Moves a replica to `node`, whose load already includes it. If the old container must stop first, this pass only
+    /// initiates the stop, and a later pass recreates the replica.
     pub(super) fn move_to(&mut self, cluster: &mut Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) {
         let mut old_copy = None;
         let kind = match self.move_kind(cluster, replica) {
@@ -287,8 +289,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.audit(event, facts.into_iter().chain(left));
     }
 
-    /// Whether a move off this node waits for its report that the old container is gone. A node without its engine cannot report that,
-    /// but may keep its containers. So only what must never run twice waits for it.
+    /// Whether a move off this node waits for the node to report that the old container is gone. A node that has lost
+    /// Docker cannot report that, but may keep running its containers. Only replicas that must never run twice wait for
+    /// such a node.
     fn awaits_stop_on(&self, cluster: &Cluster<'_>, node: NodeId) -> bool {
         let must_not_overlap = self.input.spec.exclusive || self.input.ties.is_awaited || self.input.spec.is_stateful();
         let has_lost_engine = cluster.get(node).is_some_and(ClusterNode::has_lost_engine);
@@ -298,7 +301,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn move_kind(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>) -> MoveKind {
         let is_alive = |node: NodeId| self.awaits_stop_on(cluster, node);
         if !is_alive(replica.record.node) {
-            // The node that it had before may be back, with its container.
+            // The replica's previous node may have returned with its container still running.
             let last_seen = self.input.view.get::<ReplicaObserved>(replica.record.id.as_str());
             let is_still_there = last_seen.is_some_and(|observed| is_alive(observed.node));
             let must_stop = is_still_there && self.order == ReplaceOrder::StopFirst;
@@ -312,8 +315,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// Deletes the old copies that have done their work: their replica serves on the new node, is back on the old one
-    /// or is not wanted any more, or the old node is lost.
+    /// Deletes the old copies that are no longer needed, because their replica is serving on the new node, is back on
+    /// the old node or was removed, or because the old node is lost.
     pub(super) fn end_moves(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -323,14 +326,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         for record in old_copies {
             let number = match record.index {
                 ReplicaIndex::Index(number) => number,
-                // Not reached: a global replica has no old copy.
+                // Unreachable: a global replica has no old copy.
                 ReplicaIndex::Host(_) => continue,
             };
             let place = usize::try_from(number).ok().and_then(|number| places.get(number));
             let replica = place.filter(|place| place.index == record.index).and_then(|place| place.replica.as_ref());
             let is_needed = replica.is_some_and(|replica| !replica.is_good() && replica.record.node != record.node)
                 && cluster.availability(record.node).is_alive();
-            // Also when the old copy is deleted: its id is free for another move only after this pass.
+            // This applies even if the old copy is deleted, because its id becomes free for another move only after
+            // this pass.
             self.moving.insert(number);
             if is_needed {
                 self.plan.has_leftovers = true;
@@ -340,8 +344,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// The next move to level out the service, as the position of a place and the new node. There is one at a time,
-    /// only for start-first replicas, and only while everything else about the service is settled.
+    /// Returns the next spread rebalancing move, as the position of an instance and its new node. Moves happen one at a
+    /// time, only for start-first replicas, and only while the service is otherwise settled.
     pub(super) fn next_levelling_move(
         &mut self,
         cluster: &Cluster<'_>,

@@ -1,10 +1,10 @@
-//! Finds the places that a service should have, fills the empty ones, and removes replicas without one.
+//! Determines the instances that a service should have, places the missing replicas, and removes surplus replicas.
 
 use super::*;
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    /// The places that the service should have, with their existing replicas, and the existing replicas without a
-    /// place.
+    /// Returns the instances that the service should have, with their existing replicas, and the surplus replicas that
+    /// match no instance.
     pub(super) fn places(
         &mut self,
         cluster: &Cluster<'_>,
@@ -17,7 +17,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Placement::Spread | Placement::Pack | Placement::Hosts(_) => self.numbered_places(),
         };
         for place in &mut places {
-            // A new node may have the name of one that is gone, and so its replica has the id of that one's.
+            // A new node may have the same name as a removed one, so its replica has the same id as the removed node's
+            // replica.
             if by_id.get(&place.id).is_some_and(|record| place.pinned.is_some_and(|node| node != record.node)) {
                 continue;
             }
@@ -29,7 +30,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     fn numbered_places(&self) -> Vec<Place<'a>> {
         let id_of = |number| ReplicaId::indexed(&self.input.deployment.name, self.input.name, number);
         (0..self.input.spec.replicas)
-            // Never left out: the length limits of both names make every id valid.
+            // Never skips an index, because the length limits on both names make every id valid.
             .filter_map(|number| {
                 let index = ReplicaIndex::Index(number);
                 Some(Place { index, id: id_of(number).ok()?, number, pinned: None, replica: None })
@@ -37,7 +38,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             .collect()
     }
 
-    /// One place for each eligible node, and for each other active node that has a replica already.
+    /// Returns one instance for each eligible node, and for each other active node that already has a replica.
     fn global_places(&self, cluster: &Cluster<'_>, existing: &[&'a ReplicaDesired]) -> Vec<Place<'a>> {
         let kept = existing.iter().filter(|record| {
             matches!(record.index, ReplicaIndex::Host(_)) && cluster.availability(record.node) == Availability::Active
@@ -50,7 +51,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             })
             .collect();
         for node in cluster.eligible().filter(|node| !places.contains_key(&node.id)).collect::<Vec<_>>() {
-            // A node whose id would be too long for a container's name gets no place.
+            // Skip a node if the replica id would be too long for a container name.
             if let Ok(id) = ReplicaId::global(&self.input.deployment.name, self.input.name, node.hostname) {
                 let index = ReplicaIndex::Host(node.hostname.clone());
                 places.insert(node.id, Place { index, id, number: 0, pinned: Some(node.id), replica: None });
@@ -80,8 +81,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// Removes the replicas without a place. Some of them may be of an earlier placement mode, which has other ids. If
-    /// they can run beside the new replicas, they are removed only when all of those serve.
+    /// Removes the surplus replicas. Some may be from an earlier placement mode, which uses different ids. If those can
+    /// run alongside the new replicas, they are removed only after all new replicas are serving.
     pub(super) fn drop_surplus(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -97,7 +98,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 ReplicaIndex::Index(_) => !is_global,
                 ReplicaIndex::Host(_) => is_global,
             };
-            // A changeover whose migration fails must have changed nothing.
+            // An update whose migration fails must leave everything unchanged.
             let keeps_until_migrated =
                 self.input.awaits_migration && record.spec_hash != self.hash && self.input.spec.stopped.is_none();
             let has_no_eligible_node = is_global
@@ -105,7 +106,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 && self.input.changeover.has_way_back()
                 && cluster.availability(record.node) == Availability::Active;
             self.plan.has_no_eligible_node |= has_no_eligible_node;
-            // After a change of the placement mode a new replica would share the node, and so the data, with the old one.
+            // After a placement mode change, a new replica would share the node, and therefore the data, with the old
+            // one.
             let awaits_changeover = same_mode
                 && !self.input.changeover.is_from_command
                 && matches!(self.input.spec.placement, Placement::Spread | Placement::Pack)
@@ -120,7 +122,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         }
     }
 
-    /// Finds nodes for empty places, in the order of their numbers. Returns the nodes by the position of the place.
+    /// Finds nodes for the instances that have no replica, in index order. Returns the nodes by instance position.
     pub(super) fn create_missing(
         &mut self,
         cluster: &mut Cluster<'_>,

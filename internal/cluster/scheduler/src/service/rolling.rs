@@ -1,4 +1,4 @@
-//! Keeps the rollout record of a service, and chooses the replicas that are replaced in a pass.
+//! Maintains a service's rollout record, and chooses the replicas to replace in a pass.
 
 use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, TrialState, service_key};
 
@@ -7,18 +7,19 @@ use super::*;
 use crate::failure::{self, Failure};
 use crate::rollout::{Decision, Health, next};
 
-/// A node has tried to open a newly published port by this time after the apply.
+/// Time after an apply by which the nodes have tried to open a newly published port.
 const PORTS_TRIED_MS: u64 = 1_500;
-/// With `max_5xx` a rollout stays open this long after its last trial: requests must have met the new containers.
+/// With `max_5xx`, a rollout stays open this long after its last health verification, so that requests reach the new
+/// containers.
 const ANSWERS_WATCHED_MS: u64 = 10_000;
 
 /// When a replica gets its new container.
 enum Timing {
     /// Not in this pass.
     Keep,
-    /// At once, since that takes nothing away.
+    /// Immediately, because that costs no capacity.
     Now,
-    /// As a part of a batch.
+    /// As part of a batch.
     InBatch,
 }
 
@@ -27,11 +28,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.input.view.get(&service_key(&self.input.deployment.name, self.input.name))
     }
 
-    /// The open rollout of the service: the stored one, one that takes it over, or a new one. `records` are its replicas of all roles.
+    /// Returns the service's open rollout: the stored one, one that takes it over, or a new one. `records` lists the
+    /// service's replicas in all roles.
     pub(super) fn current_rollout(&self, cluster: &Cluster<'_>, records: &[&ReplicaDesired]) -> Option<Rollout> {
         let ServiceInput { deployment, changeover, name, spec, facts, .. } = self.input;
         let open = self.stored_rollout().filter(|stored| stored.is_open());
-        // A command such as `jaco scale` makes a revision too, but must neither begin a rollout anew nor resume a paused one.
+        // A command such as `jaco scale` also creates a revision, but must neither restart a rollout nor resume a
+        // paused one.
         let is_same_changeover = self.has_rollout_for_revision() || changeover.is_from_command;
         if let Some(open) = open.filter(|open| open.target_hash == self.hash && is_same_changeover) {
             return Some(Rollout { target_revision: deployment.active_revision, ..open.clone() });
@@ -40,7 +43,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return None;
         }
         let mut rollout = crate::changeover::new_rollout(deployment, name, spec, facts.wall_ms);
-        // A later changeover that leaves a broken service as it is has not broken it, and must be able to become the baseline.
+        // A later update that leaves a broken service unchanged did not break it, and must be able to become the last
+        // stable revision.
         let stays_broken = self.policy.failure_action == FailureAction::Continue
             && open.is_some_and(|open| open.target_hash == self.hash && open.has_failure() && open.step == 0);
         let worked = self.worked_without_replicas(records)
@@ -57,7 +61,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.stored_rollout().is_some_and(|stored| stored.target_revision == self.input.deployment.active_revision)
     }
 
-    /// Whether the active revision has something to put on trial: changed replicas, the first ones of a service that worked, or a port.
+    /// Whether the active revision has something to verify: changed replicas, the first replicas of a service that
+    /// worked before, or a new port.
     fn needs_rollout(&self, records: &[&ReplicaDesired]) -> bool {
         let ServiceInput { changeover, name, spec, .. } = self.input;
         let has_outdated =
@@ -66,8 +71,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         has_outdated || (!self.has_rollout_for_revision() && (has_new_port || self.worked_without_replicas(records)))
     }
 
-    /// Whether the service worked in the baseline, when no replica is left to prove it: it was renamed, sleeps, or is in the middle of a
-    /// stop-first move. Only a service that worked is taken back after a failure.
+    /// Whether the service worked in the last stable revision although no replica is left to prove it, because it was
+    /// renamed, is sleeping, or is in the middle of a stop-first move. Only a service that worked is rolled back after
+    /// a failure.
     fn worked_without_replicas(&self, records: &[&ReplicaDesired]) -> bool {
         let ServiceInput { deployment, changeover, name, spec, takes_over, .. } = self.input;
         let baseline_ran =
@@ -83,9 +89,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         })
     }
 
-    /// The revision and the hash for a replica that is created while the rollout is paused, or that the load asks for during a migration.
+    /// Returns the revision and spec hash for a replica that is created while the rollout is paused, or that the
+    /// autoscaler adds during a migration.
     ///
-    /// `None` for a replica with data, which the new version may have converted already.
+    /// Returns `None` for a stateful replica, whose data the new version may already have converted.
     pub(super) fn baseline_while_frozen(&self, place: &Place<'a>) -> Option<(u64, SpecHash)> {
         let is_frozen = self.is_paused() || (self.input.awaits_migration && self.input.spec.autoscale.is_some());
         if !is_frozen {
@@ -103,20 +110,21 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.plan.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused)
     }
 
-    /// The trial of the containers that this pass asks for.
+    /// Returns the health verification request for the containers that this pass creates.
     pub(super) fn trial(&self) -> Option<Trial> {
         self.plan.rollout.as_ref().filter(|rollout| rollout.is_open()).map(|_| Trial { monitor: self.policy.monitor })
     }
 
-    /// Whether replicas keep their old spec for now, also when they must move.
+    /// Whether replicas currently keep their old spec, even if they must be rescheduled.
     pub(super) fn is_frozen(&self) -> bool {
         self.input.awaits_migration || self.is_paused()
     }
 
-    /// The positions of the places whose replica is replaced in this pass. `created` is the number of new replicas.
+    /// Returns the positions of the instances whose replica is replaced in this pass. `created` is the number of new
+    /// replicas.
     ///
-    /// Replicas whose replacement takes nothing away are chosen at once. The others follow at the pace of the rollout. Without one they
-    /// are stop-first moves, and go one at a time.
+    /// Replicas whose replacement costs no capacity are chosen immediately. The others follow at the pace of the
+    /// rollout. Without a rollout, they are stop-first moves and go one at a time.
     pub(super) fn choose_replacements(
         &mut self,
         cluster: &Cluster<'_>,
@@ -153,10 +161,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return Timing::Keep;
         }
         if self.moving.contains(&place.number) && replica.serves {
-            // Its old copy serves during a trial. Otherwise the last move must be over first.
+            // Its old copy serves during health verification. Otherwise, the previous move must finish first.
             return if replica.stays && replica.is_on_trial() { Timing::Now } else { Timing::Keep };
         }
-        // The dependencies are those of the active revision, so they do not hold back a replica that moves with its old spec.
+        // The dependencies belong to the active revision, so they do not hold back a replica that moves with its old
+        // spec.
         let can_start = self.input.unmet.is_empty() || !replica.same_spec;
         let overlaps_while_it_moves = keeps_spec && can_start && self.order == ReplaceOrder::StartFirst;
         if replica.can_stop_safely() || overlaps_while_it_moves { Timing::Now } else { Timing::InBatch }
@@ -191,7 +200,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         health
     }
 
-    /// The policy's decision, and the failure behind it. Newly published ports and the answers of routes are on trial as well.
+    /// Returns the policy's decision and the failure that caused it. Newly published ports and route error rates are
+    /// verified too.
     fn decide(
         &mut self,
         rollout: &Rollout,
@@ -220,7 +230,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return (Decision::Wait, None);
         }
         let since_ms = match TimedWait::of(rollout) {
-            // A time in the future comes from a leader whose clock was ahead.
+            // A time in the future was written by a leader whose clock was ahead.
             Some(TimedWait::Answers { since_ms }) => since_ms.min(facts.wall_ms),
             Some(TimedWait::Delay { .. }) | None => facts.wall_ms,
         };
@@ -232,7 +242,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         (decision, first_failed.and_then(|replica| replica.observed).map(failure::of_replica))
     }
 
-    /// Updates the record, and returns how many serving replicas may be replaced. `None` when no rollout is in progress.
+    /// Updates the rollout record, and returns how many serving replicas may be replaced. Returns `None` if no rollout
+    /// is in progress.
     fn advance_rollout(
         &mut self,
         cluster: &Cluster<'_>,
@@ -273,7 +284,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Decision::Abort if rollout.worked_before && self.input.changeover.has_way_back() => {
                 rollout.state = RolloutState::Aborted
             }
-            // Without a way back the failed replicas go on trying, and the others stay as they are.
+            // If a rollback is impossible, the failed replicas keep retrying and the others stay unchanged.
             Decision::Abort | Decision::Wait => {}
             Decision::Complete => rollout.state = RolloutState::Completed,
         }

@@ -1,10 +1,11 @@
-//! Plans a one-shot service that the way back has left out: no container is made for it.
+//! Plans a one-shot service that a rollback skips. No container is created for it.
 
 use jaco_types::{Rollout, RolloutState};
 
 use super::*;
 
-/// Whether its process runs. It may have a health check from its image that it never passes, and so never serve.
+/// Whether the replica's process is running. It may never count as serving, because its image may define a health check
+/// that it never passes.
 fn is_at_work(cluster: &Cluster<'_>, replica: &ExistingReplica<'_>) -> bool {
     let is_up = |seen: &ReplicaObserved| {
         matches!(seen.state, ReplicaState::Pending | ReplicaState::Degraded)
@@ -15,7 +16,8 @@ fn is_at_work(cluster: &Cluster<'_>, replica: &ExistingReplica<'_>) -> bool {
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    /// Keeps the replicas that have completed with these settings, lets a running migration end, and removes the others.
+    /// Keeps the replicas that completed with these settings, lets a running migration finish, and removes all other
+    /// replicas.
     pub(super) fn plan_skipped(&mut self, cluster: &mut Cluster<'_>, records: &[&'a ReplicaDesired]) {
         self.plan.is_skipped = true;
         for record in records {

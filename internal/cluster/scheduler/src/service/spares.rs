@@ -1,12 +1,12 @@
-//! Starts spares for the replicas of a silent node, long before that node counts as down.
+//! Starts standby replicas for the replicas of an unresponsive node, long before that node is declared down.
 //!
-//! The replica itself is not touched, because a short silence is often only a restart of the daemon. So it may run twice, and only services
-//! that do nothing but answer requests get spares.
+//! The original replica is left alone, because a brief outage is often just a daemon restart. The replica may therefore
+//! run twice, so only services that do nothing but serve requests get standby replicas.
 
 use super::*;
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    /// Ends the spares that are not needed any more, and starts the missing ones.
+    /// Removes the standby replicas that are no longer needed, and starts the missing ones.
     pub(super) fn plan_spares(
         &mut self,
         cluster: &mut Cluster<'_>,
@@ -91,7 +91,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if !replica.serves || !node.is_reporting || is_shut_down(replica) {
             return true;
         }
-        // The spare of an unsteady node stays, or it would start and stop with each silence.
+        // Keep the standby for an unstable node. Otherwise, it would start and stop with every loss of contact.
         let can_stand_in = spare.spec_hash == replica.record.spec_hash && spare.node != replica.record.node;
         if !can_stand_in {
             return false;
@@ -102,7 +102,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 }
 
-/// A node that shuts down stops its containers before it falls silent.
+/// Whether the replica was stopped by a node shutdown. A node that shuts down stops its containers before it becomes
+/// unresponsive.
 fn is_shut_down(replica: &ExistingReplica<'_>) -> bool {
     replica.observed.is_some_and(|seen| seen.details.contains_key(jaco_types::SHUTDOWN_DETAIL))
 }

@@ -1,4 +1,4 @@
-//! Tests the refusals and warnings for changes of the number of replicas.
+//! Tests the errors and warnings for replica count changes.
 
 use jaco_types::{Autoscale, DataOwner, ErrorCode, ReplicaIndex, VolumeName, VolumeSpec};
 
@@ -16,7 +16,7 @@ fn plain(image: &str, replicas: u32) -> DeploymentSpec {
     shop(image, replicas, |_, _| {})
 }
 
-/// Applies a spec, and reports its volumes as written.
+/// Applies a spec and reports its volumes as written.
 fn deploy(world: &World, spec: DeploymentSpec) {
     world.apply(spec);
     world.settle();

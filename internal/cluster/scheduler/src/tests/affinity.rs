@@ -1,4 +1,4 @@
-//! Tests that services which only work together are placed on one node.
+//! Tests that services that must be co-located are placed on one node.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Tests that global services and those with `reschedule: always` wait for their data after a restore of the cluster.
+//! Tests that global services and services with `reschedule: always` wait for their data after a cluster restore.
 
 use intent::CopyChoice;
 
@@ -13,7 +13,7 @@ fn roaming() -> ServiceSpec {
     ServiceSpec { reschedule: Reschedule::Always, ..with_volume(service(1)) }
 }
 
-/// The spec has run on a and b, and each has written to a volume. The cluster is restored on x and y.
+/// Runs the spec on nodes a and b, each of which writes to a volume, and then restores the cluster on nodes x and y.
 fn restored(spec: DeploymentSpec, volume_on: fn(&str) -> String) -> World {
     let world = World::current(&["a", "b"]);
     deploy(&world, spec);

@@ -1,4 +1,5 @@
-//! Tests which revision becomes the baseline, what an abort undoes, and changeovers that meet a fixed address or a taken port.
+//! Tests which revision becomes the last stable revision, what an abort undoes, and updates that involve a static
+//! address or a port conflict.
 
 use super::rollouts::{command, revisions, roll_back, rolling, rollout, shop};
 use super::*;
@@ -105,7 +106,7 @@ fn a_container_with_a_fixed_address_stops_first_on_the_way_there_and_back() {
     }
 }
 
-/// Revision 1 runs on `a` and `b`, and revision 2 has just published the port 8080.
+/// Returns a cluster in which revision 1 runs on `a` and `b`, and revision 2 has just published port 8080.
 fn publishing(failure_action: FailureAction) -> World {
     let world = World::current(&["a", "b"]);
     let web = ServiceSpec { update_config: on_failure(failure_action), ..service(1) };

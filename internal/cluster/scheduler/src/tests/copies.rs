@@ -1,4 +1,4 @@
-//! Tests that replicas follow the records of their volumes, and wait when the valid copy is out of reach.
+//! Tests that replicas are placed according to their volume records, and wait if the valid copy is unavailable.
 
 use intent::{CopyChoice, VolumeMove};
 
@@ -23,7 +23,7 @@ pub(super) fn deploy(world: &World, spec: DeploymentSpec) {
     world.settle();
 }
 
-/// The database runs on `a`.
+/// Returns a cluster whose database runs on `a`.
 fn running() -> World {
     let world = World::current(&["a", "b", "c"]);
     deploy(&world, shop([("db", db())]));
@@ -262,7 +262,7 @@ fn a_service_that_may_leave_its_data_never_waits_and_may_come_back_to_it() {
     assert_eq!(placed(&world), ["db a"]);
 }
 
-/// As the node reports a volume that an earlier version has left there.
+/// Simulates a node reporting a volume that an earlier version left there.
 fn leave_behind(world: &World, host: &str) {
     world.put(VolumeCopy { is_written: true, ..choice(Some(host)).take.unwrap() });
 }

@@ -1,12 +1,12 @@
-//! Tests that new replicas are placed on the node that has their data.
+//! Tests that new replicas are placed on the node that stores their data.
 
 use jaco_types::NodeOperationKind;
 
 use super::moves::operate;
 use super::*;
 
-/// Stops a database and fills its node with other deployments, so that without its data it would start on another node.
-/// Returns the node.
+/// Stops a database and loads its node with other deployments, so that only its data would bring it back there. Returns
+/// the node.
 fn stopped_database(world: &World, database: &ServiceSpec) -> Hostname {
     world.apply(spec("shop", [("db", database.clone())]));
     world.settle();
@@ -86,7 +86,7 @@ fn a_replica_is_not_bound_to_data_that_an_operator_gave_up() {
     operate(&world, home.as_str(), NodeOperationKind::Drain, true);
     assert!(world.plan_once());
     assert!(world.ids("shop").is_empty(), "it stops first");
-    // The drain has ended, as no replica is left there, and the node is not schedulable.
+    // The drain has finished because no replica is left, and the node is not schedulable.
     let mut transaction = Transaction::new("test");
     transaction.delete::<NodeOperation>(node_id(home.as_str()).to_string());
     transaction.put(NodeSchedulability { id: node_id(home.as_str()), schedulable: false });
@@ -116,7 +116,7 @@ fn a_group_of_services_comes_back_to_its_data() {
     assert_eq!(world.spread("shop"), [(home.to_string(), 3)].into());
 }
 
-/// Two databases that write to one volume destroy it.
+/// Two databases that write to the same volume corrupt it.
 #[test]
 fn a_renamed_database_starts_when_the_old_one_has_stopped() {
     let world = World::new(&["a", "b"]);
@@ -195,7 +195,7 @@ fn a_node_with_the_data_of_a_stopped_service_is_not_removed_without_force() {
     let remove = |force| intent::operate(&world.view(), &home, NodeOperationKind::Remove, force, 1, "local");
     let refused = remove(false).map(|_| ()).unwrap_err();
     assert!(refused.code == ErrorCode::DrainNoPlacement && refused.message.contains("shop/db"), "{refused}");
-    // A drain keeps the data on the node; that it was accepted says nothing about a removal.
+    // A drain keeps the data on the node, so accepting it does not imply accepting a removal.
     world.commit(intent::operate(&world.view(), &home, NodeOperationKind::Drain, true, 1, "local").unwrap()).unwrap();
     assert_eq!(remove(false).map(|_| ()).unwrap_err().code, ErrorCode::DrainNoPlacement);
     remove(true).unwrap();
@@ -236,7 +236,7 @@ fn a_second_writer_on_another_node_takes_no_service_away_from_its_data() {
         deploy(1, Some(on_host(writer(1), "b")));
         assert_eq!(hosts(), [host("a"), host("b")]);
 
-        // An older version has remembered nothing.
+        // Simulate an older version, which remembered no nodes.
         deploy(1, Some(writer(1)));
         let counter = world.view().get::<RevisionCounter>("shop").unwrap().clone();
         let mut forget = Transaction::new("test");

@@ -1,6 +1,6 @@
-//! Makes the events of random histories of a database, and carries out those that touch no disk.
+//! Generates the events for random database histories, and executes those that touch no disk.
 //!
-//! The leader's passes and the nodes' steps are events of their own, so every command may come between any two of them.
+//! Leader passes and node steps are separate events, so any command can occur between any two of them.
 
 use std::collections::BTreeSet;
 
@@ -25,10 +25,10 @@ pub(super) enum StoreEvent {
         kind: NodeOperationKind,
         force: bool,
     },
-    /// The drain ends, or the removal does.
+    /// Every drain and removal completes.
     EndOperations,
     Node(&'static str, NodeState),
-    /// The leader commits the first transaction of a pass, and dies.
+    /// The leader commits the first transaction of a pass, and then crashes.
     Plan,
 }
 
@@ -36,7 +36,7 @@ pub(super) enum StoreEvent {
 pub(super) enum Event {
     Store(StoreEvent),
     Move(&'static str),
-    /// Behind the cluster's back, while no container runs there.
+    /// The volume is deleted without the cluster's knowledge, while no container runs on the node.
     Prune(&'static str),
     Restore(&'static str),
     Use(&'static str),
@@ -75,7 +75,7 @@ pub(super) fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event(), 40..160)
 }
 
-/// Ends each drain, and each removal.
+/// Completes every drain and removal.
 fn end_operations(world: &World) {
     for name in NODES {
         let Some(operation) = world.view().get::<NodeOperation>(&node_id(name).to_string()).cloned() else { continue };
@@ -84,7 +84,8 @@ fn end_operations(world: &World) {
     }
 }
 
-/// `with_data` makes the spec with the service and its kind of data. `drained` gets the nodes whose copies a forced drain gives up.
+/// Executes an event. `with_data` builds the spec for the service and its kind of data. `drained` collects the nodes
+/// whose copies a forced drain abandons.
 pub(super) fn change_store(
     world: &World,
     event: StoreEvent,

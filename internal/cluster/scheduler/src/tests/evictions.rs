@@ -1,4 +1,4 @@
-//! Tests that work leaves a node that cannot serve, and that this is never worse than the fault.
+//! Tests that replicas leave a node that cannot serve, and that this is never worse than the fault.
 
 use jaco_types::{
     DISK_PRESSURE_DETAIL, ENGINE_DETAIL, MESH_ISOLATED_DETAIL, PERMANENT_DETAIL, REPEATED_DETAIL, ReplaceOrder,
@@ -10,7 +10,7 @@ use super::unnamed::{reported, with_file};
 use super::*;
 use crate::Evictions;
 
-/// A cluster with its leader's memory.
+/// A cluster and its leader's in-memory eviction state.
 struct Led {
     world: World,
     evictions: Evictions,
@@ -32,7 +32,7 @@ impl Led {
         self.world.put(status);
     }
 
-    /// Lets the leader work. No node reports anything meanwhile.
+    /// Runs the leader for this many seconds, during which no node reports anything.
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.seconds += 1;

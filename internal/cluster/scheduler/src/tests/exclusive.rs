@@ -1,4 +1,4 @@
-//! Tests which node may run an exclusive replica, and that the planner obeys.
+//! Tests which node may run an exclusive replica, and that the planner respects this.
 
 use super::*;
 use proptest::prelude::*;
@@ -34,11 +34,11 @@ fn the_wait_is_a_second_longer_than_lease_and_grace_by_a_slow_clock() {
 }
 
 proptest! {
-    /// When the wait is over a container with any grace is gone, even if its node's clock is slower than the leader's
-    /// by a hundredth.
+    /// After the wait, a container with any grace period is gone, even if its node's clock is 1% slower than the
+    /// leader's.
     ///
-    /// The replacement must run within `node_down_after` + 5 s + the grace, of which at most 30 s count. With the
-    /// cluster's default values the wait leaves it at least 0.9 s of that to start.
+    /// The replacement must be running within `node_down_after` + 5 s + the grace period, capped at 30 s. With the
+    /// cluster defaults, the wait leaves it at least 0.9 s to start.
     #[test]
     fn the_wait_follows_the_containers_own_grace(
         lease_ms in 1..60_000_u64,
@@ -54,7 +54,7 @@ proptest! {
         let grace = grace_ms.map_or(seconds(10), Duration::from_millis);
         prop_assert!(own >= grace && own < grace + seconds(1) || own == seconds(1));
 
-        // In whole seconds, because the engine takes no other grace.
+        // Rounded up to whole seconds, because Docker accepts only whole seconds as a grace period.
         let bar = seconds(5 + 5) + seconds(grace.as_millis().div_ceil(1_000) as u64).min(seconds(30));
         prop_assert!(LeaseTerms::default().wait(Some(own)) + Duration::from_millis(900) <= bar, "{grace:?}");
     }
@@ -77,7 +77,7 @@ fn the_time_to_stop_is_the_grace_in_whole_seconds_with_the_engines_default_and_a
     assert_eq!(terms().wait(Some(seconds(90))), terms().wait(None), "not more than the cluster's longest");
 }
 
-/// Compares every combination of slot, owner, answer, election and time with the rule.
+/// Checks every combination of slot, owner, lease grant, election and time against the rule.
 #[test]
 fn may_start_follows_the_rule() {
     let wait = terms().wait(None);
@@ -194,7 +194,8 @@ fn a_slot_comes_with_its_replica_and_stays_while_nothing_moves() {
     assert_eq!(owner_of(&world, "shop-db-0"), first, "another container of the same owner");
 }
 
-/// The write that gives the slot back for an earlier record of the replica may still be on its way when the next record is created.
+/// The write that releases the slot for an earlier record of the replica may still be in flight when the next record is
+/// created.
 #[test]
 fn giving_back_the_slot_of_an_earlier_record_frees_nothing() {
     let world = World::new(&["a"]);
@@ -247,7 +248,7 @@ fn a_silent_node_keeps_its_exclusive_replica_until_its_lease_has_ended() {
     assert_eq!((second.owner, second.epoch > first.epoch), (node_id("b"), true));
 }
 
-/// The slot takes over the manifest's grace, and the wait depends on the slot.
+/// The slot stores the manifest's grace period, and the wait depends on the slot.
 #[test]
 fn a_replica_moves_after_the_grace_that_its_silent_node_may_take() {
     let world = World::new(&["a", "b"]);
@@ -337,11 +338,11 @@ fn the_slots_of_deleted_replicas_are_deleted_once_their_containers_are_certainly
     world.commit(deleted.transaction).unwrap();
     while world.plan_once() {}
     assert_eq!(slots(), 2, "the containers may still run");
-    // One node reports that its container is gone, the other never answers again.
+    // One node reports that its container is gone, and the other never responds again.
     world.set_node("b", NodeState::Down);
     world.settle();
     assert_eq!(slots(), 1);
-    // Its lease has ended, and the guard has ended the container with it.
+    // The lease has expired, so the guard has stopped the container.
     leases(&world, 100_000, &[("a", 100_000), ("b", 100)]);
     world.settle();
     assert_eq!(slots(), 0);

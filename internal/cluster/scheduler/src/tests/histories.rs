@@ -1,6 +1,7 @@
-//! Tests random histories of a database: whenever it starts, it has every row, unless an operator has chosen otherwise.
+//! Tests random histories of a database: whenever it starts, it has every row, unless an operator chose otherwise.
 //!
-//! No command gives it a second replica or another major version without a message, and no returning node's rows pass for older ones.
+//! No command gives it a second replica or another major version without a message, and the rows of a returning node
+//! are never mistaken for outdated data.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use super::copies::{VOLUME, move_volume, shop};
 use super::events::{Event, NODES, StoreEvent, change_store, events};
 use super::*;
 
-/// The volume of the database, by its `name:`.
+/// The database's volume, identified by its `name:`.
 #[derive(Debug, Clone, Copy)]
 struct Volume(Option<&'static str>);
 
@@ -25,7 +26,7 @@ impl Volume {
         spec
     }
 
-    /// Its name in the engine of a node.
+    /// Returns the volume's Docker name on a node.
     fn on(self, node: NodeId) -> String {
         let host = NODES.into_iter().find(|name| node_id(name) == node).unwrap();
         self.0.unwrap_or(VOLUME).replace("{{.Task.Slot}}", "1").replace("{{.Node.Hostname}}", host)
@@ -36,7 +37,7 @@ impl Volume {
     }
 }
 
-/// An event, or a change that the other histories do not have.
+/// A common event, or a change that is specific to this test.
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Event(Event),
@@ -44,9 +45,9 @@ enum Step {
     MoveTag {
         is_major: bool,
     },
-    /// An apply with another setting, which looks the tag up.
+    /// An apply with a changed setting, which resolves the tag.
     Edit(Pinning),
-    /// A scale to two replicas with `--split-data`, a row in the second, and a scale back.
+    /// Scales to two replicas with `--split-data`, writes a row in the second, and scales back.
     Split,
 }
 
@@ -70,7 +71,7 @@ fn major(spec: &DeploymentSpec) -> Option<&str> {
 struct History {
     /// The major and minor version of the tag.
     tag: (u32, u32),
-    /// The major version of the last revision, also of a deleted one.
+    /// The major version of the latest revision, even if it was deleted.
     major: Option<String>,
     world: World,
     volume: Volume,
@@ -78,11 +79,11 @@ struct History {
     disks: BTreeMap<NodeId, Vec<usize>>,
     /// The rows that the database must have.
     rows: Vec<usize>,
-    /// The nodes whose copies a forced drain has given up.
+    /// The nodes whose copies a forced drain has abandoned.
     drained: BTreeSet<NodeId>,
-    /// The node of the last row.
+    /// The node on which the last row was written.
     home: Option<NodeId>,
-    /// The nodes with rows that no move has taken elsewhere.
+    /// The nodes with rows that no move has copied elsewhere.
     only_there: BTreeSet<NodeId>,
 }
 
@@ -100,7 +101,7 @@ impl History {
         copy.is_some_and(|copy| !copy.is_superseded() && !copy.writers.is_empty())
     }
 
-    /// Pins the image as an apply does, and checks what that says.
+    /// Pins the image as an apply does, and checks the resulting notices.
     fn pinned(&self, mut spec: DeploymentSpec, pinning: Pinning) -> DeploymentSpec {
         let view = self.world.view();
         let found = ImageInfo { digest: format!("pg{}.{}", self.tag.0, self.tag.1), architectures: BTreeSet::new() };
@@ -128,7 +129,7 @@ impl History {
         if self.volume.0.is_some() || !runs_at_home || !self.has_recorded_rows() {
             return;
         }
-        // The history goes on from here as if the operator had declined.
+        // Use a fork, so that the history continues as if the operator had declined.
         let world = self.world.fork();
         if world.try_apply(two).is_err() {
             return;
@@ -154,7 +155,7 @@ impl History {
             (Step::MoveTag { is_major }, _) => self.tag = (self.tag.0 + u32::from(is_major), self.tag.1 + 1),
             (Step::Edit(pinning), Some(mut spec)) => {
                 spec.services.values_mut().for_each(|service| service.container.user = Some(row.to_string()));
-                // It is refused if the service is pinned to a node that has left.
+                // The apply is rejected if the service is pinned to a node that has left.
                 drop(self.world.try_apply(self.pinned(spec, pinning)));
             }
             (Step::Split, Some(spec)) if spec.services.values().all(|service| service.replicas == 1) => {
@@ -182,7 +183,8 @@ impl History {
         if let Ok((transaction, given_up)) = choice.plan(&self.world.view(), "local") {
             let home = self.home.map(|home| crate::data::node_name(&self.world.view(), home));
             self.world.commit(transaction).unwrap();
-            // The command names the copy that it gives up. That may be a missing one which the database had left before.
+            // The command reports the copy that it abandons, which may be a missing one that the database had already
+            // left.
             if take.is_none() && home.is_some() && given_up != home {
                 return;
             }
@@ -193,7 +195,7 @@ impl History {
         }
     }
 
-    /// As the node does once its volume has content.
+    /// Simulates the node's report that its volume has content.
     fn report(&self, node: NodeId) {
         let known = self.world.view().copy_on(&self.volume.on(node), node).cloned();
         self.world.put(VolumeCopy { is_written: true, ..known.unwrap_or_else(|| self.volume.first_record(node)) });
@@ -240,10 +242,11 @@ impl History {
                 self.disks.remove(&node_id(name));
                 self.only_there.remove(&node_id(name));
             }
-            // The backup has all rows. It goes where the volume was, or replaces a copy on a lost node.
+            // The backup has all rows. It is restored to the volume's node, or replaces a copy on a lost node.
             Event::Restore(name) if self.is_up(name) && intent::check_keeps_volumes(&view, node_id(name)).is_ok() => {
                 let is_lost = self.home.is_some_and(|home| !World::is_alive(&view, home));
-                // Without a spec the command makes no volume that has a `name:`, and finds none that is named after another node.
+                // Without a spec, the command cannot create a volume that has a `name:`, or find one that is named
+                // after another node.
                 let is_there = self.disks.contains_key(&node_id(name))
                     && self.home.is_some_and(|home| self.volume.on(home) == self.volume.on(node_id(name)));
                 if self.volume.0.is_some() && view.active_spec(&deployment("shop")).is_none() && !is_there {
@@ -307,7 +310,7 @@ proptest! {
             for copy in history.only_there.iter().filter_map(|node| view.copy_on(&volume.on(*node), *node)) {
                 prop_assert_ne!(copy.state, CopyState::Older, "its rows are in no other copy: {:?}", copy);
             }
-            // No command would take such a copy, or give it up.
+            // No command could select or abandon an outdated copy that has writers.
             prop_assert!(history.world.view().list::<VolumeCopy>().all(|copy| !copy.is_superseded() || copy.writers.is_empty()));
         }
     }

@@ -1,4 +1,4 @@
-//! Tests which requesters may use settings that reach the host.
+//! Tests which requesters may use settings that grant host access.
 
 use super::*;
 use crate::intent::AllowedBinds;

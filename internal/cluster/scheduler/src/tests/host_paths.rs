@@ -1,4 +1,4 @@
-//! Tests services that bind paths of the node.
+//! Tests services that bind-mount host paths.
 
 use super::copies::{assert_waits, choose, deploy, move_volume, placed, shop};
 use super::*;
@@ -92,7 +92,7 @@ fn the_use_of_a_path_on_a_node_that_is_gone_counts_on_any_other_but_not_for_a_gl
     assert_eq!([Placement::Spread, hosts(&["a"]), Placement::Global].map(is_first_use), [false, false, true]);
 }
 
-/// A choice about `/srv/db`.
+/// Returns a copy choice for `/srv/db`.
 fn choice(take: Option<&str>) -> intent::CopyChoice {
     let take = take.map(|host| VolumeCopy::of_host_path("/srv/db", node_id(host), deployment("shop")));
     let volume = VolumeCopy::name_of_host_path("/srv/db");

@@ -1,4 +1,4 @@
-//! Tests the transactions and the refusals of users' requests.
+//! Tests the transactions and errors for user requests.
 
 use super::*;
 use jaco_state::Check;
@@ -15,7 +15,7 @@ fn route(domain: &str, path: &str, tls: RouteTls) -> RouteSpec {
     }
 }
 
-/// A deployment with one service and these routes and TCP ports.
+/// Returns a deployment with one service and these routes and TCP ports.
 fn shop(name: &str, routes: &[RouteSpec], ports: &[u16]) -> DeploymentSpec {
     let mut web = service(1);
     web.ports =
@@ -343,7 +343,7 @@ fn a_revision_counter_goes_a_month_after_its_deployment() {
     };
     let wait = |ms: u64| {
         world.clock.0.fetch_add(ms, Ordering::Relaxed);
-        // The cluster's time advances only with a write.
+        // The cluster time advances only on a write.
         world.apply(shop("other", &[], &[]));
         world.settle();
     };

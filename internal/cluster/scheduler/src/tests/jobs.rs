@@ -173,7 +173,8 @@ fn scaling_does_not_repeat_a_failed_migration_and_a_rollback_to_its_revision_doe
     let rolled = intent::rollback(&world.view(), &deployment("shop"), Some(2), &Requester::local(), 5).unwrap();
     world.commit(rolled.transaction).unwrap();
     world.settle();
-    // The failure of this very revision stands, so the rollback is aborted at once. An apply tries again.
+    // The failed run of this same revision still counts, so the rollback is aborted immediately. An apply retries the
+    // migration.
     assert_eq!((runs(&world).len(), world.deployment("shop").active_revision), (2, 1));
     assert_eq!(world.replica("shop-web-0").revision, 1);
     migrating(&world, "web:2", 1);

@@ -1,9 +1,10 @@
-//! Tests what becomes of a rollout after which a route answers with more errors.
+//! Tests how a rollout reacts to an increase in a route's error rate.
 
 use super::*;
 use crate::{Answers, RouteAnswers, Usage, note_more_errors};
 
-/// Every replica of revision 2 has passed its trial. The route leads to a proxy that has not changed.
+/// Returns a cluster in which every replica of revision 2 has passed health verification. The route forwards to an
+/// unchanged proxy.
 fn rolled_out(max_5xx_permille: Option<u32>) -> World {
     let world = World::current(&["a"]);
     for image in ["web:1", "web:2"] {
@@ -23,7 +24,7 @@ fn rolled_out(max_5xx_permille: Option<u32>) -> World {
     world
 }
 
-/// Reports errors among 1,000 answers before and since. Returns the number of writes.
+/// Reports the error counts per 1,000 responses before and since the change. Returns the number of writes.
 fn report(world: &World, before: u64, since: u64) -> usize {
     let [before, since] = [before, since].map(|errors| Answers { all: 1000, errors });
     let usage =

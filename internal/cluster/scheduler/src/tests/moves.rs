@@ -1,4 +1,4 @@
-//! Tests moves between nodes: drains, levelling, and free capacity.
+//! Tests rescheduling between nodes: drains, spread rebalancing and free capacity.
 
 use super::*;
 use crate::Capacity;
@@ -79,7 +79,7 @@ fn a_replica_with_data_moves_only_when_that_is_allowed_and_then_stop_first() {
     assert_eq!(hosts_of(&world), places(&[("shop-always-0", "b"), ("shop-data-0", "b"), ("shop-never-0", "b")]));
 }
 
-/// Reports that the replica's container has volumes which its image declares.
+/// Reports that the replica's container has anonymous volumes that its image declares.
 pub(super) fn report_anonymous_volumes(world: &World, id: &str) {
     let observed = world.view().get::<ReplicaObserved>(id).unwrap().clone();
     let mut transaction = Transaction::new("test");
@@ -289,7 +289,7 @@ fn an_old_copy_that_an_older_leader_wrote_is_read_with_its_role() {
     let shop = deployed(deployment_spec("shop", [("web", service("web:1", 1))]));
     let current = replica_desired(&shop.revision, "web", 0, &ready_node(1, "a").node);
     assert_eq!(stored(&current), ReplicaRole::Current);
-    // The default role is not written, so these are the bytes of an older version.
+    // The default role is not serialized, so these are the bytes that an older version wrote.
     let without_role = ReplicaDesired { role: ReplicaRole::Current, ..current.to_old_copy().unwrap() };
     assert_eq!(stored(&without_role), ReplicaRole::OldCopy);
     let global = ReplicaDesired { index: ReplicaIndex::Host(hostname("db.old")), ..without_role };

@@ -1,4 +1,5 @@
-//! Tests random clusters of one to nine nodes that join, fall silent, die, return, are drained and removed.
+//! Tests random clusters of one to nine nodes that join, become unresponsive, fail, return, and are drained and
+//! removed.
 
 use std::collections::BTreeSet;
 
@@ -54,14 +55,14 @@ fn of_kind(kind: usize, replicas: u32) -> ServiceSpec {
     }
 }
 
-/// A cluster that keeps track of where exclusive replicas may run in the worst case.
+/// A cluster that tracks where exclusive replicas may be running in the worst case.
 struct TrackedWorld {
     world: World,
-    /// Seconds.
+    /// The current time, in seconds.
     now: u64,
-    /// The time of each node's last answered heartbeat.
+    /// The time of each node's last acknowledged heartbeat.
     leased_at: BTreeMap<NodeId, u64>,
-    /// For each exclusive replica, the nodes that may run a container of it.
+    /// For each exclusive replica, the nodes that may be running one of its containers.
     may_run: BTreeMap<ReplicaId, BTreeSet<NodeId>>,
 }
 
@@ -98,7 +99,7 @@ impl TrackedWorld {
         self.check(&before);
     }
 
-    /// Checks the rules that every pass must keep, whatever happened before it.
+    /// Checks the invariants that every pass must preserve, regardless of earlier events.
     fn check(&mut self, before: &View) {
         let view = self.world.view();
         for replica in view.list::<ReplicaDesired>() {
@@ -127,8 +128,8 @@ impl TrackedWorld {
         }
     }
 
-    /// Forgets the containers that cannot run any more: the owner has given back the slot, or the guard of an earlier
-    /// owner has ended them, L + G after its last answer.
+    /// Forgets the containers that can no longer be running: the owner has released the slot, or an earlier owner's
+    /// guard has stopped them L + G after its last acknowledged heartbeat.
     fn expire(&mut self) {
         let view = self.world.view();
         let (now, leased_at) = (self.now, &self.leased_at);
@@ -151,7 +152,7 @@ impl TrackedWorld {
                 for (kind, replicas) in kinds {
                     built.services.insert(service_name(&format!("kind{kind}")), of_kind(kind, replicas));
                 }
-                // Refused while a pinned host is not in the cluster.
+                // The apply is rejected while a pinned host is not in the cluster.
                 let _may_be_refused = world.try_apply(built);
             }
             Event::Node { pick, state } if self.is_member(ALL[pick]) => {
@@ -199,8 +200,7 @@ impl TrackedWorld {
         assert!(self.world.plan().transactions.is_empty(), "it does not come to rest");
     }
 
-    /// Checks that every replica runs that should, that spread services are level, and that no old copies are left.
-    /// Does to the remembered nodes of this feature level what `jaco volume start-empty` does to the records.
+    /// Does to this feature level's remembered nodes what `jaco volume start-empty` does to the records.
     fn give_up_lost_volumes(&self) {
         let (view, mut transaction) = (self.world.view(), Transaction::new("test"));
         let is_member = |node: &NodeId| view.get::<Node>(&node.to_string()).is_some();
@@ -210,7 +210,7 @@ impl TrackedWorld {
             return;
         };
         counter.data_nodes.values_mut().for_each(|nodes| nodes.retain(|_, node| is_member(node)));
-        // The planner looks again only at a deployment whose record was written.
+        // The planner re-examines a deployment only if its record was written.
         transaction.put(counter).put(view.get::<Deployment>("shop").cloned().unwrap());
         for replica in view
             .list::<ReplicaDesired>()
@@ -301,7 +301,7 @@ proptest! {
         }
         let stays = |replica: &ReplicaDesired| match replica.service.as_str() {
             "kind1" | "kind3" => !force,
-            // Its other hosts have a replica already.
+            // Each of its other hosts already has a replica.
             "kind5" => true,
             _ => false,
         };

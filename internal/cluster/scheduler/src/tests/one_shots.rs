@@ -1,4 +1,4 @@
-//! Tests services that end, such as a migration that the others wait for.
+//! Tests one-shot services, such as a migration that other services wait for.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn apply_version(world: &World, version: u32) {
     let view = world.view();
     let migration = view.get::<ReplicaDesired>("shop-migrate-0").filter(|replica| World::is_alive(&view, replica.node));
     if migration.is_some_and(|replica| replica.trial.is_some()) {
-        // It is on trial until it has ended.
+        // It stays in health verification until it exits.
         world.observe_trial("shop-migrate-0", ReplicaState::Running, TrialState::Open);
     }
     world.settle();
@@ -26,7 +26,7 @@ fn complete(world: &World, id: &str) {
     world.plan_all();
 }
 
-/// Version 1 runs.
+/// Returns a cluster that runs version 1.
 fn running() -> World {
     let world = World::current(&["a", "b"]);
     apply_version(&world, 1);
@@ -104,7 +104,7 @@ fn the_way_back_neither_runs_the_old_migration_nor_waits_for_it() {
 
 #[test]
 fn an_abort_lets_a_running_migration_end() {
-    // It may have inherited a health check from its image, which it never passes.
+    // It may inherit a health check from its image that it never passes.
     for state in [ReplicaState::Running, ReplicaState::Pending, ReplicaState::Degraded] {
         let world = running();
         apply_version(&world, 2);
@@ -164,7 +164,7 @@ fn a_cluster_with_older_nodes_stores_nothing_that_they_would_lose() {
     let outcomes = world.deployment("shop").outcomes;
     assert!(outcomes.completed.is_empty() && outcomes.skipped.is_empty(), "{outcomes:?}");
 
-    // The last node is upgraded. The dependency alone tells that the migration of revision 1 had ended.
+    // The last node is upgraded. Only the dependency shows that the migration of revision 1 had completed.
     complete(&world, "shop-migrate-0");
     world.settle();
     apply_version(&world, 3);
@@ -229,7 +229,7 @@ fn the_way_back_does_not_take_a_running_service_with_anonymous_volumes_for_a_one
     let world = World::current(&["a"]);
     world.apply(spec("shop", [("db", one_shot("db:1"))]));
     world.settle();
-    // Somebody has ended it with `docker stop`.
+    // Someone stopped it with `docker stop`.
     complete(&world, "shop-db-0");
     world.apply(spec("shop", [("db", one_shot("db:2"))]));
     world.settle();

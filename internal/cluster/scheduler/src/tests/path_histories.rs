@@ -1,5 +1,5 @@
-//! Tests random histories of a database in a path of the host: it starts only on the node that has its rows, unless an operator has
-//! chosen otherwise.
+//! Tests random histories of a database in a host path: it starts only on the node that has its rows, unless an
+//! operator chose otherwise.
 
 use std::collections::BTreeSet;
 
@@ -15,9 +15,9 @@ const PATHS: [&str; 3] = ["/srv/db", "/srv/db-{{.Task.Slot}}", "/srv/{{.Replica.
 struct History {
     world: World,
     path: &'static str,
-    /// The node of the last row. Every node has a directory of that name.
+    /// The node on which the last row was written. The directory exists on every node.
     home: Option<NodeId>,
-    /// The nodes whose paths a forced drain has given up.
+    /// The nodes whose paths a forced drain has abandoned.
     drained: BTreeSet<NodeId>,
 }
 
@@ -64,7 +64,7 @@ impl History {
             Event::StartEmpty => self.choose(None),
             Event::Run => self.run(),
             Event::Store(mut event) => {
-                // To name other hosts is to choose their paths, and the apply warns of that.
+                // Changing `hosts` selects the paths on the new hosts, and the apply warns about that.
                 if let StoreEvent::Apply { pin, .. } = &mut event {
                     *pin = None;
                 }
@@ -75,7 +75,7 @@ impl History {
                 };
                 change_store(&self.world, event, spec, &mut self.drained);
             }
-            // The engine starts no container whose path is gone.
+            // Docker does not start a container whose host path is missing.
             Event::Prune(_) => {}
         }
     }

@@ -1,4 +1,5 @@
-//! Tests when a tag is looked up again, what becomes of a pin when that fails, and that replicas go where their image runs.
+//! Tests when a tag is resolved again, what happens to a pinned digest if that fails, and that replicas are placed
+//! where their image can run.
 
 use intent::{Lookups, Pinning};
 use jaco_types::{ImageInfo, PullPolicy};
@@ -17,7 +18,8 @@ fn away() -> Result<ImageInfo, String> {
     Err("no such host".to_owned())
 }
 
-/// The digest `pg17.2` stands for that version of Postgres. The configuration of `unread` is not known.
+/// Returns a service's digest and image configuration. The digest `pg17.2` represents that Postgres version, and the
+/// configuration of `unread` is unknown.
 pub(super) fn config(service: &ServiceSpec) -> (String, Result<ImageConfig, String>) {
     let digest = service.container.digest.clone().unwrap();
     let major = digest.strip_prefix("pg").and_then(|version| version.split('.').next());
@@ -30,7 +32,7 @@ pub(super) fn config(service: &ServiceSpec) -> (String, Result<ImageConfig, Stri
     (digest, config)
 }
 
-/// Applies a spec while every tag has this answer. Returns the digests of its services, and the warnings.
+/// Applies a spec while every tag resolves to this response. Returns the digests of its services, and the warnings.
 fn apply(
     world: &World,
     pinning: Pinning,
@@ -69,7 +71,8 @@ fn pinned_to_old(service: ServiceSpec) -> World {
 #[test]
 fn a_tag_is_looked_up_again_only_for_new_containers_or_when_asked() {
     use PullPolicy::{Always, Missing, Never, PreferRemote};
-    // After: an unchanged apply, more replicas, another setting, a restart, the restart of another service, --pull.
+    // The digests after an unchanged apply, scaling up, a changed setting, a restart, a restart of another service, and
+    // --pull.
     for (policy, expected) in [
         (PreferRemote, "old old new new old new"),
         (Always, "new new new new old new"),
@@ -399,7 +402,7 @@ fn a_database_with_a_floating_tag_has_a_pin_also_with_the_policy_missing() {
             ("pg15".into(), vec![])
         );
     }
-    // It may run any version by now, so the registry's must not become its pin.
+    // It may already be running any version, so the registry's digest must not be pinned.
     let world = World::current(&["a"]);
     for answer in [away(), image("pg16", &[])] {
         let (digest, warnings) = apply(&world, Pinning::Apply, db(PullPolicy::Missing), &answer).unwrap();

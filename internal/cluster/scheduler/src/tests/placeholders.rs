@@ -1,4 +1,4 @@
-//! Tests volumes with placeholders in their names, of which each replica has its own.
+//! Tests per-replica volumes, whose names contain placeholders.
 
 use super::copies::{assert_waits, choose, deploy, placed, shop};
 use super::moves::operate;
@@ -10,7 +10,7 @@ fn each_its_own(replicas: u32) -> DeploymentSpec {
     spec
 }
 
-/// A choice about the volume of the first replica.
+/// Returns a copy choice for the first replica's volume.
 fn choice(take: Option<&str>) -> intent::CopyChoice {
     let take =
         take.map(|host| VolumeCopy::new("db-1".to_owned(), node_id(host), deployment("shop"), "db-1".to_owned()));

@@ -1,4 +1,4 @@
-//! Tests which node a replica gets, and that it stays there.
+//! Tests which node a replica is placed on, and that it stays there.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests the life of previews: their number, their sleep, their expiry, and what is left of them.
+//! Tests the preview lifecycle: the limit on their number, sleeping, expiry and cleanup.
 
 use super::*;
 use crate::previews::{confine, end_previews, note_cleared, note_empty};
@@ -7,7 +7,7 @@ use crate::{Autoscaler, Requests, Usage};
 const NAME: &str = "shop--pr-1";
 const HOUR_MS: u64 = 3_600_000;
 
-/// A routed `web`, and a `db` with a volume.
+/// Returns a spec with a routed `web` and a `db` with a volume.
 fn shop(name: &str) -> DeploymentSpec {
     let web = with_dependency(service(3), "db", DependencyCondition::Healthy, true);
     let route = RouteSpec {
@@ -36,7 +36,7 @@ fn with_preview() -> World {
     world
 }
 
-/// One pass of a leader whose clock is this far ahead.
+/// Runs one pass of a leader whose clock is ahead by `ahead_ms`.
 fn pass(world: &World, ahead_ms: u64) {
     for transaction in end_previews(&world.view(), TERM, world.clock.now_ms() + ahead_ms) {
         world.commit(transaction).unwrap();

@@ -1,4 +1,4 @@
-//! Tests node rules, host paths, services that end, and the move of a volume.
+//! Tests node rules, host paths, one-shot services and volume moves.
 
 use jaco_types::{Constraint, HostPaths, Mount, RestartMode, store_key};
 

@@ -1,4 +1,4 @@
-//! Tests random sequences of events: every plan keeps the rules, and in the end the cluster converges.
+//! Tests random event sequences: every plan preserves the invariants, and the cluster eventually converges.
 
 use proptest::prelude::*;
 
@@ -64,7 +64,8 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Events of one deployment with volumes, whose placement changes before its replicas have followed the last change.
+/// Generates events for one deployment with volumes, whose placement changes again before its replicas have followed
+/// the previous change.
 fn event_with_volumes() -> impl Strategy<Value = Event> {
     let stateful = (service_choice(), prop_oneof![Just(4), 0..6_u8]).prop_map(|(choice, placement)| ServiceChoice {
         placement,
@@ -117,13 +118,13 @@ fn serves(view: &View, replica: &ReplicaDesired) -> bool {
         && node.is_some_and(|node| node.state != NodeState::Down)
 }
 
-/// Whether the replica only stays until the changeover that removes it has completed.
+/// Whether the replica is kept only until the update that removes it completes.
 fn is_surplus(view: &View, replica: &ReplicaDesired) -> bool {
     let service = view.active_spec(&replica.deployment).and_then(|spec| spec.services.get(&replica.service));
     service.zip(replica.index.number()).is_some_and(|(service, number)| number >= service.replicas)
 }
 
-/// Plans, commits, and checks the rules that one pass must keep.
+/// Plans, commits, and checks the invariants of a single pass.
 fn checked_plan(world: &World) {
     let before = world.view();
     let plan = world.plan();
@@ -139,7 +140,7 @@ fn checked_plan(world: &World) {
         let same = new.spec_hash == old.spec_hash && new.node == old.node;
         assert_eq!(same, new.generation == old.generation, "a new generation for another spec or node, and only then");
         assert!(new.generation >= old.generation);
-        // A replica that moves start-first serves on through its old copy.
+        // A replica that moves start-first keeps serving through its old copy.
         let serves_on = after
             .get::<ReplicaDesired>(&format!("{}.old", old.id))
             .is_some_and(|old_copy| old_copy.node == old.node && serves(&after, old_copy));
@@ -162,9 +163,9 @@ fn checked_plan(world: &World) {
     check_indexes(&before, &after);
 }
 
-/// Checks that no service has a replica index beyond its number of replicas.
+/// Checks that no service has a replica index beyond its replica count.
 fn check_indexes(before: &View, view: &View) {
-    // A changeover removes replicas only when it has completed.
+    // An update removes replicas only after it has completed.
     let is_complete = |deployment: &&Deployment| {
         deployment.outcomes.baseline.is_none_or(|baseline| baseline == deployment.active_revision)
     };
@@ -177,7 +178,7 @@ fn check_indexes(before: &View, view: &View) {
                 (ReplicaIndex::Index(index), Placement::Spread | Placement::Pack | Placement::Hosts(_)) => {
                     assert!(*index < service.replicas);
                 }
-                // Of the earlier placement mode, until the new replicas run.
+                // Replicas from the earlier placement mode remain until the new replicas are running.
                 (ReplicaIndex::Index(_), Placement::Global)
                 | (
                     ReplicaIndex::Host(_),
@@ -218,7 +219,8 @@ fn happen(world: &World, event: Event) {
     }
 }
 
-/// Ends the wait of a service whose `hosts` leave out the node with its data, as `volume start-empty` and `volume remove` do.
+/// Ends the wait of a service whose `hosts` exclude the node with its data, as `volume start-empty` and `volume remove`
+/// do.
 fn leave_data_behind(world: &World) {
     for name in NAMES {
         let (view, volume) = (world.view(), format!("jaco_{name}_data"));
@@ -234,7 +236,7 @@ fn leave_data_behind(world: &World) {
     }
 }
 
-/// Checks that every deployment has exactly the replicas that it should, all of its active revision.
+/// Checks that every deployment has exactly the desired replicas, all at its active revision.
 fn check_converged(world: &World) {
     let view = world.view();
     assert!(world.plan().transactions.is_empty());
@@ -260,7 +262,7 @@ fn check_converged(world: &World) {
     assert!(replicas.all(|replica| view.get::<Deployment>(replica.deployment.as_str()).is_some()));
 }
 
-/// Lets the events happen and the cluster come to rest, and checks each pass and the end.
+/// Applies the events, lets the cluster converge, and checks each pass and the final state.
 fn check_events(world: &World, events: Vec<Event>) {
     for event in events {
         happen(world, event);

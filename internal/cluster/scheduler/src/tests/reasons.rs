@@ -1,4 +1,4 @@
-//! Tests that resources and constraints hold, and that the explanations agree with the planner.
+//! Tests that resource limits and constraints are respected, and that the explanations agree with the planner.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Tests the exact text and details of refusals that are put together from several facts.
+//! Tests the exact text and details of errors that are assembled from several parts.
 
 use super::*;
 

@@ -172,7 +172,7 @@ fn many_replicas_are_written_in_several_transactions() {
 #[test]
 fn a_replica_id_of_another_deployment_is_left_alone_and_shown_as_a_conflict() {
     let world = World::new(&["0-1", "x"]);
-    // "a" + "b" + host "0-1" and "a-b" + "0" + 1 are the same id.
+    // "a" + "b" + host "0-1" and "a-b" + "0" + 1 produce the same id.
     world.apply(spec("a-b", [("0", service(2))]));
     world.settle();
     let before = world.replica("a-b-0-1");

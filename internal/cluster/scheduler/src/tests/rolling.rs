@@ -1,8 +1,8 @@
-//! Tests how running replicas get a new spec.
+//! Tests how running replicas are updated to a new spec.
 
 use super::*;
 
-/// A world whose deployment `shop` runs `web` with this many replicas of image `web:1`.
+/// Returns a cluster whose deployment `shop` runs `web` with this many replicas of image `web:1`.
 fn running(replicas: u32) -> World {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("web", service(replicas))]));

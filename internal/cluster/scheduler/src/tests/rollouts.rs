@@ -1,4 +1,4 @@
-//! Tests rollouts from their first step to their end or their abort.
+//! Tests rollouts from their first step to their completion or abort.
 
 use super::*;
 use crate::intent::RolloutCommand;
@@ -7,7 +7,8 @@ pub(super) fn shop(image: &str, update_config: RolloutPolicy) -> DeploymentSpec 
     spec("shop", [("web", ServiceSpec { update_config, ..with_image(service(4), image) })])
 }
 
-/// Revision 1 runs, and the first batch of revision 2 is on trial.
+/// Returns a cluster in which revision 1 is running and the first batch of revision 2 is undergoing health
+/// verification.
 pub(super) fn rolling(policy: RolloutPolicy) -> World {
     let world = World::current(&["a", "b"]);
     world.apply(shop("web:1", policy));

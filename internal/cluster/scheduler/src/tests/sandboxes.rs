@@ -1,4 +1,4 @@
-//! Tests what an apply with templates of sandboxes is refused for.
+//! Tests the reasons for which an apply with sandbox templates is rejected.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Measures how long a pass over a large cluster takes.
+//! Measures how long a planning pass over a large cluster takes.
 //!
 //! The limits are far above the expected times, so that the test does not fail on a loaded machine.
 

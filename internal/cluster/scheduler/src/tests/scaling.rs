@@ -12,7 +12,8 @@ fn share_cores(world: &World, cores: f64) -> BTreeMap<ReplicaId, ReplicaUsage> {
     replicas.into_iter().map(|replica| (replica.id, used)).collect()
 }
 
-/// The changes of an hour as (second, replicas). `load` gives the cores in use, if they are measured, and the requests per second.
+/// Returns the scaling changes over one hour as (second, replicas). `load` yields the cores in use, if measured, and
+/// the requests per second.
 fn autoscale(settings: Autoscale, load: impl Fn(u64) -> (Option<f64>, f64)) -> Vec<(u64, usize)> {
     let (world, mut autoscaler, mut changes) = (World::current(&["a"]), Autoscaler::default(), Vec::new());
     let mut web = ServiceSpec { autoscale: Some(settings), ..service(settings.max) };
@@ -60,7 +61,8 @@ fn a_service_sleeps_after_its_window_and_wakes_at_once() {
     assert_eq!(changes, [(300, 0), (1000, 1), (1016, 4), (1400, 0)]);
 }
 
-/// The reasons in the audit log after half an hour. Nodes have one core; the replicas use `cores`, and other programs `foreign`.
+/// Returns the reasons in the audit log after half an hour. Each node has one core. The replicas use `cores`, and other
+/// processes use `foreign`.
 fn rebalance(web: ServiceSpec, cores: f64, foreign: [f64; 2]) -> Vec<String> {
     let (world, mut rebalancer) = (World::current(&["a", "b"]), Rebalancer::default());
     ["a", "b"].into_iter().for_each(|name| world.set_resources(name, &[(CPUS, 1_000_000_000), (MEMORY, 1 << 30)]));
@@ -99,7 +101,7 @@ fn a_hot_node_gives_up_one_replica_or_says_why_not() {
     assert_eq!(rebalance(with_volume(service(1)), 0.4, [0.55, 0.1]), ["no_candidate"; 3]);
 }
 
-/// One replica runs on one of two nodes, which have one core each.
+/// Returns a cluster of two single-core nodes, one of which runs a replica.
 fn with_one_replica() -> World {
     let world = World::current(&["a", "b"]);
     ["a", "b"].into_iter().for_each(|name| world.set_resources(name, &[(CPUS, 1_000_000_000), (MEMORY, 1 << 30)]));
@@ -108,7 +110,7 @@ fn with_one_replica() -> World {
     world
 }
 
-/// Makes a pass of the rebalancer, while the node of the replica is fully busy and the other one is idle.
+/// Runs a rebalancer pass while the replica's node is fully loaded and the other node is idle.
 fn pass_with_hot_replica(world: &World, rebalancer: &mut Rebalancer, second: u64) {
     let hot = world.replica("shop-web-0").node;
     let pressure = |node| (node, Pressure { cpu: if node == hot { 1.0 } else { 0.1 }, memory: 0.1 });

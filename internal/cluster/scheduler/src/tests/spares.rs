@@ -1,4 +1,4 @@
-//! Tests the spares of a silent node, and that a lossy link moves nothing back and forth.
+//! Tests standby replicas for an unresponsive node, and that a lossy link does not move replicas back and forth.
 
 use super::*;
 use crate::{Sessions, judge};
@@ -54,7 +54,8 @@ fn a_service_that_may_do_harm_twice_gets_no_spare() {
     }
 }
 
-/// Each round trip fails with 36 %, as at a loss of 20 % each way, and TCP doubles its pause after each failure.
+/// Returns a random heartbeat gap. Each round trip fails with a probability of 36%, as with 20% packet loss in each
+/// direction, and TCP doubles its retransmission delay after each failure.
 fn silence_seconds(random: &mut u64) -> u64 {
     let mut pause_ms = 200;
     loop {
@@ -66,7 +67,7 @@ fn silence_seconds(random: &mut u64) -> u64 {
     }
 }
 
-/// Lets the leader judge after `c` has been silent for this long. Returns whether its state has changed.
+/// Evaluates liveness after `c` has been unresponsive for this long. Returns whether its state changed.
 fn judge_silence(world: &World, seconds: u64) -> bool {
     let silent_for = [(node_id("b"), Duration::ZERO), (node_id("c"), Duration::from_secs(seconds))].into();
     let sessions = Sessions { silent_for, wall_ms: world.facts.borrow().wall_ms, ..Sessions::default() };
@@ -107,7 +108,8 @@ fn an_hour_of_packet_loss_starts_only_a_few_containers() {
         }
         let starts =
             ["spare_started", "replica_rescheduled", "rebalance_moved"].map(|event| world.audited(event).len());
-        // Three silences make the node unsteady, and the spare of the fourth stays. Each may cost one start of each kind.
+        // Three outages make the node unstable, and the standby from the fourth is kept. Each outage may cause one
+        // start of each kind.
         assert!(silences > 30 && starts.iter().all(|count| *count <= 4), "{silences} silences, {starts:?}");
         world.report_ready("c");
         world.wait(1860);
@@ -124,7 +126,7 @@ fn a_drained_node_that_is_switched_off_does_not_prevent_spares() {
     assert_eq!(spares_after(&world, "b", NodeState::Unreachable), 1);
 }
 
-/// The node `c` is unsteady, so the spare of its replica stays.
+/// Returns a cluster in which node `c` is unstable, so that the standby for its replica is kept.
 fn with_lasting_spare() -> World {
     let world = running(with_port(service(3)));
     for _ in 0..4 {

@@ -1,4 +1,4 @@
-//! Tests the status of deployments, and the reasons it gives.
+//! Tests the deployment status and the reasons that it reports.
 
 use super::*;
 

@@ -1,9 +1,9 @@
-//! Tests which replica gets which copy of a volume when a host is struck from `hosts`, or listed again.
+//! Tests which replica gets which volume copy when a host is removed from `hosts` or added again.
 
 use super::copies::{assert_waits, deploy, placed, shop};
 use super::*;
 
-/// A database with one replica on each of these hosts.
+/// Returns a database with one replica on each of these hosts.
 fn pinned(names: &[&str]) -> DeploymentSpec {
     shop([("db", with_placement(with_volume(service(names.len() as u32)), hosts(names)))])
 }

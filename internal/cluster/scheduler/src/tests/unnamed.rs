@@ -1,4 +1,4 @@
-//! Tests that replicas follow the records of their anonymous volumes and changed files.
+//! Tests that replicas are placed according to the records of their anonymous volumes and modified project files.
 
 use intent::{CopyChoice, VolumeMove};
 
@@ -6,7 +6,7 @@ use super::copies::{VOLUME, assert_waits, choose, deploy, placed, shop};
 use super::moves::operate;
 use super::*;
 
-/// The record that a node writes for the first replica of a service. `digit` makes its name.
+/// Returns the record that a node writes for a service's first replica. `digit` determines its name.
 pub(super) fn reported(digit: usize, host: &str, service: &str, path: &str) -> VolumeCopy {
     let data = if path.starts_with('.') { OwnedData::File } else { OwnedData::AnonymousVolume };
     let owner =
@@ -27,7 +27,8 @@ pub(super) fn with_file(mut service: ServiceSpec) -> ServiceSpec {
     service
 }
 
-/// The service `db` runs on `c`, which the scheduler would choose last, and has data at this path.
+/// Returns a cluster in which the service `db` runs on `c`, which the scheduler would choose last, and has data at this
+/// path.
 fn running(db: ServiceSpec, path: &str) -> (World, VolumeCopy) {
     let world = World::current(&["a", "b", "c"]);
     deploy(&world, shop([("db", with_placement(db.clone(), hosts(&["c"])))]));
@@ -54,7 +55,7 @@ fn a_replica_returns_to_its_anonymous_volume_after_scaling_and_after_a_rename() 
 #[test]
 fn a_renamed_service_goes_to_its_file_once_its_forerunner_has_stopped() {
     let (world, file) = running(with_file(service(1)), "./app.db");
-    // The file is changed only at the stop.
+    // The file is modified only on shutdown.
     world.commit(Transaction::new("test").delete::<VolumeCopy>(file.key()).clone()).unwrap();
     world.apply(shop([("app", with_file(service(1)))]));
     world.plan_all();

@@ -1,5 +1,5 @@
-//! Tests random histories of a database in an anonymous volume or a file: whenever it starts, it has every row, unless an operator has
-//! chosen otherwise.
+//! Tests random histories of a database in an anonymous volume or a project file: whenever it starts, it has every row,
+//! unless an operator chose otherwise.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::events::{Event, NODES, change_store, events};
 use super::unnamed::{reported, with_file};
 use super::*;
 
-/// What a database must find, and where it has last written.
+/// The rows that a database must find, and where it last wrote.
 #[derive(Default)]
 struct Database {
     rows: Vec<usize>,
@@ -22,9 +22,9 @@ struct History {
     is_file: bool,
     /// The rows in each copy.
     disks: BTreeMap<(String, NodeId), Vec<usize>>,
-    /// By service. A file is the same database under any name.
+    /// Keyed by service. A file is the same database under any service name.
     databases: BTreeMap<String, Database>,
-    /// The nodes whose copies a forced drain has given up.
+    /// The nodes whose copies a forced drain has abandoned.
     drained: BTreeSet<NodeId>,
 }
 
@@ -80,7 +80,8 @@ impl History {
             let choice = intent::CopyChoice { volume, take: None, instead_of: None, absent_on };
             if let Ok((transaction, given_up)) = choice.plan(&view, "local") {
                 self.world.commit(transaction).unwrap();
-                // The command names the copy that it gives up. That may be a missing one which the database had left before.
+                // The command reports the copy that it abandons, which may be a missing one that the database had
+                // already left.
                 if given_up == Some(crate::data::node_name(&view, home)) {
                     *database = Database::default();
                 }
@@ -108,7 +109,7 @@ impl History {
                 let spec = |name: &str, service| shop([(name, if is_file { with_file(service) } else { service })]);
                 change_store(world, event, spec, &mut self.drained);
             }
-            // Restores and older copies are tried with the named volume alone.
+            // Restores and outdated copies are tested only with the named volume.
             Event::Prune(_) | Event::Restore(_) | Event::Use(_) => {}
         }
     }

@@ -34,7 +34,7 @@ fn carry_out(
     }
 }
 
-/// Carries out steps until none is left.
+/// Applies steps until none is left.
 fn settle(
     members: &mut [NodeRaftState],
     removed: &mut BTreeMap<NodeId, Suffrage>,
