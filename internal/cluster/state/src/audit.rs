@@ -1,7 +1,8 @@
-//! Keeps the newest events of the audit log. They are part of the replicated state, but they are not records.
+//! Retains the newest audit log events. They are part of the replicated state, but they are not records.
 //!
-//! When the log is full, the oldest event of the most frequent pair of type and identity is removed. So thousands of restarts by one
-//! operator replace each other, and neither the event about a new token nor the restart by another operator.
+//! When the log is full, the oldest event of the most frequent combination of type and identity is evicted. Thousands
+//! of restarts by one operator therefore evict each other, but neither the event for a new token nor another operator's
+//! restart.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,10 +10,10 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-/// Audit events kept.
+/// The maximum number of retained audit events.
 pub const AUDIT_LIMIT: usize = 10_000;
 
-/// One event of the audit log.
+/// One audit log event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditRecord {
     /// Cluster time, milliseconds since the Unix epoch.
@@ -21,23 +22,24 @@ pub struct AuditRecord {
     pub raft_index: u64,
     /// Position among the events of that transaction, from 0.
     pub sequence: u32,
-    /// The identity that made the change; `local` for the control socket; or a part of the daemon, such as `system` or `runtime`.
+    /// The identity that made the change, `local` for the control socket, or a daemon component such as `system` or
+    /// `runtime`.
     pub identity: String,
     /// Type name of the event.
     pub event: String,
-    /// Facts, never a secret.
+    /// The event details. Never contains a secret.
     pub payload: BTreeMap<String, String>,
 }
 
 impl AuditRecord {
-    /// Bytes of its texts.
+    /// Returns the total length of its strings in bytes.
     pub(crate) fn text_len(&self) -> usize {
         let payload: usize = self.payload.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.identity.len() + self.event.len() + payload
     }
 }
 
-/// The log itself, ordered by (raft index, position).
+/// The audit log, ordered by Raft index and position.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AuditLog {
     records: OrdMap<Position, Arc<AuditRecord>>,
@@ -54,7 +56,7 @@ impl AuditLog {
         self.groups.entry((record.event.clone(), record.identity.clone())).or_default().insert(position);
         self.records.insert(position, record);
         while self.records.len() > AUDIT_LIMIT {
-            // Of equally large groups the one with the oldest event counts, so that every node removes the same event.
+            // Ties go to the group with the oldest event, so that every node evicts the same event.
             let most_frequent =
                 self.groups.iter().max_by_key(|(_, positions)| (positions.len(), Reverse(positions.get_min())));
             let Some(group) = most_frequent.map(|(group, _)| group.clone()) else { return };
@@ -67,7 +69,7 @@ impl AuditLog {
         }
     }
 
-    /// Position of the newest event.
+    /// Returns the position of the newest event.
     pub(crate) fn newest(&self) -> Option<Position> {
         self.records.get_max().map(|(position, _)| *position)
     }
@@ -80,7 +82,7 @@ impl AuditLog {
         self.records.values()
     }
 
-    /// Events of the transactions after this index.
+    /// Returns the events of the transactions after this index.
     pub(crate) fn after(&self, index: u64) -> impl Iterator<Item = &Arc<AuditRecord>> {
         self.records.range((index.saturating_add(1), 0)..).map(|(_, record)| record)
     }

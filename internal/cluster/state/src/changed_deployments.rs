@@ -1,4 +1,4 @@
-//! Finds the deployments that differ between two views, so that a reader can keep what it has derived from the others.
+//! Finds the deployments that differ between two views, so that a reader can reuse what it has derived from the others.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +8,15 @@ use crate::record::Record;
 use crate::view::View;
 
 impl View {
-    /// The deployments whose own record, revisions, routes, published ports, or desired or observed replicas differ in an older view.
+    /// Returns the deployments whose own record, revisions, routes, published ports, or desired or observed replicas
+    /// have changed since an older view.
     pub fn deployments_changed_since(&self, older: &View) -> BTreeSet<DeploymentName> {
         let changes = self.changes_since(older);
         let mut changed = BTreeSet::new();
         for record in changes.iter().flat_map(|change| change.before.iter().chain(&change.after)) {
             changed.extend(deployment_of(record));
-            // Readers find an observation by the replica's id, which a deleted deployment may have had before.
+            // Readers look up an observed replica by its ID, which may previously have belonged to a deleted
+            // deployment.
             if record.entity::<ReplicaObserved>().is_some() {
                 changed.extend(self.get::<ReplicaDesired>(&record.key).map(|desired| &desired.deployment));
             }

@@ -1,11 +1,11 @@
 //! Encodes transactions for the network, the log and the state machine.
 //!
-//! In this form record kinds are numbers and bodies are bytes, so commands of a newer version apply here as well, even if
-//! their kinds and bodies are unknown. A command with an unknown check or field is refused as unreadable, because half of
-//! it must not be applied.
+//! In this form, record kinds are numbers and bodies are bytes, so commands from a newer version can be applied even if
+//! their kinds and bodies are unknown. A command with an unknown check or field is rejected as unreadable, because it
+//! must not be applied partially.
 //!
-//! Layout of an entry: magic `JTXN`, format version (u16), incarnation (u64), time (u64), then the protobuf message;
-//! integers are little-endian. There is no checksum here, because the log has its own.
+//! Layout of an entry: magic `JTXN`, format version (u16), incarnation ID (u64), time (u64), then the protobuf message.
+//! Integers are little-endian. There is no checksum here, because the log has its own.
 
 use std::collections::BTreeMap;
 
@@ -29,13 +29,13 @@ const MAGIC: &[u8; 4] = b"JTXN";
 pub const ENTRY_FORMAT: u16 = 1;
 const PREFIX: usize = MAGIC.len() + 2 + 8 + 8;
 
-/// A transaction whose records are encoded: complete, within the limits, ready for the log.
+/// An encoded transaction that is complete, within the limits, and ready for the log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Command {
     message: StoredTransaction,
-    /// Size of the encoded message, bytes.
+    /// The size of the encoded message in bytes.
     size: usize,
-    /// The transaction's own; `None` for a command that was decoded.
+    /// Copied from the transaction. `None` for a decoded command.
     growth: Option<Growth>,
 }
 
@@ -43,7 +43,8 @@ impl Command {
     /// Encodes a transaction and checks the limits.
     ///
     /// # Errors
-    /// [`ProposeError::TooLarge`] over 10,000 writes or 1 MiB, [`ProposeError::Unencodable`] when a record has no stored form.
+    /// [`ProposeError::TooLarge`] above 10,000 writes or 1 MiB, and [`ProposeError::Unencodable`] if a record cannot be
+    /// encoded.
     pub fn new(transaction: Transaction) -> Result<Command, ProposeError> {
         let writes = transaction.writes.len();
         if writes > MAX_TRANSACTION_WRITES {
@@ -66,9 +67,9 @@ impl Command {
         Ok(Command { message, size, growth: transaction.growth })
     }
 
-    /// Refuses a transaction that has a [`Growth`] and would make the store larger than `quota`, bytes.
+    /// Rejects a transaction that has a [`Growth`] and would grow the store beyond `quota` bytes.
     ///
-    /// A repeated request passes: it writes nothing, and only gets the first answer again.
+    /// A retry of a committed request passes, because it writes nothing and only returns the original reply.
     ///
     /// # Errors
     /// [`ProposeError::QuotaExceeded`].
@@ -76,7 +77,7 @@ impl Command {
         let Some(Growth { follows, free }) = self.growth else { return Ok(()) };
         let view = view();
         let used = view.record_bytes();
-        // Cheaper than the exact size, and enough for most transactions.
+        // This upper bound is cheaper than the exact size, and sufficient for most transactions.
         let at_most = (self.size as u64).saturating_add(follows);
         if used.saturating_add(at_most) <= quota || self.request_id().is_some_and(|id| view.commit_of(&id).is_some()) {
             return Ok(());
@@ -88,7 +89,7 @@ impl Command {
         Err(ProposeError::QuotaExceeded { used, added, quota })
     }
 
-    /// Bytes by which the command would enlarge the records of the view; 0 if it would shrink them.
+    /// Returns the number of bytes by which the command would grow the view's records, or 0 if it would shrink them.
     fn added_bytes(&self, view: &View) -> u64 {
         let mut sizes = BTreeMap::new();
         for (kind, key, body) in self.written() {
@@ -99,28 +100,29 @@ impl Command {
         sizes.values().sum::<u64>().saturating_sub(replaced)
     }
 
-    /// Size of the encoded transaction, bytes.
+    /// Returns the size of the encoded transaction in bytes.
     pub fn encoded_len(&self) -> usize {
         self.size
     }
 
-    /// Number of writes.
+    /// Returns the number of writes.
     pub fn writes(&self) -> usize {
         self.message.writes.len()
     }
 
-    /// Whether every write is a delete: such a command frees space, so it passes when the log has little room left.
+    /// Returns whether every write is a delete. Such a command frees space, so it is accepted even when log space is
+    /// low.
     pub fn only_deletes(&self) -> bool {
         self.message.writes.iter().all(|write| matches!(write.variant, Some(WriteVariant::Delete(_))))
     }
 
-    /// The identity, or the part of the daemon, that proposed it.
+    /// Returns the identity or daemon component that proposed the command.
     pub fn actor(&self) -> Actor {
         Actor::from(self.message.actor.as_str())
     }
 
-    /// Kind number, key and body of each write, in order; a delete has no body. The leader uses this to decide whether a
-    /// forwarded command is allowed.
+    /// Returns the kind number, key and body of each write, in order. A delete has no body. The leader uses this to
+    /// authorize a forwarded command.
     pub fn written(&self) -> impl Iterator<Item = (u32, &str, Option<&Bytes>)> {
         self.message.writes.iter().filter_map(|write| match &write.variant {
             Some(WriteVariant::Put(put)) => Some((put.kind, put.key.as_str(), Some(&put.body))),
@@ -129,17 +131,18 @@ impl Command {
         })
     }
 
-    /// Its checks in typed form, without those of kinds that this version does not know.
+    /// Returns the checks in typed form, skipping those for kinds that this version does not recognize.
     pub fn checks(&self) -> impl Iterator<Item = Check> {
         (0..self.message.checks.len()).filter_map(|position| self.check(position))
     }
 
-    /// Whether it checks the term. Only the leader may propose such a command, so it is never sent to another node.
+    /// Returns whether the command checks the term. Only the leader may propose such a command, so it is never
+    /// forwarded.
     pub fn is_leader_only(&self) -> bool {
         self.message.checks.iter().any(|check| matches!(check.variant, Some(CheckVariant::Term(_))))
     }
 
-    /// The stored bytes of an [`Entry`] with this command.
+    /// Encodes an [`Entry`] with this command.
     pub fn encode_entry(&self, stamp: Stamp) -> Bytes {
         let mut bytes = BytesMut::with_capacity(PREFIX + self.encoded_len());
         bytes.put_slice(MAGIC);
@@ -151,7 +154,8 @@ impl Command {
         bytes.freeze()
     }
 
-    /// The check at this position in typed form; `None` when there is none, or its kind is unknown to this version.
+    /// Returns the check at this position in typed form, or `None` if there is none or this version does not recognize
+    /// its kind.
     pub fn check(&self, position: usize) -> Option<Check> {
         let known = |kind: u32| Kind::from_number(kind);
         match self.message.checks.get(position)?.variant.as_ref()? {
@@ -163,7 +167,8 @@ impl Command {
         }
     }
 
-    /// The error when the check at this position did not hold. If this version does not know that check, the outcome counts as unknown.
+    /// Returns the error for a failed check at this position. If this version does not recognize the check, the outcome
+    /// counts as unknown.
     pub fn refused(&self, position: usize, index: u64) -> ProposeError {
         match self.check(position) {
             Some(failed) => ProposeError::Refused { failed, index },
@@ -171,7 +176,7 @@ impl Command {
         }
     }
 
-    /// The id of its request, if the client may send the request again.
+    /// Returns the request ID, which is set if the client may retry the request.
     pub fn request_id(&self) -> Option<RequestId> {
         let id = self.message.request_id.as_ref()?;
         Some(RequestId { base_index: id.base_index, token: token(&id.token)? })
@@ -191,7 +196,7 @@ impl Command {
         if message.writes.iter().any(|write| write.variant.is_none()) {
             return Err(EntryError::Unknown { what: "write" });
         }
-        // The decoder skips unknown fields. The message is then shorter than the bytes that it was read from.
+        // The decoder skips unknown fields, so the message is then shorter than the bytes that it was decoded from.
         if message.encoded_len() != given {
             return Err(EntryError::Unknown { what: "field" });
         }
@@ -232,10 +237,10 @@ fn stored_event(event: AuditEvent) -> StoredAuditEvent {
     StoredAuditEvent { event: event.event, payload: event.payload }
 }
 
-/// What the leader adds to a command when it writes it to the log.
+/// The metadata that the leader adds to a command when it writes it to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stamp {
-    /// Incarnation of the cluster, 0 before its first `ClusterMeta`.
+    /// The cluster's incarnation ID, or 0 before its first `ClusterMeta`.
     pub incarnation: u64,
     /// The leader's cluster time, milliseconds since the Unix epoch.
     pub time_ms: u64,
@@ -250,46 +255,46 @@ pub struct Entry {
     pub command: Command,
 }
 
-/// Why bytes cannot be read as an entry.
+/// Why an entry cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// The bytes do not begin as an entry does.
+    /// The bytes do not start with an entry header.
     #[error("these bytes are not a log entry of JACO")]
     NotAnEntry,
-    /// A newer version wrote it.
+    /// A newer version wrote the entry.
     #[error("the log entry has format {found}, and this version reads up to {supported}: run a newer jacod")]
     NewerFormat {
-        /// Its format.
+        /// The entry's format version.
         found: u16,
-        /// The newest format read here.
+        /// The newest supported format version.
         supported: u16,
     },
-    /// This version does not know a part of it, and must not apply the rest alone.
+    /// This version does not recognize part of the entry, and must not apply the rest without it.
     #[error("the log entry has a {what} that this version does not know: run a newer jacod")]
     Unknown {
         /// Which part.
         what: &'static str,
     },
-    /// The bytes are damaged.
+    /// The entry is corrupt.
     #[error("the log entry is damaged: {reason}")]
     Malformed {
-        /// What is wrong with them.
+        /// What is wrong with the entry.
         reason: String,
     },
 }
 
 impl Entry {
-    /// The stored bytes.
+    /// Encodes the entry for storage.
     pub fn encode(&self) -> Bytes {
         self.command.encode_entry(self.stamp)
     }
 
-    /// Size of the stored bytes.
+    /// Returns the encoded size in bytes.
     pub fn encoded_len(&self) -> usize {
         PREFIX + self.command.encoded_len()
     }
 
-    /// Reads stored bytes. The bodies of records are slices of them, not copies.
+    /// Decodes a stored entry. Record bodies are slices of the input, not copies.
     pub fn decode(mut bytes: Bytes) -> Result<Entry, EntryError> {
         if bytes.len() < PREFIX || !bytes.starts_with(MAGIC) {
             return Err(EntryError::NotAnEntry);

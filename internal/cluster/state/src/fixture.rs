@@ -9,7 +9,7 @@ use crate::machine::{EntryMeta, Outcome, StateMachine};
 use crate::stored::{StoredPut, StoredTransaction, StoredWrite, WriteVariant};
 use crate::transaction::{RequestId, Transaction};
 
-/// The smallest record there is: its key is the name.
+/// Returns the smallest possible record. Its key is the name.
 pub(crate) fn counter(name: &str, highest: u64) -> RevisionCounter {
     RevisionCounter {
         deployment: DeploymentName::new(name).unwrap(),
@@ -19,7 +19,7 @@ pub(crate) fn counter(name: &str, highest: u64) -> RevisionCounter {
     }
 }
 
-/// A record of another kind.
+/// Returns a record of another kind.
 pub(crate) fn schedulability(id: u64, schedulable: bool) -> NodeSchedulability {
     NodeSchedulability { id: NodeId(id), schedulable }
 }
@@ -58,7 +58,7 @@ pub(crate) fn apply(machine: &mut StateMachine, fill: impl FnOnce(&mut Transacti
     machine.apply(EntryMeta { index, term: 1, time_ms: index * 1_000 }, &command(fill))
 }
 
-/// A command that stores any bytes under any kind number.
+/// Returns a command that stores arbitrary bytes under any kind number.
 pub(crate) fn raw_put(kind: u32, key: &str, body: &'static [u8]) -> Command {
     let put = StoredPut { kind, key: key.to_owned(), body: Bytes::from_static(body) };
     let message = StoredTransaction {
@@ -74,7 +74,7 @@ pub(crate) fn decoded(message: &StoredTransaction) -> Command {
     Entry::decode(stored_bytes(message)).unwrap().command
 }
 
-/// The bytes of an entry with this message, made without the encoder under test.
+/// Returns the bytes of an entry with this message, built without the encoder under test.
 pub(crate) fn stored_bytes(message: &impl prost::Message) -> Bytes {
     let mut bytes = Entry { stamp: Stamp::default(), command: command(|_| {}) }.encode().to_vec();
     bytes.truncate(22);
@@ -82,7 +82,7 @@ pub(crate) fn stored_bytes(message: &impl prost::Message) -> Bytes {
     bytes.into()
 }
 
-/// A clock that stands still.
+/// A clock that always returns the same time.
 pub(crate) struct Still(pub(crate) u64);
 
 impl Clock for Still {

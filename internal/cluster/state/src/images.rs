@@ -1,4 +1,4 @@
-//! Answers which image a service runs where its revision alone does not say so.
+//! Determines which image a service runs when its revision alone does not specify that.
 
 use std::borrow::Cow;
 
@@ -10,8 +10,8 @@ use jaco_types::{
 use crate::view::View;
 
 impl View {
-    /// Whether the tag of a service can get a pin. An engine with the classic image store keeps one platform under the digest of an
-    /// index, so an image for an emulator gets none.
+    /// Returns whether a service's tag can be pinned to a digest. Docker's classic image store keeps only one platform
+    /// under an index digest, so an image for an emulated platform is not pinned.
     pub fn can_be_pinned(&self, service: &ServiceSpec) -> bool {
         let is_native = |platform: &String| {
             self.list::<Node>().all(|node| platform.split('/').nth(1) == Some(node.architecture.as_str()))
@@ -22,15 +22,16 @@ impl View {
             && service.container.platform.as_ref().is_none_or(is_native)
     }
 
-    /// Whether a service has no pin, and gets one at its first pull. With the other policies the nodes may have images of their own.
+    /// Returns whether a service has no pinned digest, and is pinned on its first pull. With the other pull policies,
+    /// nodes may have their own local images.
     pub fn is_pinned_by_pull(&self, service: &ServiceSpec) -> bool {
         service.container.digest.is_none()
             && matches!(service.pull_policy, PullPolicy::PreferRemote | PullPolicy::Always)
             && self.can_be_pinned(service)
     }
 
-    /// A service of a stored revision, with the digest of its [`LatePin`] if it has one. That changes its hash, so it serves only to
-    /// name the image.
+    /// Returns a service of a stored revision, with the digest of its [`LatePin`] if it has one. That changes its hash,
+    /// so use the result only to identify the image.
     pub fn with_late_pin<'s>(
         &self,
         (deployment, name): (&DeploymentName, &ServiceName),
@@ -46,7 +47,7 @@ impl View {
         service
     }
 
-    /// The services of all kept revisions, each [with its late pin](Self::with_late_pin).
+    /// Returns the services of all retained revisions, each [with its late-pinned digest](Self::with_late_pin).
     pub fn kept_services(&self) -> impl Iterator<Item = (&DeploymentRevision, &ServiceName, Cow<'_, ServiceSpec>)> {
         self.list::<DeploymentRevision>().flat_map(move |revision| {
             let services = revision.spec.services.iter();
@@ -55,23 +56,24 @@ impl View {
         })
     }
 
-    /// Whether a kept revision has the settings that the pin is for.
+    /// Returns whether a retained revision has the settings that the pinned digest applies to.
     pub fn needs_late_pin(&self, pin: &LatePin) -> bool {
         let revisions = self.of_deployment::<DeploymentRevision>(&pin.deployment);
         let mut services = revisions.filter_map(|revision| revision.spec.services.get(&pin.service));
         services.any(|service| service.hash() == pin.spec_hash)
     }
 
-    /// The images that were pushed under a tag, the last one first.
+    /// Returns the images that were pushed with a tag, newest first.
     pub fn pushes_of(&self, image: &str) -> Vec<&PushedImage> {
         let prefix = PushedImage::prefix_of(image);
         let mut pushes = Vec::from_iter(self.list::<PushedImage>().filter(|push| push.key().starts_with(&prefix)));
-        // The clocks of the nodes may differ, and the log's order does not.
+        // Sort by log order, because the nodes' clocks may differ.
         pushes.sort_by_cached_key(|push| std::cmp::Reverse(self.version::<PushedImage>(&push.key())));
         pushes
     }
 
-    /// Whether a kept revision runs a pushed image under this tag. Without the record its next apply would ask a registry for the tag.
+    /// Returns whether a retained revision runs a pushed image with this tag. Without the record, its next apply would
+    /// look up the tag in a registry.
     pub fn uses_tag_of(&self, push: &PushedImage) -> bool {
         let prefix = PushedImage::prefix_of(&push.image);
         let revisions =
@@ -80,7 +82,8 @@ impl View {
         services.any(|service| service.has_pushed_image() && PushedImage::prefix_of(&service.container.image) == prefix)
     }
 
-    /// Whether a pushed image has waited long enough for an apply. `now_ms` is the time since the Unix epoch.
+    /// Returns whether a pushed image has expired without being used by an apply. `now_ms` is the time since the Unix
+    /// epoch.
     pub fn is_expired(&self, push: &PushedImage, now_ms: u64) -> bool {
         now_ms.saturating_sub(push.pushed_at_ms) >= PushedImage::KEPT_UNUSED_MS && !self.uses_tag_of(push)
     }

@@ -1,18 +1,20 @@
-//! Keeps the cluster's records: applies transactions, and lets the daemon read and watch the result.
+//! Holds the cluster state: applies transactions, and lets the daemon read and watch the result.
 //!
 //! A [`Transaction`] (checks and writes) is encoded as a [`Command`] and written to the log as an [`Entry`].
-//! [`StateMachine::apply`] carries it out. It is pure, so the same entries give the same bytes on every node. The result is
-//! an immutable [`View`]; a [`Hub`] passes views, and the [`Batch`]es of changes between them, to [`Watcher`]s. The rest of
-//! the daemon uses the store through the trait [`Store`]. [`MemoryStore`] implements it without consensus, for tests.
+//! [`StateMachine::apply`] executes it. That function is pure, so the same entries produce the same bytes on every
+//! node. The result is an immutable [`View`]. A [`Hub`] delivers views, and the [`Batch`]es of changes between them, to
+//! [`Watcher`]s. The rest of the daemon uses the store through the [`Store`] trait. [`MemoryStore`] implements it
+//! without consensus, for tests.
 //!
 //! Invariants:
-//! - A transaction is applied wholly or not at all.
-//! - A record's version is the log index that last wrote it, so versions only grow.
-//! - Kinds and bodies unknown to this version keep their bytes through apply, snapshot and load.
-//! - A watcher gets a snapshot and then every later change, in log order and without a gap. A watcher that has missed changes gets a
-//!   new snapshot.
+//! - A transaction is applied atomically.
+//! - A record's version is the log index that last wrote it, so versions only increase.
+//! - Kinds and bodies that this version does not recognize are preserved byte for byte through apply, snapshot and
+//!   load.
+//! - A watcher receives a snapshot and then every later change, in log order and without gaps. A watcher that has
+//!   missed changes receives a new snapshot.
 //!
-//! No task is started here. Only [`Hub`] and [`update`] use tokio: `Hub` its `sync` module, `update` its timer.
+//! This crate spawns no tasks. Only [`Hub`] and [`update`] use tokio: `Hub` its `sync` module, and `update` its timer.
 
 mod audit;
 mod changed_deployments;

@@ -1,4 +1,4 @@
-//! Reduces a view to what an identity with a limit to some deployments may know of.
+//! Filters a view down to what an identity that is scoped to certain deployments may see.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,8 +9,9 @@ use crate::record::Record;
 use crate::view::{Contents, View};
 
 impl View {
-    /// This view as if no deployment outside the limit existed, nor a secret or an external network that none inside uses. It has no
-    /// audit log. It is for answers only: a decision by it would overlook what other deployments hold.
+    /// Returns this view without the deployments outside the scope, the secrets and external networks that no
+    /// deployment in the scope uses, and the audit log. Use it only for responses, because a decision based on it would
+    /// overlook what other deployments hold.
     pub fn limited_to(&self, limit: &DeploymentLimit) -> View {
         if !limit.is_limited() {
             return self.clone();

@@ -1,6 +1,6 @@
-//! Applies transactions to the state: verifies the checks, carries out the writes, reports the changes.
+//! Applies transactions to the state: evaluates the checks, executes the writes, and reports the changes.
 //!
-//! There is no policy here and no clock, so that every node comes to the same result.
+//! There is no policy and no clock here, so that every node reaches the same result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use crate::view::{Contents, View};
 /// Index, term and time of a log entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryMeta {
-    /// Log index. Entries are applied in the order of their indexes; gaps are allowed (a restore leaves one).
+    /// The log index. Entries are applied in index order, and gaps are allowed (a restore leaves one).
     pub index: u64,
     /// Term of the leader that wrote it.
     pub term: u64,
-    /// The leader's stamp, milliseconds since the Unix epoch.
+    /// The leader's timestamp, in milliseconds since the Unix epoch.
     pub time_ms: u64,
 }
 
@@ -34,22 +34,23 @@ pub enum Outcome {
     Committed {
         /// Index, time and reply.
         commit: Commit,
-        /// What changed; `None` when the transaction wrote nothing and left no audit event.
+        /// What changed, or `None` if the transaction wrote nothing and recorded no audit event.
         batch: Option<Batch>,
     },
-    /// A check did not hold; nothing was written.
+    /// A check failed, and nothing was written.
     Refused {
-        /// Position of the first such check in the transaction.
+        /// The position of the first failed check in the transaction.
         failed: usize,
     },
-    /// The request had been committed before; nothing was written now.
+    /// The request was already committed, and nothing was written this time.
     Repeated(Commit),
-    /// The request id is older than the store remembers, or its base index lies in the future; nothing was written.
+    /// The request ID is older than the retention window, or its base index is in the future. Nothing was written.
     RequestTooOld,
 }
 
 impl Outcome {
-    /// The result for the proposer. `command` is the proposed command, `index` the log index of its entry.
+    /// Converts the outcome into the proposer's result. `command` is the proposed command, and `index` is the log index
+    /// of its entry.
     pub fn into_result(self, command: &Command, index: u64) -> Result<Commit, ProposeError> {
         match self {
             Outcome::Committed { commit, .. } | Outcome::Repeated(commit) => Ok(commit),
@@ -72,7 +73,7 @@ impl From<View> for StateMachine {
 }
 
 impl View {
-    /// The view that a transaction would lead to. Nothing is committed.
+    /// Returns the view that a transaction would produce. Nothing is committed.
     pub fn with(&self, transaction: crate::Transaction) -> Result<View, ProposeError> {
         let command = Command::new(transaction)?;
         let mut machine = StateMachine { view: self.clone() };
@@ -82,7 +83,7 @@ impl View {
 }
 
 impl StateMachine {
-    /// A state machine that has applied nothing.
+    /// Creates a state machine that has applied nothing.
     pub fn new() -> Self {
         StateMachine::default()
     }
@@ -91,12 +92,12 @@ impl StateMachine {
         StateMachine { view: View(Arc::new(contents)) }
     }
 
-    /// The state as it is now.
+    /// Returns the current state.
     pub fn view(&self) -> View {
         self.view.clone()
     }
 
-    /// Notes an entry without a command: the first entry of a leader, or a change of the voters and learners.
+    /// Advances past an entry without a command: a leader's first entry, or a membership change.
     pub fn advance(&mut self, index: u64, term: u64) {
         let contents = Arc::make_mut(&mut self.view.0);
         contents.index = index;
@@ -104,11 +105,11 @@ impl StateMachine {
         contents.requests.trim(index);
     }
 
-    /// Carries out one entry.
+    /// Applies one entry.
     ///
-    /// A pure function of the state and its arguments, so every node gets the same state and the same outcome. The order
-    /// is: a remembered request gets its first answer again; a request that is too old is refused; the checks are
-    /// verified; the writes are carried out, all or none.
+    /// This is a pure function of the state and its arguments, so every node reaches the same state and the same
+    /// outcome. In order: an already committed request returns its original reply, a request that is too old is
+    /// rejected, the checks are evaluated, and the writes are executed atomically.
     pub fn apply(&mut self, meta: EntryMeta, command: &Command) -> Outcome {
         self.advance(meta.index, meta.term);
         let contents = Arc::make_mut(&mut self.view.0);
@@ -138,13 +139,13 @@ impl StateMachine {
     }
 }
 
-/// The outcome of a request that must not be carried out; `None` if it must.
+/// Returns the outcome of a request that must not be executed, or `None` if it should be executed.
 fn judge_request(contents: &Contents, id: RequestId) -> Option<Outcome> {
     if let Some(commit) = contents.requests.find(&id.token) {
         return Some(Outcome::Repeated(commit));
     }
-    // The base index was applied before the request was sent, so it is below this entry. With a higher one, a repeat
-    // would still be accepted after the table has forgotten the first commit.
+    // The base index was applied before the request was sent, so it is below this entry. With a higher one, a retry
+    // would still be accepted after the first commit has expired from the table.
     let known = id.base_index >= horizon(contents.index) && id.base_index < contents.index;
     (!known).then_some(Outcome::RequestTooOld)
 }
@@ -155,12 +156,12 @@ fn first_failed_check(contents: &Contents, term: u64, command: &Command) -> Opti
         Some(CheckVariant::Absent(place)) => version(place.kind, &place.key).is_some(),
         Some(CheckVariant::Version(place)) => version(place.kind, &place.key) != Some(place.version),
         Some(CheckVariant::Term(expected)) => *expected != term,
-        // An unknown check never holds. Decoding refuses such a command anyway.
+        // An unknown check always fails. Decoding rejects such a command anyway.
         None => true,
     })
 }
 
-/// Carries out the writes and returns one change per key, ordered by kind number and key.
+/// Executes the writes and returns one change per key, ordered by kind number and key.
 fn write_all(contents: &mut Contents, writes: &[StoredWrite]) -> Vec<Change> {
     // Most transactions have one write, and need no table of the written keys.
     if let [write] = writes {
@@ -176,7 +177,7 @@ fn write_all(contents: &mut Contents, writes: &[StoredWrite]) -> Vec<Change> {
     previous.into_iter().filter_map(|((kind, key), before)| change(contents, kind, key, before)).collect()
 }
 
-/// Carries out one write. Returns its kind and key, and the record that was there before.
+/// Executes one write. Returns its kind and key, and the previous record.
 fn write_one(contents: &mut Contents, write: &StoredWrite) -> Option<(u32, Arc<str>, Option<Arc<Record>>)> {
     match write.variant.as_ref()? {
         WriteVariant::Put(put) => {
@@ -190,7 +191,7 @@ fn write_one(contents: &mut Contents, write: &StoredWrite) -> Option<(u32, Arc<s
     }
 }
 
-/// The change of one key by all writes together; `None` when there was no record before and there is none now.
+/// Returns the net change to one key across all writes, or `None` if the record existed neither before nor after.
 fn change(contents: &Contents, kind: u32, key: Arc<str>, before: Option<Arc<Record>>) -> Option<Change> {
     let after = contents.kinds.get(&kind).and_then(|records| records.get(&key)).cloned();
     (before.is_some() || after.is_some()).then_some(Change { kind, key, before, after })
@@ -215,7 +216,8 @@ fn record_audit(contents: &mut Contents, command: &Command) -> Vec<Arc<AuditReco
     records
 }
 
-/// Copies bytes that stay in the state. A slice would keep the whole entry, or the log's whole read buffer, in memory as well.
+/// Copies bytes that are kept in the state. A slice would keep the whole entry, or the log's whole read buffer, in
+/// memory.
 fn own_bytes(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

@@ -23,8 +23,8 @@ struct Inner {
     stopped: bool,
 }
 
-/// A [`Store`] in memory, for tests of planners, loops and handlers. It applies each proposal at once, with the same code
-/// as the replicated store.
+/// An in-memory [`Store`], for testing planners, control loops and handlers. It applies each proposal immediately, with
+/// the same code as the replicated store.
 pub struct MemoryStore {
     inner: Mutex<Inner>,
     hub: Hub,
@@ -33,12 +33,12 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// An empty store that leads in term 1 and takes the time of its entries from this clock.
+    /// Creates an empty store that is the leader in term 1 and timestamps its entries with this clock.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         MemoryStore::with_state(clock, StateMachine::new(), HubLimits::default())
     }
 
-    /// A store that begins with this state, and these bounds of its watches.
+    /// Creates a store with this initial state and these watch limits.
     pub fn with_state(clock: Arc<dyn Clock>, machine: StateMachine, limits: HubLimits) -> Self {
         let hub = Hub::new(machine.view(), limits);
         let term = machine.view().term().max(1);
@@ -64,12 +64,13 @@ impl MemoryStore {
             Outcome::Committed { batch, .. } => batch.take(),
             Outcome::Refused { .. } | Outcome::Repeated(_) | Outcome::RequestTooOld => None,
         };
-        // Under the lock, so that the order of publishing is that of applying.
+        // Publish under the lock, so that changes are published in the order in which they were applied.
         self.hub.publish(inner.machine.view(), batch);
         outcome.into_result(&command, index)
     }
 
-    /// Makes the next proposal fail with this error; it is not applied. Several calls make as many proposals fail, in order.
+    /// Makes the next proposal fail with this error, without being applied. Repeated calls queue further failures, in
+    /// order.
     pub fn fail_next(&self, error: ProposeError) {
         self.lock().failures.push_back(error);
     }
@@ -84,14 +85,14 @@ impl MemoryStore {
         }
     }
 
-    /// Replaces the whole state, as an installed snapshot does.
+    /// Replaces the whole state, like installing a snapshot.
     pub fn install(&self, machine: StateMachine) {
         let mut inner = self.lock();
         inner.machine = machine;
         self.hub.install(inner.machine.view());
     }
 
-    /// Stops it: proposals fail and watchers end.
+    /// Stops the store: proposals fail and watches end.
     pub fn stop(&self) {
         self.lock().stopped = true;
         self.hub.stop();

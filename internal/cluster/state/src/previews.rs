@@ -5,19 +5,19 @@ use jaco_types::{Deployment, DeploymentName, NodeId, Preview, VolumeCopy, split_
 use crate::View;
 
 impl View {
-    /// The record of the preview with this name, also if it has ended.
+    /// Returns the record of the preview with this name, even if the preview has ended.
     pub fn preview(&self, name: &DeploymentName) -> Option<&Preview> {
         split_preview_name(name.as_str())?;
         self.list::<Preview>().find(|preview| preview.name == *name)
     }
 
-    /// Whether this is a preview whose services sleep.
+    /// Returns whether this is a preview whose services are asleep (scaled to zero).
     pub fn is_asleep(&self, name: &DeploymentName) -> bool {
         let has_sleeper = |deployment: &Deployment| deployment.autoscaled.values().any(|replicas| *replicas == 0);
         self.preview(name).is_some() && self.get::<Deployment>(name.as_str()).is_some_and(has_sleeper)
     }
 
-    /// Whether a preview has made this volume, and no other deployment has taken it over or mounts it.
+    /// Returns whether a preview created this volume, and no other deployment has taken it over or mounts it.
     pub fn is_data_of(&self, preview: &Preview, copy: &VolumeCopy) -> bool {
         let is_under_its_name = copy.deployment == preview.name && !copy.is_external();
         let is_made_by_it = is_under_its_name && preview.began_empty_on.contains(&copy.node);
@@ -25,19 +25,19 @@ impl View {
         is_made_by_it && !has_other_writer && !self.is_mounted_beside(preview, &copy.volume)
     }
 
-    /// Whether another deployment has this volume in its active revision.
+    /// Returns whether another deployment has this volume in its active revision.
     pub fn is_mounted_beside(&self, preview: &Preview, volume: &str) -> bool {
         let others = self.list::<Deployment>().filter(|other| other.name != preview.name);
         let mut specs = others.filter_map(|other| self.active_spec(&other.name));
         specs.any(|spec| spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
     }
 
-    /// Whether this copy must go, as its preview has ended.
+    /// Returns whether this copy must be deleted because its preview has ended.
     pub fn is_left_by_preview(&self, copy: &VolumeCopy) -> bool {
         self.preview(&copy.deployment).is_some_and(|preview| preview.has_ended && self.is_data_of(preview, copy))
     }
 
-    /// The nodes that run a container of this preview, or still must.
+    /// Returns the nodes that run, or still should run, a container of this preview.
     pub fn nodes_of_preview<'a>(&'a self, preview: &'a Preview) -> impl Iterator<Item = NodeId> + 'a {
         let desired = self.replicas_of(&preview.name).map(|replica| replica.node);
         let observed = self.list::<jaco_types::ReplicaObserved>().filter(|replica| replica.deployment == preview.name);

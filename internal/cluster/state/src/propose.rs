@@ -1,4 +1,4 @@
-//! Defines why a transaction was not committed, and the error that the user sees.
+//! Defines why a transaction was not committed, and the corresponding user-facing errors.
 
 use jaco_types::{ErrorCode, Kind, StoreUsage, UserError};
 
@@ -7,39 +7,39 @@ use crate::transaction::Check;
 /// Why [`Store::propose`](crate::Store::propose) returned no commit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// A check did not hold; nothing was written. To try again, wait until this node's view has reached `index`, and
-    /// compute the transaction anew.
+    /// A check failed, and nothing was written. To retry, wait until this node's view has reached `index`, and
+    /// recompute the transaction.
     #[error("a check did not hold at index {index}: {failed}")]
     Refused {
-        /// The first check that did not hold.
+        /// The first check that failed.
         failed: Check,
-        /// Log index at which it was judged.
+        /// The log index at which the check was evaluated.
         index: u64,
     },
-    /// The request id is so old that the store no longer knows whether it was committed; this attempt wrote nothing.
+    /// The request ID is so old that the store no longer knows whether it was committed. This attempt wrote nothing.
     #[error("the request id is older than the store remembers")]
     RequestTooOld,
-    /// The transaction is over a limit; it was not proposed.
+    /// The transaction exceeds a limit, and was not proposed.
     #[error("the transaction has {size} {unit}; the limit is {limit}")]
     TooLarge {
         /// The unit of the limit: `bytes` or `writes`.
         unit: &'static str,
-        /// How many it has.
+        /// The transaction's size in that unit.
         size: usize,
-        /// How many are allowed.
+        /// The maximum size.
         limit: usize,
     },
-    /// The transaction would make the store larger than its quota; it was not proposed.
+    /// The transaction would grow the store beyond its quota, and was not proposed.
     #[error("the store has {used} bytes of records, {added} more would be over its quota of {quota}")]
     QuotaExceeded {
-        /// Bytes of all records.
+        /// The size of all records in bytes.
         used: u64,
         /// Bytes that the transaction would add.
         added: u64,
         /// The quota.
         quota: u64,
     },
-    /// A record could not be turned into bytes; the transaction was not proposed.
+    /// A record could not be encoded, so the transaction was not proposed.
     #[error("{kind:?} {key:?} cannot be stored: {reason}")]
     Unencodable {
         /// Kind of the record.
@@ -49,16 +49,17 @@ pub enum ProposeError {
         /// The encoder's error.
         reason: String,
     },
-    /// An election is running; the transaction was not written.
+    /// An election is in progress. The transaction was not written.
     #[error("the cluster has no leader at the moment")]
     NoLeader,
-    /// This side of the cluster has no majority; the transaction was not written.
+    /// This node cannot reach a quorum. The transaction was not written.
     #[error("this side of the cluster has no majority")]
     QuorumLost,
-    /// The reserve of log space is used up; the transaction was not written.
+    /// The reserved log space is exhausted. The transaction was not written.
     #[error("the leader's disk has no room for the log")]
     DiskFull,
-    /// The leader refused the transaction, because its sender may not write these records, or no longer may. It was not written.
+    /// The leader rejected the transaction, because its sender is not (or no longer) allowed to write these records. It
+    /// was not written.
     #[error("the leader refused the change: {reason}")]
     NotPermitted {
         /// Which change was not allowed, and why.
@@ -67,7 +68,7 @@ pub enum ProposeError {
     /// This node was removed from the cluster; the transaction was not written.
     #[error("this node was removed from the cluster")]
     NodeRemoved,
-    /// The deadline passed, or the connection broke, before the outcome was known. The transaction may still commit.
+    /// The request timed out, or the connection broke, before the outcome was known. The transaction may still commit.
     #[error("the outcome is not known")]
     OutcomeUnknown,
     /// The node is stopping, or its store has stopped.
@@ -76,7 +77,7 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// The error that the user sees.
+    /// Returns the user-facing error.
     pub fn user_error(&self) -> UserError {
         match self {
             ProposeError::Refused { failed, index } => UserError::new(

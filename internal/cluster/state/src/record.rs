@@ -10,26 +10,26 @@ use crate::audit::AuditRecord;
 /// One version of a record: the bytes as written, and the entity that was decoded from them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// Stored number of its kind, possibly one that only a newer version knows.
+    /// The stored kind number, which may be known only to a newer version.
     pub kind: u32,
-    /// Key among the records of its kind.
+    /// The key, unique within the kind.
     pub key: Arc<str>,
     /// Log index of the transaction that last wrote it.
     pub version: u64,
     /// The bytes as written.
     pub body: Bytes,
-    /// The bytes as a typed record; `None` when the kind, or this body of it, is unknown to this version.
+    /// The decoded record, or `None` if this version does not recognize the kind or cannot decode the body.
     pub entity: Option<Entity>,
 }
 
 impl Record {
-    /// Decodes the body. A body that this version cannot decode is kept as bytes alone.
+    /// Creates a record and decodes its body. A body that this version cannot decode is kept as raw bytes only.
     pub(crate) fn new(kind: u32, key: Arc<str>, version: u64, body: Bytes) -> Self {
         let entity = Kind::from_number(kind).and_then(|kind| Entity::decode(kind, &body).ok());
         Record { kind, key, version, body, entity }
     }
 
-    /// Its part of the store's size: the bytes of its key and its body.
+    /// Returns the record's contribution to the store size: the bytes of its key and body.
     pub fn size(&self) -> u64 {
         size_of_record(&self.key, &self.body)
     }
@@ -38,42 +38,42 @@ impl Record {
         self.entity.as_ref()?.assigned_node()
     }
 
-    /// The typed record, when it is of this type.
+    /// Returns the typed record, if it is of this type.
     pub fn entity<T: Stored>(&self) -> Option<&T> {
         self.entity.as_ref().and_then(T::from_entity)
     }
 }
 
-/// The size of a record with this key and body, bytes.
+/// Returns the size in bytes of a record with this key and body.
 pub(crate) fn size_of_record(key: &str, body: &[u8]) -> u64 {
     (key.len() + body.len()) as u64
 }
 
-/// The change of one key by one transaction. A key that is written twice in a transaction has one change.
+/// The change that one transaction makes to one key. A key that is written twice in a transaction has one change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Stored number of the kind.
+    /// The stored kind number.
     pub kind: u32,
     /// The key.
     pub key: Arc<str>,
-    /// The record before the transaction; `None` when there was none.
+    /// The record before the transaction, or `None` if there was none.
     pub before: Option<Arc<Record>>,
-    /// The record after it; `None` when it was deleted.
+    /// The record after the transaction, or `None` if it was deleted.
     pub after: Option<Arc<Record>>,
 }
 
 impl Change {
-    /// The kind, when this version knows it.
+    /// Returns the kind, if this version recognizes it.
     pub fn known_kind(&self) -> Option<Kind> {
         Kind::from_number(self.kind)
     }
 
-    /// The typed record before, when it is of this type.
+    /// Returns the typed record before the change, if it is of this type.
     pub fn before<T: Stored>(&self) -> Option<&T> {
         self.before.as_ref().and_then(|record| record.entity())
     }
 
-    /// The typed record after, when it is of this type.
+    /// Returns the typed record after the change, if it is of this type.
     pub fn after<T: Stored>(&self) -> Option<&T> {
         self.after.as_ref().and_then(|record| record.entity())
     }
@@ -93,14 +93,15 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Whether a record of this kind changed. Loops ask this to decide whether they must run.
+    /// Returns whether a record of this kind changed. Control loops use this to decide whether to run.
     pub fn touches(&self, kind: Kind) -> bool {
         self.changes.iter().any(|change| change.kind == kind as u32)
     }
 
-    /// Estimated memory of the batch, bytes, by which the ring of a [`crate::Hub`] is limited.
+    /// Returns the batch's estimated memory usage in bytes, which limits the ring buffer of a [`crate::Hub`].
     pub(crate) fn cost(&self) -> usize {
-        // Room for the record's struct, its reference counts and the decoded entity, which has about the size of the body.
+        // The overhead of the record struct, its reference counts and the decoded entity, which is about the size of
+        // the body.
         const PER_ITEM: usize = 256;
         let record =
             |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.body.len().saturating_mul(2));

@@ -1,18 +1,19 @@
-//! Remembers committed requests, so that a repeated one gets the first answer and has no second effect.
+//! Deduplicates requests, so that a retry returns the original reply and has no second effect.
 //!
-//! At log index `n` the table has the commits above the horizon, which is `n - REQUEST_WINDOW`. The base index of a request
-//! id is always lower than the index of its commit. So a request whose base is not below the horizon is either in the table
-//! or was never committed. An older request is refused, because the store cannot know any more whether it was committed.
+//! At log index `n`, the table holds the commits above the horizon, which is `n - REQUEST_WINDOW`. A request ID's base
+//! index is always lower than the index of its commit. A request whose base index is not below the horizon is therefore
+//! either in the table or was never committed. An older request is rejected, because the store can no longer determine
+//! whether it was committed.
 
 use bytes::Bytes;
 use imbl::OrdMap;
 
 use crate::transaction::Commit;
 
-/// Number of log indexes for which commits are remembered.
+/// The number of log indexes for which committed request IDs are retained.
 pub const REQUEST_WINDOW: u64 = 65_536;
 
-/// A commit that carried a request id.
+/// A commit that carried a request ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CommittedRequest {
     pub(crate) index: u64,
@@ -21,20 +22,20 @@ pub(crate) struct CommittedRequest {
     pub(crate) reply: Bytes,
 }
 
-/// The table, searchable by token and by log index. Both maps hold the same requests.
+/// The committed requests, indexed by token and by log index. Both maps hold the same requests.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RequestTable {
     by_index: OrdMap<u64, CommittedRequest>,
     by_token: OrdMap<[u8; 16], u64>,
 }
 
-/// Commits at or below this index are forgotten once `index` is applied.
+/// Returns the index at or below which commits expire once `index` is applied.
 pub(crate) fn horizon(index: u64) -> u64 {
     index.saturating_sub(REQUEST_WINDOW)
 }
 
 impl RequestTable {
-    /// The first answer to this request, if it is remembered.
+    /// Returns the original commit of this request, if it is still retained.
     pub(crate) fn find(&self, token: &[u8; 16]) -> Option<Commit> {
         let request = self.by_token.get(token).and_then(|index| self.by_index.get(index))?;
         Some(Commit { index: request.index, time_ms: request.time_ms, reply: request.reply.clone(), repeated: true })
@@ -45,7 +46,7 @@ impl RequestTable {
         self.by_index.insert(request.index, request);
     }
 
-    /// Forgets the commits at or below the horizon of this index.
+    /// Removes the commits at or below the horizon of this index.
     pub(crate) fn trim(&mut self, index: u64) {
         let horizon = horizon(index);
         while let Some((oldest, token)) = self.by_index.get_min().map(|(index, request)| (*index, request.token)) {
@@ -61,7 +62,7 @@ impl RequestTable {
         self.by_token.contains_key(token)
     }
 
-    /// Log index of the newest remembered commit.
+    /// Returns the log index of the newest retained commit.
     pub(crate) fn newest(&self) -> Option<u64> {
         self.by_index.get_max().map(|(index, _)| *index)
     }

@@ -1,10 +1,12 @@
-//! Writes and reads snapshots: the whole state at one log index as a stream of bytes.
+//! Writes and reads snapshots: the whole state at one log index, as a byte stream.
 //!
-//! Layout: magic `JACOSNAP`, format version (u32), incarnation (u64); then frames, each a length (u32) and a protobuf message: the
-//! header, the records by kind and key, the remembered requests by index, the audit events by place; then the CRC-32 (u32) of all
-//! before it; then the end of the stream. Integers are little-endian. A state has exactly one form as bytes.
+//! Layout: magic `JACOSNAP`, format version (u32), incarnation ID (u64); then frames, each a length (u32) and a
+//! protobuf message: the header, the records by kind and key, the committed requests by index, and the audit events by
+//! position; then the CRC-32 (u32) of everything before it; then the end of the stream. Integers are little-endian. The
+//! encoding is canonical: a state has exactly one byte representation.
 //!
-//! Reading yields the whole state or an error. A length in the stream is checked before memory is allocated for it.
+//! Reading yields the complete state or an error. Each length in the stream is checked before memory is allocated for
+//! it.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -23,54 +25,55 @@ use crate::view::{Contents, View};
 const MAGIC: &[u8; 8] = b"JACOSNAP";
 /// Version of the snapshot format that this code writes, and the newest it reads.
 pub const SNAPSHOT_FORMAT: u32 = 1;
-/// The content of a frame came from a single transaction; the rest is room for the fields that apply adds.
+/// The maximum frame size. A frame's content comes from a single transaction, and the margin covers the fields that
+/// apply adds.
 const MAX_FRAME: usize = MAX_TRANSACTION_BYTES + 64 * 1024;
-/// Bytes gathered before a write, and read ahead.
+/// The size of the write and read buffers in bytes.
 const BUFFER: usize = 64 * 1024;
 
-/// Incarnation, place in the log, and size of a snapshot.
+/// A snapshot's incarnation ID, log position and size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// Incarnation of the cluster, 0 before it is initialised.
+    /// The cluster's incarnation ID, or 0 before it is initialized.
     pub incarnation: u64,
     /// Log index of the last entry in it.
     pub index: u64,
     /// Term of that entry.
     pub term: u64,
-    /// Size of the whole snapshot, bytes.
+    /// The size of the whole snapshot in bytes.
     pub bytes: u64,
 }
 
 /// Why a snapshot cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// The bytes do not begin as a snapshot does.
+    /// The bytes do not start with a snapshot header.
     #[error("this is not a snapshot of JACO")]
     NotASnapshot,
-    /// A newer version wrote it.
+    /// A newer version wrote the snapshot.
     #[error("the snapshot has format {found}, and this version reads up to {supported}: run a newer jacod")]
     NewerFormat {
-        /// Its format.
+        /// The snapshot's format version.
         found: u32,
-        /// The newest format read here.
+        /// The newest supported format version.
         supported: u32,
     },
-    /// It has a field that this version does not know.
+    /// The snapshot has a field that this version does not recognize.
     #[error("the snapshot has a field in its {what} that this version does not know: run a newer jacod")]
     Unknown {
         /// Which part.
         what: &'static str,
     },
-    /// It ends too early.
+    /// The snapshot ends prematurely.
     #[error("the snapshot is cut off")]
     Truncated,
-    /// Its bytes are not those that were written.
+    /// The snapshot is corrupt.
     #[error("the snapshot is damaged: {reason}")]
     Damaged {
-        /// What is wrong with them.
+        /// What is wrong with the snapshot.
         reason: String,
     },
-    /// The stream failed.
+    /// Reading from the stream failed.
     #[error("the snapshot cannot be read")]
     Io(#[source] io::Error),
 }
@@ -79,10 +82,10 @@ fn damaged(reason: impl Into<String>) -> SnapshotError {
     SnapshotError::Damaged { reason: reason.into() }
 }
 
-/// Writes a view as a snapshot, in pieces of some 64 KiB, and flushes the writer. The caller must sync it to disk.
+/// Writes a view as a snapshot, in chunks of about 64 KiB, and flushes the writer. The caller must sync it to disk.
 ///
 /// # Errors
-/// Those of the writer; the bytes written until then are useless.
+/// Those of the writer. The bytes written up to that point are unusable.
 pub fn write_snapshot(view: &View, writer: impl Write) -> io::Result<SnapshotHeader> {
     let contents = &*view.0;
     let incarnation = view.incarnation();
@@ -275,7 +278,7 @@ impl<R: Read> Source<R> {
         Ok(bytes)
     }
 
-    /// Checks magic and format, and returns the incarnation.
+    /// Checks the magic number and format version, and returns the incarnation ID.
     fn prefix(&mut self) -> Result<u64, SnapshotError> {
         match self.array::<8>() {
             Ok(magic) if magic == *MAGIC => {}
@@ -298,7 +301,7 @@ impl<R: Read> Source<R> {
         self.exact(&mut bytes)?;
         let message =
             M::decode(Bytes::from(bytes)).map_err(|error| damaged(format!("a {what} is unreadable: {error}")))?;
-        // The decoder skips unknown fields. The message is then shorter than the bytes that it was read from.
+        // The decoder skips unknown fields, so the message is then shorter than the bytes that it was decoded from.
         if message.encoded_len() == length { Ok(message) } else { Err(SnapshotError::Unknown { what }) }
     }
 

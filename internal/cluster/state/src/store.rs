@@ -15,48 +15,48 @@ use crate::watch::{TooManyWatchers, WatchFrom, Watcher};
 /// A boxed future that can move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Which node leads, as far as this node knows.
+/// Which node is the leader, as far as this node knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leadership {
-    /// This node leads, and a majority confirmed it within the lease.
+    /// This node is the leader, and a quorum has confirmed it within the lease.
     Leader {
-        /// Its term, for the [`Check::Term`](crate::Check::Term) in transactions that only the leader may make.
+        /// The leader's term, for the [`Check::Term`](crate::Check::Term) in leader-only transactions.
         term: u64,
     },
-    /// Another node leads, or there is no leader.
+    /// Another node is the leader, or there is no leader.
     Follower {
-        /// The leader, where one is known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
 }
 
-/// The replicated store of this node.
+/// This node's replicated store.
 pub trait Store: Send + Sync + 'static {
-    /// Commits a transaction: on return it is on disk on a majority and this node's view has applied it.
+    /// Commits a transaction. On return, it is on disk on a quorum and this node's view has applied it.
     ///
-    /// Dropping the future does not take the proposal back: it may still commit.
+    /// Dropping the future does not cancel the proposal, which may still commit.
     fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<Commit, ProposeError>>;
 
-    /// The state that this node has applied so far. Never blocks; may be behind the leader.
+    /// Returns the state that this node has applied so far. Never blocks, and may lag behind the leader.
     fn view(&self) -> View;
 
-    /// A view that holds every transaction that was acknowledged anywhere before the call.
+    /// Returns a view that contains every transaction that was acknowledged on any node before the call.
     fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>>;
 
-    /// A view that has applied at least this index; waits for it without limit, so the caller sets the deadline.
+    /// Waits for a view that has applied at least this index. There is no timeout, so the caller must set one.
     fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>>;
 
-    /// Follows the store. For the daemon's own parts, whose number is fixed: it is never refused.
+    /// Watches the store for a daemon component. Their number is fixed, so this is never rejected.
     fn watch(&self, from: WatchFrom) -> Watcher;
 
-    /// Follows the store on behalf of a client; refused over the limit of such watchers.
+    /// Watches the store on behalf of a client. Rejected if the limit on client watchers is reached.
     fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers>;
 
-    /// Which node leads. [`Leadership::Leader`] only while a majority confirms it.
+    /// Returns which node is the leader. Returns [`Leadership::Leader`] only while a quorum confirms it.
     fn leadership(&self) -> Leadership;
 
-    /// Changes soon after [`Store::leadership`] has become [`Leadership::Leader`]: after an election, and when a majority confirms the same
-    /// leader again. No record changes at these moments.
+    /// Returns a receiver that is notified soon after [`Store::leadership`] becomes [`Leadership::Leader`]: after an
+    /// election, and when a quorum confirms the same leader again. No record changes at those moments.
     fn lead_gained(&self) -> watch::Receiver<()>;
 }
 

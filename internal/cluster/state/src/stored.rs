@@ -1,10 +1,10 @@
-//! Defines the protobuf messages that are stored: entries of the log, and the parts of a snapshot.
+//! Defines the stored protobuf messages: log entries and the parts of a snapshot.
 //!
-//! A tag is never reused or given another type. A new field or variant needs a new feature level, because older versions
-//! refuse to read an entry or snapshot that contains it: if they skipped a check, their state would differ from that of
-//! the other nodes. Golden files under `tests/golden` make sure that the formats do not change.
+//! A tag is never reused or given another type. A new field or variant needs a new feature level, because older
+//! versions reject an entry or snapshot that contains it. If they skipped a check, their state would diverge from that
+//! of the other nodes. Golden files in `tests/golden` ensure that the formats do not change.
 
-// The derives write `pub` methods into this private module.
+// The derive macros generate `pub` methods in this private module.
 #![allow(unreachable_pub)]
 
 use std::collections::BTreeMap;
@@ -164,7 +164,7 @@ pub(crate) struct StoredAudit {
     pub(crate) payload: BTreeMap<String, String>,
 }
 
-/// The token of a request id; `None` unless it has 16 bytes.
+/// Converts bytes into a request ID's token. Returns `None` unless there are exactly 16.
 pub(crate) fn token(bytes: &[u8]) -> Option<[u8; 16]> {
     bytes.try_into().ok()
 }

@@ -1,4 +1,4 @@
-//! Plans a transaction from a view and proposes it, and plans again if the state has changed in between.
+//! Plans a transaction from a view and proposes it, and replans if the state has changed in the meantime.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -11,26 +11,28 @@ use crate::store::Store;
 use crate::transaction::{Commit, Transaction};
 use crate::view::View;
 
-/// How often, and how far apart, [`update`] tries.
+/// The retry policy of [`update`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retry {
-    /// Proposals at most, at least 1; 8 by default.
+    /// The maximum number of proposals, at least 1. The default is 8.
     pub attempts: u32,
-    /// Upper bound of the pause before the second attempt; it doubles with each. 2 ms by default: about one commit.
+    /// The upper bound of the delay before the second attempt, which doubles with each further attempt. The default is
+    /// 2 ms, about one commit.
     pub first_pause: Duration,
-    /// Upper bound of every pause; 100 ms by default.
+    /// The upper bound of every delay. The default is 100 ms.
     pub longest_pause: Duration,
-    /// Seed of the random pauses. Writers that compete need different seeds, so that they do not collide again.
+    /// The seed for the random delays. Competing writers need different seeds, so that they do not collide again.
     pub seed: u64,
 }
 
 impl Retry {
-    /// The usual numbers with this seed: for the simulation, whose runs must repeat.
+    /// Returns the default policy with this seed, for the simulation, whose runs must be reproducible.
     pub fn seeded(seed: u64) -> Self {
         Retry { attempts: 8, first_pause: Duration::from_millis(2), longest_pause: Duration::from_millis(100), seed }
     }
 
-    /// A pause between nothing and the bound of this attempt (0 for the first), evenly spread.
+    /// Returns a uniformly distributed delay between zero and the upper bound for this attempt (0 is the first
+    /// attempt).
     fn pause(&self, attempt: u32) -> Duration {
         let bound = self.first_pause.saturating_mul(1 << attempt.min(16)).min(self.longest_pause);
         // 24 bits of the mixed seed, as a fraction of 1.
@@ -40,13 +42,13 @@ impl Retry {
 }
 
 impl Default for Retry {
-    /// The usual numbers with a seed from the operating system.
+    /// Returns the default policy with a seed from the operating system.
     fn default() -> Self {
         Retry::seeded(RandomState::new().build_hasher().finish())
     }
 }
 
-/// The finaliser of SplitMix64 (Steele, Lea, Flood 2014): turns neighbouring numbers into unrelated ones.
+/// The SplitMix64 finalizer (Steele, Lea, Flood 2014), which maps neighboring numbers to unrelated ones.
 fn mix(number: u64) -> u64 {
     let z = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -60,13 +62,13 @@ pub enum UpdateError<E> {
     /// The planning function returned an error.
     #[error(transparent)]
     Plan(E),
-    /// The store refused the transaction for a reason that another attempt cannot change, or a check did not hold in the last attempt.
+    /// The store rejected the transaction for a reason that a retry cannot fix, or a check failed in the last attempt.
     #[error("the change was not committed")]
     Propose(#[source] ProposeError),
 }
 
 impl<E: Into<UserError>> UpdateError<E> {
-    /// The error that the user sees.
+    /// Converts this into the user-facing error.
     pub fn into_user_error(self) -> UserError {
         match self {
             UpdateError::Plan(error) => error.into(),
@@ -75,13 +77,14 @@ impl<E: Into<UserError>> UpdateError<E> {
     }
 }
 
-/// Computes a transaction from a view, proposes it, and begins again when a check did not hold.
+/// Computes a transaction from a view, proposes it, and retries if a check fails.
 ///
-/// The first view is linearizable, and each later one has reached the index at which the previous attempt was refused. So
-/// `plan` can rely on the view when it returns an error, or `Ok(None)` because there is nothing to do. It is called once
-/// per attempt and must have no effects. After the last attempt the refusal itself is returned, with the code `conflict`.
+/// The first view is linearizable, and each later one has reached the index at which the previous attempt was rejected.
+/// `plan` can therefore rely on the view when it returns an error, or `Ok(None)` because there is nothing to do. It is
+/// called once per attempt and must have no side effects. After the last attempt, the rejection itself is returned,
+/// with the code `conflict`.
 ///
-/// Cancel safe: nothing goes on in the background, but a proposal under way may still commit.
+/// Cancel safe: nothing continues in the background, but an in-flight proposal may still commit.
 pub async fn update<S, E, F>(store: &S, retry: Retry, mut plan: F) -> Result<Option<Commit>, UpdateError<E>>
 where
     S: Store + ?Sized,
@@ -105,10 +108,10 @@ where
     }
 }
 
-/// Commits the decision of a loop, and returns whether it was applied.
+/// Commits a control loop's decision, and returns whether it was applied.
 ///
-/// A failed check is no error: a newer state has overtaken the decision. On return this node's view has that state, so the loop's
-/// next pass does not make the same decision again.
+/// A failed check is not an error. It means that a newer state has superseded the decision. On return, this node's view
+/// has that state, so the loop's next pass does not make the same decision again.
 pub async fn commit<S: Store + ?Sized>(store: &S, transaction: Transaction) -> Result<bool, ProposeError> {
     match store.propose(transaction).await {
         Ok(_) => Ok(true),

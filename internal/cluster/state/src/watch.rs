@@ -1,8 +1,9 @@
-//! Reports the store to watchers: first a snapshot, then every later change, in order and without a gap.
+//! Streams the store to watchers: first a snapshot, then every later change, in order and without gaps.
 //!
-//! The [`Hub`] keeps the newest view and a ring of recent [`Batch`]es that all watchers share; a [`Watcher`] is a position
-//! in that ring. Nothing is copied per watcher, so a slow one costs no memory. A watcher gets a new snapshot when it has
-//! missed changes: its position has left the ring, a snapshot was installed, or the cluster has another incarnation.
+//! The [`Hub`] keeps the newest view and a ring buffer of recent [`Batch`]es that all watchers share. A [`Watcher`] is
+//! a position in that buffer. Nothing is copied per watcher, so a slow watcher costs no memory. A watcher receives a
+//! new snapshot if it has missed changes: its position has dropped out of the buffer, a snapshot was installed, or the
+//! cluster has a new incarnation.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,19 +15,19 @@ use tokio::sync::watch;
 use crate::record::Batch;
 use crate::view::View;
 
-/// A position in the history of a cluster. It is valid on every node, and after a reconnect.
+/// A position in a cluster's history. It is valid on every node, and after a reconnect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Cursor {
-    /// Incarnation of the cluster, 0 before it is initialised.
+    /// The cluster's incarnation ID, or 0 before it is initialized.
     pub incarnation: u64,
-    /// Log index up to which the watcher knows everything.
+    /// The log index up to which the watcher has seen everything.
     pub index: u64,
 }
 
-/// Where a watcher begins.
+/// Where a watcher starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WatchFrom {
-    /// With a snapshot of the present state.
+    /// With a snapshot of the current state.
     Now,
     /// With the first change after this position; with a snapshot if changes in between are no longer available. If this
     /// node has not reached the position yet, the watcher waits for it.
@@ -36,15 +37,16 @@ pub enum WatchFrom {
 /// An event for a watcher.
 #[derive(Debug, Clone)]
 pub enum Event {
-    /// The whole present state: the first event, and the next one after missed changes. A record that is not in it does
-    /// not exist any more.
+    /// The complete current state: the first event, and the next one after missed changes. A record that is not in it
+    /// no longer exists.
     Snapshot(View),
     /// The changes of the next transaction.
     Batch(Arc<Batch>),
 }
 
 impl Event {
-    /// Whether a part of the daemon must look again. After a snapshot it must, because changes may have been missed.
+    /// Returns whether this event should wake a daemon component. A snapshot always does, because changes may have been
+    /// missed.
     pub fn wakes(&self, part: Part) -> bool {
         match self {
             Event::Snapshot(_) => true,
@@ -55,14 +57,14 @@ impl Event {
     }
 }
 
-/// Bounds of a hub.
+/// The limits of a hub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HubLimits {
-    /// Memory of the ring of recent batches, bytes; 16 MiB by default.
+    /// The maximum memory of the ring buffer of recent batches, in bytes. The default is 16 MiB.
     pub ring_bytes: usize,
-    /// Batches in the ring; 65,536 by default.
+    /// The maximum number of batches in the ring buffer. The default is 65,536.
     pub ring_batches: usize,
-    /// Watchers on behalf of clients; 4,096 by default.
+    /// The maximum number of client watchers. The default is 4,096.
     pub client_watchers: usize,
 }
 
@@ -72,7 +74,7 @@ impl Default for HubLimits {
     }
 }
 
-/// There are as many watchers on behalf of clients as this node allows.
+/// This node has reached its limit on client watchers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this node already serves {limit} watchers")]
 pub struct TooManyWatchers {
@@ -81,7 +83,7 @@ pub struct TooManyWatchers {
 }
 
 impl TooManyWatchers {
-    /// The error that the user sees.
+    /// Returns the user-facing error.
     pub fn user_error(&self) -> UserError {
         UserError::new(
             ErrorCode::RequestTooLarge,
@@ -95,19 +97,19 @@ impl TooManyWatchers {
     }
 }
 
-/// The hub was stopped; nothing more will come.
+/// The hub was stopped, so no more events will arrive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the store has stopped")]
 pub struct HubStopped;
 
 struct State {
     view: View,
-    /// Incarnation of `view`. Kept here, because every watcher needs it for every event.
+    /// The incarnation ID of `view`, cached because every watcher needs it for every event.
     incarnation: u64,
     /// Recent batches with their cost, by ascending index.
     ring: VecDeque<(Arc<Batch>, usize)>,
     ring_cost: usize,
-    /// Every batch after this index is in the ring.
+    /// Every batch after this index is in the ring buffer.
     floor: u64,
     stopped: bool,
 }
@@ -135,7 +137,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// A hub that begins with this view.
+    /// Creates a hub with this initial view.
     pub fn new(view: View, limits: HubLimits) -> Self {
         let state = State {
             incarnation: view.incarnation(),
@@ -151,11 +153,11 @@ impl Hub {
         }
     }
 
-    /// Publishes applied entries: the view after the last of them, and the batches they left, in log order.
+    /// Publishes applied entries: the view after the last of them, and the batches that they produced, in log order.
     ///
-    /// Must be called in the order in which entries were applied, even if no entry left a batch.
+    /// Must be called in the order in which entries were applied, even if no entry produced a batch.
     pub fn publish(&self, view: View, batches: impl IntoIterator<Item = Batch>) {
-        // Freed after the lock is given up, because every reader of the view waits for it.
+        // Freed after the lock is released, because every reader of the view waits for that lock.
         let mut retired = Vec::new();
         let _old_view = {
             let mut state = self.shared.write();
@@ -177,7 +179,8 @@ impl Hub {
         self.shared.wake.send_replace(());
     }
 
-    /// Replaces the whole state by an installed snapshot. Every watcher whose position is before it gets the snapshot as its next event.
+    /// Replaces the whole state with an installed snapshot. Every watcher whose position is before it receives the
+    /// snapshot as its next event.
     pub fn install(&self, view: View) {
         {
             let mut state = self.shared.write();
@@ -196,15 +199,15 @@ impl Hub {
         self.shared.wake.send_replace(());
     }
 
-    /// The newest view.
+    /// Returns the newest view.
     pub fn view(&self) -> View {
         self.shared.read().view.clone()
     }
 
-    /// A view that has applied at least this index, as soon as there is one.
+    /// Waits for a view that has applied at least this index.
     ///
     /// # Errors
-    /// [`HubStopped`] when the hub was stopped before it reached the index.
+    /// [`HubStopped`] if the hub was stopped before it reached the index.
     pub async fn reached(&self, index: u64) -> Result<View, HubStopped> {
         let mut wake = self.shared.wake.subscribe();
         loop {
@@ -222,12 +225,12 @@ impl Hub {
         }
     }
 
-    /// A watcher for a part of the daemon itself; it does not count for the limit.
+    /// Creates a watcher for a daemon component. It does not count toward the limit.
     pub fn watch(&self, from: WatchFrom) -> Watcher {
         Watcher::new(self.shared.clone(), from, None)
     }
 
-    /// A watcher on behalf of a client; counted until it is dropped.
+    /// Creates a watcher on behalf of a client. It counts toward the limit until it is dropped.
     pub fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
         let limit = self.shared.limits.client_watchers;
         let counted = self
@@ -240,7 +243,7 @@ impl Hub {
         }
     }
 
-    /// Watchers on behalf of clients at the moment.
+    /// Returns the current number of client watchers.
     pub fn client_watchers(&self) -> usize {
         self.shared.client_watchers.load(Ordering::Acquire)
     }
@@ -295,7 +298,7 @@ impl Watcher {
         Watcher { shared, wake, position, needs_snapshot, _counted: counted }
     }
 
-    /// The next event; `None` when the store has stopped and everything before that was delivered.
+    /// Returns the next event, or `None` once the store has stopped and all earlier events have been delivered.
     ///
     /// Cancel safe: a dropped call loses no event.
     pub async fn next(&mut self) -> Option<Event> {
@@ -310,7 +313,7 @@ impl Watcher {
         }
     }
 
-    /// The next event if it is there already.
+    /// Returns the next event if one is already available.
     pub fn try_next(&mut self) -> Option<Event> {
         match self.step() {
             Step::Deliver(event) => Some(event),
@@ -318,7 +321,7 @@ impl Watcher {
         }
     }
 
-    /// The position after the last event: where another watcher can go on.
+    /// Returns the position after the last event, from which another watcher can resume.
     pub fn cursor(&self) -> Cursor {
         self.position
     }
@@ -337,7 +340,8 @@ impl Watcher {
             return Step::Deliver(Event::Batch(batch.clone()));
         }
         if state.view.index() >= self.position.index {
-            // Entries without changes move the position as well. Otherwise it could fall behind the ring although no change was missed.
+            // Entries without changes also advance the position. Otherwise it could drop out of the ring buffer even
+            // though no change was missed.
             self.position = Cursor { incarnation: state.incarnation, index: state.view.index() };
         }
         if state.stopped { Step::End } else { Step::Wait }

@@ -1,6 +1,6 @@
 //! Tests the store with random histories: against a simple model, with replays, snapshots and watches.
 
-// Clippy knows test functions, not the helpers beside them in a file that is all test.
+// Clippy exempts test functions, but not their helpers, even in a file that contains only tests.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -55,9 +55,9 @@ impl Key {
 #[derive(Debug, Clone)]
 enum CheckStep {
     Absent(Key),
-    /// The record's version plus this offset; the check holds with 0.
+    /// The record's version plus this offset. The check passes with 0.
     Version(Key, u64),
-    /// The entry's term plus this offset; the check holds with 0.
+    /// The entry's term plus this offset. The check passes with 0.
     Term(u64),
 }
 
@@ -69,7 +69,7 @@ enum WriteStep {
 
 #[derive(Debug, Clone)]
 struct TransactionStep {
-    /// Token, and how far below the entry the base index lies.
+    /// The token, and how far the base index is below the entry's index.
     request: Option<(u8, u64)>,
     checks: Vec<CheckStep>,
     writes: Vec<WriteStep>,
@@ -80,7 +80,7 @@ struct TransactionStep {
 #[derive(Debug, Clone)]
 enum Step {
     Transaction(TransactionStep),
-    /// Entries without a command, or the gap of a restore.
+    /// Entries without a command, or the index gap after a restore.
     Advance(u64),
     NextTerm,
 }
@@ -132,7 +132,8 @@ enum Expected {
     TooOld,
 }
 
-/// A simple model of the store. It keeps every commit, and compares indexes to decide which of them the store has forgotten.
+/// A simple model of the store. It keeps every commit, and compares indexes to decide which have expired from the
+/// store.
 #[derive(Debug, Default)]
 struct Model {
     index: u64,
@@ -313,7 +314,8 @@ fn check_changes(before: &View, after: &View, outcome: &Outcome) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The store gives the same outcomes and records as the model. A replay, also one with a snapshot in between, gives the same bytes.
+    /// The store produces the same outcomes and records as the model. A replay produces the same bytes, even with a
+    /// snapshot in between.
     #[test]
     fn apply_does_what_the_model_does(steps in vec(step(), 1..60), cut in 0usize..60) {
         let mut machine = StateMachine::new();
@@ -348,13 +350,13 @@ impl Clock for Still {
 #[derive(Debug, Clone)]
 enum WatchStep {
     Commit(Vec<WriteStep>),
-    /// This watcher takes up to so many events.
+    /// This watcher takes up to this many events.
     Take(usize, usize),
-    /// This watcher's connection breaks; it comes back with its cursor.
+    /// This watcher's connection breaks, and it reconnects with its cursor.
     Reconnect(usize),
     /// A snapshot with these writes in it is installed.
     Install(Vec<WriteStep>, u64),
-    /// The cluster is initialised, or gets another incarnation.
+    /// The cluster is initialized, or starts a new incarnation.
     Incarnation(u64),
 }
 
@@ -438,7 +440,8 @@ fn cluster(incarnation: u64) -> ClusterMeta {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A reader may lag, reconnect, fall out of the ring or get an installed snapshot: its copy is always equal to the store in the end.
+    /// A reader may lag, reconnect, drop out of the ring buffer or receive an installed snapshot, but its copy always
+    /// ends up equal to the store.
     #[test]
     fn a_watch_has_no_gap(steps in vec(watch_step(), 1..80), ring_batches in 0usize..6, ring_bytes in 0usize..8_000) {
         let limits = HubLimits { ring_batches, ring_bytes, client_watchers: WATCHERS };
@@ -466,7 +469,7 @@ proptest! {
                 WatchStep::Reconnect(follower) => {
                     let follower = &mut followers[*follower];
                     let cursor: Cursor = follower.watcher.cursor();
-                    // The old watcher is dropped first, because their number is limited.
+                    // Drop the old watcher first, because the number of client watchers is limited.
                     follower.watcher = store.watch(WatchFrom::Now);
                     follower.watcher = store.watch_client(WatchFrom::After(cursor)).unwrap();
                 }

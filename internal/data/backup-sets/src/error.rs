@@ -1,4 +1,4 @@
-//! Says why a path names no backup.
+//! Defines the errors of finding a backup at a path.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,13 +7,13 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::names::{PREFIX, STATE};
 
-/// Why a directory gives no backup.
+/// An error in finding a backup in a directory.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FindError {
-    /// The directory cannot be listed. The error has its path.
+    /// The directory cannot be listed. The error includes its path.
     #[error(transparent)]
     Unreadable(io::Error),
-    /// The directory is no set, and has none.
+    /// The directory is not a backup set and contains none.
     #[error("{} holds no backup: neither {STATE} nor a folder {PREFIX}<time>", .0.display())]
     NoBackup(PathBuf),
 }

@@ -1,4 +1,4 @@
-//! Defines backup sets as they are stored, and decides which of them stay.
+//! Defines the on-disk format of backup sets, and their retention.
 
 mod error;
 mod names;

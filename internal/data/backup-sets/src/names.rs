@@ -1,10 +1,10 @@
-//! Names the folder of a backup set, and the files in it.
+//! Defines the names of a backup set's directory and files.
 
-/// The file with the backup of the store.
+/// The file that contains the cluster state.
 pub const STATE: &str = "cluster.tar.gz";
-/// The file with the [`crate::set::Index`].
+/// The file that contains the [`crate::set::Index`].
 pub const INDEX: &str = "index.json";
-/// The folder with the blobs of images, each under its SHA-256.
+/// The directory of image blobs, each named after its SHA-256.
 pub const IMAGES: &str = "images";
-/// The beginning of the folder's name. The set's time follows.
+/// The prefix of a set's directory name, which is followed by its timestamp.
 pub(crate) const PREFIX: &str = "jaco-";

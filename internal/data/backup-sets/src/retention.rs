@@ -1,4 +1,5 @@
-//! Removes the old sets of a directory. An incomplete set never pushes out a complete one, or the last copy of a volume.
+//! Removes old backup sets from a directory. A partial set never displaces a complete set, or the last copy of a
+//! volume.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,14 +9,16 @@ use jaco_file_copy::at_path;
 
 use crate::set::{Index, folders};
 
-/// The sets in a directory with their indexes, the newest first. A set whose index cannot be read is left out, and so is never removed.
+/// Returns the sets in a directory with their indexes, newest first. A set with an unreadable index is omitted, and
+/// therefore never removed.
 fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
     Ok(folders(directory)?.into_iter().filter_map(|set| Index::read(&set).ok().map(|index| (set, index))).collect())
 }
 
-/// Removes the sets that the new one has made too old, and returns their number.
+/// Removes the sets that the new set has made obsolete, and returns how many there were.
 ///
-/// Only sets of the same cluster and kind as the new one count. Those that seem newer come from a wrong clock, and are left alone.
+/// Only sets of the same cluster and kind as the new one count. Sets that appear newer come from a wrong clock, and are
+/// left alone.
 pub fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io::Result<usize> {
     let mut sets = list(directory)?;
     sets.retain(|(path, index)| {
@@ -31,7 +34,8 @@ pub fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io
     Ok(too_old.len())
 }
 
-/// Keeps the `keep` newest sets, the `keep` newest complete ones, and each set with the last copy of a volume that has failed since. Pure.
+/// Returns the sets to remove. Keeps the `keep` newest sets, the `keep` newest complete sets, and every set that has
+/// the last copy of a volume whose later backups failed.
 fn too_old(newest_first: &[(PathBuf, Index)], keep: usize) -> Vec<&Path> {
     let mut newer_complete = 0;
     let mut saved_since = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Defines the folder of a backup set, and finds the backup that a path means.
+//! Defines the directory layout of a backup set, and resolves a path to a backup.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -12,75 +12,76 @@ use crate::error::FindError;
 use crate::names::PREFIX;
 pub use crate::names::{IMAGES, INDEX, STATE};
 
-/// The file `index.json` of a set.
+/// A set's `index.json` file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Index {
-    /// The cluster that it is of.
+    /// The ID of the cluster that was backed up.
     pub cluster_id: String,
-    /// False if the volumes were left out on purpose.
+    /// False if the volumes were deliberately excluded.
     pub has_volumes: bool,
-    /// The volumes that it has.
+    /// The volumes in the set.
     pub volumes: Vec<SavedVolume>,
-    /// The images that it has.
+    /// The images in the set.
     #[serde(default)]
     pub images: Vec<SavedImage>,
     /// The volumes, images and nodes that could not be read, each with the reason.
     pub missing: Vec<String>,
-    /// Data that no backup has, in words. It does not make the set incomplete.
+    /// Descriptions of data that no backup includes. Such data does not make the set partial.
     #[serde(default)]
     pub left_out: Vec<String>,
 }
 
-/// The archive of one copy of a volume.
+/// The archive of one volume copy.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedVolume {
-    /// The name that commands take.
+    /// The volume name that commands accept.
     pub volume: String,
-    /// The host name of its node.
+    /// The hostname of the volume's node.
     pub node: String,
-    /// Its name in the set's folder.
+    /// The archive's file name in the set's directory.
     pub file: String,
-    /// The digest of that file.
+    /// The SHA-256 digest of the archive.
     pub sha256: String,
 }
 
-/// An image of an active revision that no registry has.
+/// An image that an active revision uses and that is in no registry.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedImage {
-    /// Its name.
+    /// The image name.
     pub image: String,
-    /// The digest of its manifest.
+    /// The manifest digest.
     pub digest: String,
-    /// The names of its files in [`IMAGES`].
+    /// The names of the image's files in [`IMAGES`].
     pub blobs: Vec<String>,
 }
 
 impl Index {
-    /// Reads the index of the set in this folder.
+    /// Reads the index of the set in this directory.
     pub fn read(set: &Path) -> io::Result<Index> {
         let path = set.join(INDEX);
         fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)).map_err(at_path(&path))
     }
 }
 
-/// The folder of a set that is made now.
+/// Returns the directory for a set that is created now.
 pub fn folder_for_now(directory: &Path) -> PathBuf {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     directory.join(format!("{PREFIX}{}", now.replace(':', "")))
 }
 
-/// The folder of the newest set. Sets from the future come from a wrong clock, and count only if there is no other.
+/// Returns the directory of the newest set. Sets dated in the future come from a wrong clock, and count only if there
+/// are no others.
 pub fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
     let folders = folders(directory)?;
     let now = folder_for_now(directory);
     Ok(folders.iter().find(|folder| **folder <= now).or(folders.first()).cloned())
 }
 
-/// The folders of the sets in a directory, the newest first.
+/// Returns the set directories in a directory, newest first.
 pub fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let is_set = |entry: &fs::DirEntry| {
         let name = entry.file_name().to_string_lossy().into_owned();
-        // A set that an operator has renamed is kept for good.
+        // A set that an operator renamed is kept indefinitely.
         let has_our_name = name
             .strip_prefix(PREFIX)
             .is_some_and(|time| time.len() == "2026-01-01T000000Z".len() && time.ends_with('Z'));
@@ -92,18 +93,19 @@ pub fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(folders)
 }
 
-/// A backup that a user has named.
+/// A backup that a user specified by path.
 pub struct Found {
-    /// Its file, or the folder of its set.
+    /// The backup file, or the set's directory.
     pub path: PathBuf,
-    /// Whether it is a set.
+    /// Whether the backup is a set.
     pub is_set: bool,
 }
 
 impl Found {
-    /// `path` is a file, a set, or a directory of sets, which means its newest.
+    /// Resolves `path`, which is a backup file, a set, or a directory of sets. For a directory of sets, selects the
+    /// newest.
     ///
-    /// Errors: `validation_failed` for a directory that has no backup, or cannot be read.
+    /// Errors: `validation_failed` if the directory contains no backup or cannot be read.
     pub fn at(path: &Path) -> Result<Found, UserError> {
         if !path.is_dir() || path.join(STATE).exists() {
             return Ok(Found { path: path.to_owned(), is_set: path.is_dir() });
@@ -113,7 +115,7 @@ impl Found {
         Ok(Found { path: newest, is_set: true })
     }
 
-    /// The file with the cluster's state.
+    /// Returns the path of the cluster state file.
     pub fn state(&self) -> PathBuf {
         if self.is_set { self.path.join(STATE) } else { self.path.clone() }
     }

@@ -1,4 +1,4 @@
-//! Tests which folders count as sets, which of them a path means, and which are removed.
+//! Tests which directories count as sets, which set a path resolves to, and which sets are removed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,7 +33,7 @@ fn index(saved: &[&str], missing: &[&str]) -> Index {
     }
 }
 
-/// Writes these sets for the years from 2001 on, and keeps one. Returns the years that are left.
+/// Writes these sets for the years from 2001 on, and applies a retention of one. Returns the remaining years.
 fn left_of(oldest_first: &[Index]) -> Vec<u32> {
     let directory = tempfile::tempdir().unwrap();
     let sets = Vec::from_iter((2001..).zip(oldest_first));

@@ -1,4 +1,4 @@
-//! Reads the address of a repository, and checks that its login fits. Pure.
+//! Parses a repository address and validates its credentials. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -11,35 +11,37 @@ use crate::error::{AccessError, AddressError};
 
 const MIN_BUCKET_BYTES: usize = 3;
 const MAX_ADDRESS_BYTES: usize = 1024;
-/// It is stored in one record.
+/// The credentials are stored in a single record.
 const MAX_LOGIN_BYTES: usize = 64 * 1024;
-/// Without both, restic would look for a login by itself, also at the metadata service of a cloud.
+/// Unless both are set, restic searches for credentials itself, including at the cloud metadata endpoint.
 const S3_KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
 const S3_OPTIONS: [&str; 2] = ["AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION"];
 
-/// Where a repository is.
+/// The location of a repository.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// An absolute path of one node.
+    /// An absolute path on one node.
     Directory(String),
-    /// A bucket, as restic writes it.
+    /// An S3 bucket, in restic's syntax.
     S3(String),
-    /// A directory of an SSH server.
+    /// A directory on an SSH server.
     Sftp(SftpAddress),
 }
 
-/// The parts of an SFTP address. User and host are plain words, as they become arguments of `ssh`.
+/// A parsed SFTP address. The user and host allow only safe characters, because they become `ssh` arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SftpAddress {
     pub(crate) user: String,
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// A relative one begins at the user's home.
+    /// A relative path starts at the user's home directory.
     pub(crate) path: String,
 }
 
 impl Address {
-    /// Errors: `validation_failed`. It never repeats the text, which may have a password.
+    /// Parses an address.
+    ///
+    /// Errors: `validation_failed`. The message never includes the input, which may contain a password.
     pub fn parse(text: &str) -> Result<Address, UserError> {
         if text.len() > MAX_ADDRESS_BYTES || text.contains(char::is_control) {
             return Err(AddressError::Form.into());
@@ -60,14 +62,14 @@ impl Address {
             return SftpAddress::parse(rest).map(Address::Sftp).ok_or_else(|| AddressError::Form.into());
         }
         let path = text.trim_end_matches('/');
-        // The engine reads a colon as the end of a path.
+        // Docker treats a colon as the end of a bind mount path.
         if !path.starts_with('/') || path.contains(':') || path.split('/').any(|part| part == "." || part == "..") {
             return Err(AddressError::Form.into());
         }
         Ok(Address::Directory(path.to_owned()))
     }
 
-    /// Whether it is a directory of a node.
+    /// Whether the repository is a directory on a node.
     pub fn is_directory(&self) -> bool {
         matches!(self, Address::Directory(_))
     }
@@ -104,14 +106,14 @@ impl SftpAddress {
             let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || further.contains(letter));
             is_plain && !word.is_empty() && !word.starts_with('-')
         };
-        // restic does not expand a tilde, and reads the other three in its own way in a URL.
+        // restic does not expand a tilde, and the other three characters have a special meaning in a URL.
         let is_path = !path.is_empty() && !path.starts_with('~') && !path.contains(['%', '?', '#']);
         let is_valid = is_word(user, "._-") && is_word(host, "._-:") && is_path;
         is_valid.then(|| SftpAddress { user: user.to_owned(), host: host.to_owned(), port, path: path.to_owned() })
     }
 }
 
-/// All that opens a repository. It is stored, sealed, in [`jaco_types::BackupSettings::secrets`].
+/// The credentials and password of a repository. Stored encrypted in [`jaco_types::BackupSettings::secrets`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Secrets {
@@ -120,14 +122,14 @@ pub struct Secrets {
     pub(crate) known_hosts: String,
     pub(crate) authority: String,
     pub(crate) password: SecretText,
-    /// The id of the password's key. restic needs half a second for each key that it tries.
+    /// The ID of the key that the password unlocks. restic takes half a second for each key that it tries.
     pub(crate) key_hint: String,
 }
 
 impl Secrets {
-    /// A login without a password yet.
+    /// Builds the secrets from credentials. The password is still empty.
     ///
-    /// Errors: `validation_failed` if it does not fit the address.
+    /// Errors: `validation_failed` if the credentials do not match the repository type.
     pub fn of_login(address: &Address, login: v1::RepositoryLogin) -> Result<Secrets, UserError> {
         let v1::RepositoryLogin { variables, ssh_key, known_hosts, authority } = login;
         let bytes = variables.values().chain([&ssh_key, &known_hosts, &authority]).map(String::len).sum::<usize>();
@@ -152,7 +154,7 @@ impl Secrets {
         }
         Ok(Secrets {
             variables: variables.into_iter().map(|(name, value)| (name, value.into())).collect(),
-            // ssh refuses a key without its last line break.
+            // ssh rejects a key that lacks the trailing newline.
             ssh_key: if is_sftp { format!("{}\n", ssh_key.trim_end()).into() } else { SecretText::default() },
             known_hosts,
             authority,
@@ -160,19 +162,19 @@ impl Secrets {
         })
     }
 
-    /// The same login with another password.
+    /// Returns the same credentials with a different password.
     #[must_use]
     pub fn with_password(&self, password: &str) -> Secrets {
         Secrets { password: password.to_owned().into(), key_hint: String::new(), ..self.clone() }
     }
 
-    /// The text that is sealed.
+    /// Serializes the secrets for encryption.
     pub fn to_text(&self) -> Result<SecretText, UserError> {
         let text = serde_json::to_string(self).map_err(|error| AccessError::LoginNotStored(error.to_string()))?;
         Ok(SecretText::from(text))
     }
 
-    /// Replaces each secret in a program's message.
+    /// Redacts all secrets in the output of a process.
     pub(crate) fn hide_in(&self, text: &str) -> String {
         let of_login = self.variables.iter().filter(|(name, _)| *name != "AWS_DEFAULT_REGION").map(|(_, value)| value);
         let secrets = of_login.chain([&self.password]).map(SecretText::reveal).filter(|secret| !secret.is_empty());
@@ -229,7 +231,7 @@ mod tests {
         assert!(!fits("s3:h/bucket", &[S3_KEYS[0], S3_KEYS[1], "RESTIC_PASSWORD_COMMAND"], ""));
     }
 
-    /// The stored form must name the same repository.
+    /// The stored form must refer to the same repository.
     #[test]
     fn fuzz_repository_address() {
         jaco_fuzz::fuzz(

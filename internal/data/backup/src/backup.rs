@@ -1,7 +1,8 @@
-//! Leads one backup: copies the store, has the nodes save their volumes, and confirms those with the snapshot of the store.
+//! Coordinates one backup: copies the cluster state, has the nodes upload their volumes, and commits those uploads with
+//! the cluster state snapshot.
 //!
-//! The volumes that the services of a deployment use are of one moment, also across nodes: none is thawed before all are copied. A node that
-//! fails drops out, and the others are saved without it.
+//! The volumes that a deployment's services use reflect the same point in time, even across nodes: no node unfreezes
+//! until all have finished copying. A node that fails is dropped, and the backup continues with the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,14 +23,14 @@ use crate::part::SETTLED_LIMIT;
 use crate::restic::{Command, Label, failure};
 use crate::{Backups, Report, added_bytes, cluster_key, copies, drill, joined, settings};
 
-/// Volumes that no service uses are saved this many at a time. Jobs may have left hundreds.
+/// Batch size for volumes that no service uses. Jobs may have left hundreds of them.
 const UNUSED_AT_ONCE: usize = 16;
-/// How often the nodes try to be free of jobs at the same time.
+/// How many times the nodes try to find a moment at which none of them runs a job.
 const MOST_ATTEMPTS: usize = 3;
-/// A staged copy that has waited for longer catches up first, so that the freeze stays short.
+/// A staging copy older than this is synced again first, to keep the freeze short.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 
-/// How a run has ended for one subject.
+/// The result of a run for one subject.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Outcome {
     pub(crate) errors: Vec<UserError>,
@@ -37,12 +38,12 @@ pub(crate) struct Outcome {
     pub(crate) took: Duration,
     pub(crate) frozen_ms: u64,
     pub(crate) added_bytes: u64,
-    /// The numbers of the parts that are in the repository.
+    /// The numbers of the parts that were uploaded.
     pub(crate) parts: Vec<u32>,
 }
 
 impl Outcome {
-    /// Notes that it could not be restored. If it is damaged, it does not count as the newest backup of its volumes.
+    /// Records a failed test restore. A damaged backup does not count as the newest backup of its volumes.
     fn reject(&mut self, error: UserError) {
         if failure::is_damage(&error) {
             self.volumes.clear();
@@ -51,7 +52,7 @@ impl Outcome {
     }
 }
 
-/// The copies of one deployment on each node, which are copied together.
+/// Volume copies of one deployment that are captured at the same point in time, by node.
 type Moment<'v> = BTreeMap<NodeId, Vec<&'v VolumeCopy>>;
 
 fn moments<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<Moment<'v>> {
@@ -61,7 +62,8 @@ fn moments<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<Moment<'v>> {
         group.iter().for_each(|copy| moment.entry(copy.node).or_default().push(copy));
         moment
     };
-    // The used ones come last: the time of a backup is that of its last moment, and an operator chooses it by that.
+    // Volumes in use come last: a backup's timestamp is that of its last group, and operators select backups by
+    // timestamp.
     unused.chunks(UNUSED_AT_ONCE).chain([&used[..]]).map(by_node).filter(|moment| !moment.is_empty()).collect()
 }
 
@@ -70,7 +72,9 @@ fn has_pre_backup(view: &View, name: &DeploymentName) -> bool {
     services.any(|service| !service.container.hooks.pre_backup.is_empty())
 }
 
-/// Errors: those of the whole run.
+/// Runs one backup and returns the outcome for each subject.
+///
+/// Errors: only failures of the entire run.
 pub(crate) async fn back_up(
     backups: &Backups,
     view: &View,
@@ -116,13 +120,13 @@ pub(crate) async fn back_up(
     let command = Command::SaveCluster(folder.to_owned(), label);
     let sent = backups.write(&access, &command, &|traffic| report("store", "sending", traffic.read)).await;
     if sent.as_ref().is_err_and(|error| failure::is(error, "unread")) {
-        // restic has kept the snapshot, which calls itself whole.
+        // restic kept the snapshot, although its tags claim that it is complete.
         let catalog = backups.catalog(view, &access).await?;
         let own = catalog.backups.into_iter().filter(|backup| backup.run == run.tags.run);
         backups.write(&access, &Command::Forget(own.map(|backup| backup.snapshot).collect()), &|_| {}).await?;
     }
     let of_parts = || outcomes.values().flat_map(|outcome| outcome.errors.iter().cloned());
-    // The error of a part may be the cause, as when the repository has run full.
+    // A part's error may be the root cause, for example when the repository is full.
     let printed = sent.map_err(|error| joined([error.clone()].into_iter().chain(of_parts())).unwrap_or(error))?;
     store.added_bytes = added_bytes(&printed);
     store.took += began.elapsed();
@@ -143,16 +147,16 @@ struct Run<'a> {
     tags: Tags,
     report: Report<'a>,
     next_part: u32,
-    /// Set when the repository has shown that it can be written to. The first copies are staged meanwhile.
+    /// Set once the repository has proved writable. The first staging copies are created in the meantime.
     is_writable: &'a SetOnce<()>,
 }
 
-/// One node's share of a moment.
+/// One node's share of a consistency group.
 struct Part<'v> {
     number: u32,
     call: PartCall,
     copies: Vec<&'v VolumeCopy>,
-    /// The node's answer to the last order.
+    /// The node's response to the last command.
     reached: Reached,
     volumes: Vec<SavedVolume>,
 }
@@ -160,7 +164,7 @@ struct Part<'v> {
 impl<'a> Run<'a> {
     async fn save(&mut self, name: &DeploymentName, moment: Moment<'a>, freeze_limit: Duration, outcome: &mut Outcome) {
         if has_pre_backup(self.view, name) {
-            // A repository that refuses ends the run at once, which would cut a dump off.
+            // A repository error aborts the run immediately, which would interrupt a dump.
             self.is_writable.wait().await;
         }
         let mut parts = Vec::new();
@@ -188,13 +192,13 @@ impl<'a> Run<'a> {
         parts.iter_mut().for_each(|part| self.note_volumes(part, outcome));
         parts.retain(|part| !part.volumes.is_empty());
 
-        // No service is frozen for a repository that cannot take the copy.
+        // Do not freeze any service until the repository is known to be writable.
         let staged_at = Instant::now();
         self.is_writable.wait().await;
         let waits = parts.len() > 1;
         let must_catch_up = waits || staged_at.elapsed() > FRESH_FOR;
         for _ in 0..if must_catch_up { MOST_ATTEMPTS } else { 0 } {
-            // The node that was done first has old copies by now, and has let jobs start again.
+            // The node that finished first has stale copies by now, and has allowed jobs to start again.
             self.step(&mut parts, outcome, |_| Order::CatchUp(Default::default())).await;
             let began = Instant::now();
             self.step(&mut parts, outcome, |_| Order::Settle(Default::default())).await;
@@ -203,7 +207,7 @@ impl<'a> Run<'a> {
             }
         }
         self.step(&mut parts, outcome, |_| Order::Freeze(Freeze { waits })).await;
-        // restic keeps whole seconds. Rounded up, a backup has nothing from after its time.
+        // restic stores whole seconds. Rounding up ensures that a backup contains nothing newer than its timestamp.
         let time_ms = self.backups.now_ms().next_multiple_of(1000);
         let revision = self.view.get::<Deployment>(name.as_str()).map_or(0, |deployment| deployment.active_revision);
         let upload = |part: &Part<'_>| {
@@ -221,7 +225,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Gives all parts their next order at once, and drops those that fail.
+    /// Sends the next command to all parts concurrently, and drops the parts that fail.
     async fn step(&self, parts: &mut Vec<Part<'a>>, outcome: &mut Outcome, order: impl Fn(&Part<'_>) -> Order) {
         let mut steps = Vec::new();
         for mut part in parts.drain(..) {
@@ -236,7 +240,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// A volume that no replica needs may have been deleted behind the cluster's back. That fails no backup.
+    /// Records the volumes that the node found. One that was deleted outside JACO fails the backup only if a replica
+    /// needs it.
     fn note_volumes(&self, part: &mut Part<'_>, outcome: &mut Outcome) {
         for copy in &part.copies {
             match part.reached.bytes.get(&copy.volume) {

@@ -1,7 +1,8 @@
-//! Writes the tags of snapshots, and reads from them which backups a repository has. Pure.
+//! Encodes snapshot tags, and builds the list of a repository's backups from them. Does no I/O.
 //!
-//! A backup is one snapshot for each part, which is the volumes of one deployment on one node, and then one of the store. restic also keeps the
-//! snapshot of a run that could not read every file. So a part counts only if the snapshot of the store names it.
+//! A backup consists of one snapshot per part (the volumes of one deployment on one node), followed by one snapshot of
+//! the cluster state. restic keeps a snapshot even if it could not read every file, so a part is valid only if the
+//! cluster state snapshot lists it.
 //!
 //! The tags are a stored format. Snapshots of another format or cluster are never read or deleted.
 
@@ -14,7 +15,8 @@ use crate::error::BackupError;
 use crate::restic::Printed;
 
 const FORMAT: &str = "jaco-format=1";
-/// Of a new snapshot that could not be restored. It counts as if it were not there, but a store still confirms its other parts.
+/// Marks a new snapshot that could not be restored. The snapshot is treated as absent, but a damaged cluster state
+/// snapshot still confirms its parts.
 pub(crate) const DAMAGED_TAG: &str = "jaco-damaged";
 
 /// An entry of `restic snapshots --json`.
@@ -49,11 +51,11 @@ impl Snapshot {
 /// The backups of one cluster in a repository.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Catalog {
-    /// The newest first.
+    /// Newest first.
     pub(crate) backups: Vec<Backup>,
-    /// The parts of runs that have failed or not ended, each with its time.
+    /// The parts of failed or unfinished runs, each with its timestamp.
     pub(crate) unconfirmed: Vec<(String, u64)>,
-    /// The makers that tags name, by the snapshot and then by the volume.
+    /// The creating deployments recorded in the tags, by snapshot and then by volume.
     makers: BTreeMap<String, BTreeMap<String, DeploymentName>>,
     /// See [`Printed::omission`].
     omission: Option<String>,
@@ -62,20 +64,20 @@ pub(crate) struct Catalog {
 /// The result of one run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
-    /// The snapshot of the store.
+    /// The ID of the cluster state snapshot.
     pub snapshot: String,
-    /// The id of its run.
+    /// The run ID.
     pub(crate) run: String,
-    /// When the store was copied, milliseconds since the Unix epoch.
+    /// When the cluster state was copied, in milliseconds since the Unix epoch.
     pub taken_at_ms: u64,
-    /// Whether it has every image.
+    /// Whether the backup contains every image.
     pub is_whole: bool,
-    /// The deployments of which it has volumes.
+    /// The deployments whose volumes the backup contains.
     pub deployments: BTreeMap<DeploymentName, SavedDeployment>,
 }
 
 impl Backup {
-    /// The time of its last moment.
+    /// Returns the time at which the last data in the backup was captured.
     pub fn ended_at_ms(&self) -> u64 {
         self.deployments.values().map(SavedDeployment::taken_at_ms).fold(self.taken_at_ms, u64::max)
     }
@@ -84,16 +86,16 @@ impl Backup {
 /// The volumes of one deployment in a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedDeployment {
-    /// Whether it has all that were to be saved.
+    /// Whether the backup contains all the volumes that it should.
     pub is_whole: bool,
-    /// The active revision then; 0 for a deleted deployment.
+    /// The revision that was active at backup time, or 0 for a deleted deployment.
     pub revision: u64,
-    /// Each with its snapshot. There is at least one.
+    /// The volumes, each with its snapshot ID. Never empty.
     pub volumes: Vec<(String, SavedVolume)>,
 }
 
 impl SavedDeployment {
-    /// It has nothing that was written later.
+    /// Returns the backup time. The backup contains nothing that was written later.
     pub fn taken_at_ms(&self) -> u64 {
         self.volumes.iter().map(|(_, volume)| volume.saved_at_ms).max().unwrap_or(0)
     }
@@ -103,7 +105,7 @@ impl SavedDeployment {
     }
 }
 
-/// Writes the tags of one run.
+/// Builds the snapshot tags of one run.
 #[derive(Debug, Clone)]
 pub(crate) struct Tags {
     /// See [`cluster_key`].
@@ -111,7 +113,8 @@ pub(crate) struct Tags {
     pub(crate) run: String,
 }
 
-/// Stands for a cluster. It comes from the public half of the recovery key, as a restore has nothing else.
+/// Returns the cluster's identifier in tags. It derives from the public half of the recovery key, because that key is
+/// all that a cluster restore has.
 pub(crate) fn cluster_key(public_key: &str) -> String {
     public_key.chars().take(16).collect()
 }
@@ -138,7 +141,7 @@ impl Tags {
         self.with(own.into_iter().chain(volumes.iter().map(of_volume)))
     }
 
-    /// `parts` has for each deployment whether it is whole, and the numbers of the parts that have succeeded.
+    /// For each deployment, `parts` gives whether its backup is complete, and the numbers of the parts that succeeded.
     pub(crate) fn of_store<'a>(
         &self,
         is_whole: bool,
@@ -153,7 +156,7 @@ impl Tags {
     }
 }
 
-/// The tag of a part that says which deployment has made one of its volumes, by the label that the backup has seen.
+/// Returns the tag that records which deployment created a volume, according to its label at backup time.
 pub(crate) fn maker_tag(volume: &str, maker: &DeploymentName) -> String {
     format!("jaco-maker={volume};{maker}")
 }
@@ -166,7 +169,7 @@ fn read_makers(part: &Snapshot) -> BTreeMap<String, DeploymentName> {
     part.values("maker").filter_map(read).collect()
 }
 
-/// restic splits a tag at commas, and trims it.
+/// Percent-encodes a tag value, because restic splits tags at commas and trims them.
 fn escape(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte);
     text.bytes()
@@ -192,7 +195,7 @@ fn read_volume(tag: &str, snapshot: &Snapshot) -> Option<SavedVolume> {
         Some((ServiceName::new(service).ok()?, number.parse().ok()?))
     };
     Some(SavedVolume {
-        // The name becomes a part of paths. Volumes and containers have the same rule for names.
+        // The name is used in paths, so validate it. Volumes and containers have the same naming rules.
         volume: jaco_types::ReplicaId::new(volume).ok()?.to_string(),
         source: unescape(source)?,
         host: snapshot.hostname.clone(),
@@ -220,40 +223,41 @@ impl Catalog {
         Ok(Catalog { backups, unconfirmed, makers: makers.collect(), omission: printed.omission })
     }
 
-    /// Errors: `repository_unavailable` if the listing lacks snapshots. The parts of a store that is not listed would look abandoned.
+    /// Errors: `repository_unavailable` if the listing omits snapshots. The parts of an unlisted cluster state snapshot
+    /// would appear abandoned.
     pub(crate) fn check_complete(&self) -> Result<(), BackupError> {
         self.omission.clone().map_or(Ok(()), |cause| Err(BackupError::IncompleteList { cause }))
     }
 
-    /// The warning for a command that goes on with an incomplete listing.
+    /// Returns the warning for a command that continues with an incomplete listing.
     pub(crate) fn warning(&self) -> Option<String> {
         let cause = self.omission.as_ref()?;
         Some(format!("restic could not list every snapshot ({cause}), so a newer backup may exist."))
     }
 
-    /// Adds that warning to an error, which may be about the missing backup.
+    /// Appends that warning to an error, which an unlisted backup may have caused.
     pub(crate) fn qualified(&self, error: UserError) -> UserError {
         let Some(warning) = self.warning() else { return error };
         UserError { message: format!("{}. Also {}", error.message, warning.trim_end_matches('.')), ..error }
     }
 
-    /// The deployment that has made a saved volume, if the backup has seen its label.
+    /// Returns the deployment that created a backed-up volume, if the backup could read its label.
     pub(crate) fn maker(&self, snapshot: &str, volume: &str) -> Option<&DeploymentName> {
         self.makers.get(snapshot)?.get(volume)
     }
 
-    /// The backups of a deployment, the newest first.
+    /// Returns the backups of a deployment, newest first.
     pub(crate) fn of<'a>(&'a self, deployment: &'a DeploymentName) -> impl Iterator<Item = &'a SavedDeployment> {
         self.backups.iter().filter_map(move |backup| backup.deployments.get(deployment))
     }
 
-    /// The deployments of which it has volumes.
+    /// Returns the deployments that have volumes in any backup.
     pub(crate) fn deployments(&self) -> BTreeSet<&DeploymentName> {
         self.backups.iter().flat_map(|backup| backup.deployments.keys()).collect()
     }
 }
 
-/// Takes the parts that the snapshot of a store confirms out of `parts`.
+/// Parses a cluster state snapshot, and removes the parts that it confirms from `parts`.
 fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str), &'a Snapshot>) -> Option<Backup> {
     let run = store.value("backup")?;
     let is_whole = store.value("store")? == "whole" && !store.is_damaged();
@@ -262,7 +266,7 @@ fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str),
         let mut saved = SavedDeployment { is_whole: word == "whole", revision: 0, volumes: Vec::new() };
         for number in numbers.split_terminator('+') {
             let is_damaged = parts.get(&(run, number)).is_some_and(|part| part.is_damaged());
-            // It is missing if an operator has forgotten it with restic itself.
+            // The part is missing if an operator deleted it with `restic forget`.
             let Some(part) = (if is_damaged { None } else { parts.remove(&(run, number)) }) else {
                 saved.is_whole = false;
                 continue;

@@ -1,4 +1,4 @@
-//! Tells which copies of volumes a backup must have, and which saved volume is the data of a copy. Pure.
+//! Selects the volume copies that a backup must include, and matches backed-up volumes to copies. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +13,26 @@ use jaco_types::{
 
 use crate::catalog::{Catalog, SavedDeployment};
 
-/// The valid copies that hold data of the cluster's own, with those that are left out. That of previews is thrown away.
+/// Returns the valid copies that hold cluster-managed data, including those excluded from backups. Preview data is
+/// disposable and is skipped.
 pub(crate) fn with_data(view: &View) -> impl Iterator<Item = &VolumeCopy> {
     view.list::<VolumeCopy>().filter(move |copy| has_data(view, copy))
 }
 
-/// Whether a copy is one of [`with_data`].
+/// Whether [`with_data`] includes this copy.
 pub(crate) fn has_data(view: &View, copy: &VolumeCopy) -> bool {
     copy.is_written && !copy.is_superseded() && !copy.is_external() && view.preview(holder(view, copy)).is_none()
 }
 
-/// The copies that backups have, by their deployments. One that was lost with its node counts only while a replica waits for it.
+/// Returns the copies to back up, by deployment. A copy that was lost with its node is included only while a replica
+/// waits for it.
 pub(crate) fn to_save<'v>(
     view: &'v View,
     settings: &BackupSettings,
 ) -> BTreeMap<&'v DeploymentName, Vec<&'v VolumeCopy>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
-        // The other hosts of a global service have whole data without it.
+        // The data on the other hosts of a global service is complete without this copy.
         let is_left_by_host = copy.awaits_restore() && is_of_host(view, copy);
         if !view.is_lost(copy.node) || (is_needed(view, copy) && !is_left_by_host) {
             found.entry(listed_under(view, copy)).or_default().push(copy);
@@ -39,26 +41,27 @@ pub(crate) fn to_save<'v>(
     found
 }
 
-/// The deployment whose backups must have a copy. A lost one counts for the deployment that waits, so that its backups are not whole.
+/// Returns the deployment whose backups must include a copy. A lost copy counts toward the deployment that waits for
+/// it, so that its backups are marked partial.
 pub(crate) fn listed_under<'c>(view: &View, copy: &'c VolumeCopy) -> &'c DeploymentName {
     if view.is_lost(copy.node) { dependent(view, copy) } else { holder(view, copy) }
 }
 
-/// The host name that a node has, or had.
+/// Returns the hostname of a current or former node.
 pub(crate) fn host_of(view: &View, node: NodeId) -> String {
     let key = node.to_string();
     let member = view.get::<Node>(&key).map(|node| &node.hostname);
     member.or(view.get::<Tombstone>(&key).map(|gone| &gone.hostname)).map_or(key.clone(), ToString::to_string)
 }
 
-/// Whether a service of the active revision mounts it.
+/// Whether a service in the active revision mounts this copy.
 pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(holder(view, copy)) else { return false };
     let is_left_by_run = copy.owner().is_some() && copy.writers.is_empty();
     !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
 }
 
-/// Whether a replica waits while it is missing.
+/// Whether a replica has to wait if this copy is missing.
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(dependent(view, copy)) else { return false };
     spec.services.iter().any(|(name, service)| match copy.owner() {
@@ -92,7 +95,7 @@ pub(crate) fn saved(view: &View, copy: &VolumeCopy, bytes: u64, saved_at_ms: u64
     }
 }
 
-/// What speaks for a saved volume as the data of a copy, the weightiest first.
+/// How well a backed-up volume matches a copy. The fields are in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Likeness {
     has_same_replica: bool,
@@ -100,9 +103,10 @@ struct Likeness {
     is_same_node: bool,
 }
 
-/// Finds the data of a copy among the volumes of one backup of its deployment.
+/// Finds a copy's data among the volumes in one backup of its deployment.
 ///
-/// Each replica may have a copy of its own, and copies move. So the replica decides, and the node only where that is not known.
+/// Each replica may have its own copy, and copies move between nodes. The match is therefore by replica, and by node
+/// only if the replica is unknown.
 pub(crate) fn find_saved<'a, T>(
     view: &View,
     copy: &VolumeCopy,
@@ -115,13 +119,13 @@ pub(crate) fn find_saved<'a, T>(
         copy.writers.iter().any(|writer| writer.service == *service && writer.number == *number)
     };
     let is_same_replica = |saved: &(ServiceName, u32)| {
-        // The service may have been renamed since, but not if another copy still has it.
+        // The service may have been renamed since the backup, unless another copy still lists the old name.
         let is_renamed =
             copy.writers.iter().any(|writer| writer.number == saved.1) && !valid().any(|other| has(other, saved));
         has(copy, saved) || is_renamed
     };
     let likeness = |saved: &SavedVolume| {
-        // An anonymous volume that has started empty has another name in the engine.
+        // An anonymous volume that was restarted empty has a different Docker volume name.
         if saved.volume != copy.volume && saved.source != copy.source {
             return None;
         }
@@ -129,7 +133,7 @@ pub(crate) fn find_saved<'a, T>(
         let is_same_node = saved.host == host;
         let is_meant = match (copy.writers.is_empty(), saved.writers.is_empty()) {
             (false, false) => has_same_replica,
-            // The saved one may have been a stale copy that no replica had.
+            // The backed-up volume may have been a stale copy that no replica used.
             (false, true) => is_same_node,
             (true, _) => is_same_node || valid().count() == 1,
         };
@@ -140,22 +144,22 @@ pub(crate) fn find_saved<'a, T>(
     let mut found = ranked.into_iter().filter(|(likeness, _)| *likeness == best).map(|(_, candidate)| candidate);
     match (found.next(), found.next()) {
         (Some(only), None) => Some(only),
-        // Nothing tells which of several is meant.
+        // Several matches are ambiguous.
         (Some(_), Some(_)) | (None, _) => None,
     }
 }
 
 /// The data of a copy in a backup.
 pub(crate) struct Found<'c> {
-    /// The deployment under which the backup has it.
+    /// The deployment under which the volume was backed up.
     pub(crate) deployment: &'c DeploymentName,
-    /// As [`SavedDeployment::revision`].
+    /// See [`SavedDeployment::revision`].
     pub(crate) revision: u64,
     pub(crate) snapshot: &'c String,
     pub(crate) saved: &'c SavedVolume,
 }
 
-/// Finds the data of a copy in one backup of its holder.
+/// Finds a copy's data in one backup of its owning deployment.
 pub(crate) fn find_in<'c>(
     view: &View,
     copy: &VolumeCopy,
@@ -166,7 +170,8 @@ pub(crate) fn find_in<'c>(
     Some(Found { deployment, revision: backup.revision, snapshot, saved })
 }
 
-/// The record of a copy with its sole claimant as the maker, if the newest backup has it so. It counts only where no label is known.
+/// Returns the copy's record with its sole claimant as the creator, if the newest backup agrees. Use it only if no
+/// label is known.
 pub(crate) fn corrected_by_backup(view: &View, catalog: &Catalog, copy: &VolumeCopy) -> Option<VolumeCopy> {
     let claimant = sole_claimant(view, copy)?;
     let all = catalog.backups.iter().flat_map(|backup| &backup.deployments);
@@ -181,10 +186,10 @@ pub(crate) fn corrected_by_backup(view: &View, catalog: &Catalog, copy: &VolumeC
     Some(VolumeCopy { deployment: claimant.clone(), ..copy.clone() })
 }
 
-/// Finds the newest backup of a copy up to a time.
+/// Finds the newest backup of a copy, no later than `at_ms`.
 ///
-/// A backup may have the volume of a maker under another of its writers: one that has borrowed it then, or one that the backup has taken
-/// for the maker, as it saw no label.
+/// A volume may be backed up under a writer other than its creator: one that used it as an external volume at the time,
+/// or one that the backup mistook for the creator because it could not read the label.
 pub(crate) fn find_newest<'c>(
     view: &View,
     catalog: &'c Catalog,
@@ -216,8 +221,8 @@ pub(crate) fn find_newest<'c>(
     None
 }
 
-/// Whether a volume that was saved under another deployment may be this copy. That deployment may have had a volume of its own under the
-/// name before, of which today's label says nothing.
+/// Whether a volume that was backed up under another deployment may be this copy. That deployment may once have had its
+/// own volume of the same name, which the current label cannot reveal.
 fn may_be_of_maker(view: &View, catalog: &Catalog, copy: &VolumeCopy, found: &Found<'_>) -> bool {
     let maker = &copy.deployment;
     let saved = found.saved;
@@ -231,15 +236,15 @@ fn may_be_of_maker(view: &View, catalog: &Catalog, copy: &VolumeCopy, found: &Fo
     if spec_then.is_some() && borrows(view, spec_then, &copy.volume, maker) {
         return true;
     }
-    // A global service is no writer, so a backup cannot name its replicas.
+    // A global service is not recorded as a writer, so a backup cannot list its replicas.
     let replicas = Vec::from_iter(copy.writers.iter().filter(|writer| writer.deployment == *maker));
     let names_its_replica = replicas.is_empty()
         || replicas.iter().any(|writer| saved.writers.contains(&(writer.service.clone(), writer.number)));
-    // A backup names a replica without its deployment, and two may call their services alike.
+    // A backup lists a replica without its deployment, and two deployments may use the same service name.
     names_its_replica && !came_after(view, maker, saved)
 }
 
-/// Whether the revisions of a deployment prove that it got the name of a volume only after that was saved.
+/// Whether a deployment's revisions prove that it started using a volume name only after the backup.
 fn came_after(view: &View, name: &DeploymentName, saved: &SavedVolume) -> bool {
     let revisions = Vec::from_iter(view.of_deployment::<DeploymentRevision>(name));
     let are_all_kept = revisions.last().is_some_and(|last| last.revision == revisions.len() as u64);
@@ -247,7 +252,7 @@ fn came_after(view: &View, name: &DeploymentName, saved: &SavedVolume) -> bool {
     are_all_kept && !earlier.any(|revision| is_own_in(&revision.spec, &saved.volume))
 }
 
-/// The note on the first of these nodes whose copy is diverged.
+/// Returns a note about the first of these nodes that has a diverged copy.
 pub(crate) fn diverged_note(view: &View, lost: &VolumeCopy, nodes: &[NodeId]) -> Option<String> {
     let (node, writes) =
         nodes.iter().find_map(|node| Some((*node, view.copy_on(&lost.volume, *node)?.divergence()?)))?;

@@ -1,4 +1,5 @@
-//! Leads a drill: restores the newest backup of the store and of each deployment to places that are thrown away.
+//! Coordinates a restore test: restores the newest backup of the cluster state and of each deployment to a temporary
+//! location.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ use crate::restic::failure::is_damage;
 use crate::restic::{Access, CLUSTER_PATH, Command, STORE_FILE};
 use crate::{Backups, Report, copies, joined, settings, time_text};
 
-/// Returns a line for all that it has restored. With the recovery key, that is tried in the place of the cluster's own password.
+/// Returns one output line per checked item. If a recovery key is given, it is used instead of the cluster's own
+/// password.
 pub(crate) async fn drill(
     backups: &Backups,
     view: &View,
@@ -59,15 +61,15 @@ pub(crate) async fn drill(
     if !newest.is_whole {
         errors.push(BackupError::LacksImage.into());
     }
-    // The first error gives the reason, and damage is what the next backups must know of.
+    // The first error determines the `reason` detail, and later backups need to know about damage.
     errors.sort_by_key(|error| !is_damage(error));
     joined(errors).map_or(Ok([lines, not_saved].concat()), Err)
 }
 
-/// Restores what a run has just saved, and marks the snapshots that are damaged. Returns the subjects that were not restored, each with the
-/// reason.
+/// Test-restores what a run just uploaded, and tags the damaged snapshots. Returns the subjects that could not be
+/// restored, each with its error.
 ///
-/// restic does not send again what the repository's index lists, so a new backup may name data that is damaged.
+/// restic does not upload data that the repository index already lists, so a new backup may reference damaged data.
 pub(crate) async fn try_run(
     backups: &Backups,
     view: &View,
@@ -104,7 +106,7 @@ pub(crate) async fn try_run(
     Ok(failures)
 }
 
-/// restic checks each piece that it reads against its digest, so the images need no check of their own.
+/// restic verifies the digest of everything that it reads, so the images need no separate check.
 async fn restore_store(
     backups: &Backups,
     access: &Access,
@@ -114,7 +116,7 @@ async fn restore_store(
     let scratch = backups.parts().volumes.disk().scratch("/drill").await?;
     let fetch = Command::Fetch(snapshot.to_owned(), vec![(scratch.name(), CLUSTER_PATH.to_owned())]);
     let fetched = backups.restic(access, &fetch).await;
-    // The node tries again by itself.
+    // The node retries a failed cleanup on its own.
     drop(scratch.discard().await);
     fetched?;
     let folder = backups.clear_work_folder().await?;
@@ -122,10 +124,10 @@ async fn restore_store(
     backups.parts().files.rehearse(folder, key).await
 }
 
-/// A volume of a backup, with its snapshot.
+/// A backed-up volume with its snapshot ID.
 type Saved = (String, SavedVolume);
 
-/// Each volume goes to the node that saved it, which had the room then.
+/// Assigns each volume to the node that backed it up, which had enough disk space at the time.
 fn by_node<'s>(backups: &Backups, view: &View, saved: &'s SavedDeployment) -> BTreeMap<NodeId, Vec<&'s Saved>> {
     let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for entry in &saved.volumes {

@@ -1,5 +1,5 @@
-//! Says why work on the repository has failed. Each module has the failures of one subject, and gives them their codes
-//! and details. Those of restic itself are in `restic/failure.rs`, which reads them from its messages.
+//! Defines the errors of repository operations. Each submodule covers one area and assigns the error codes and details.
+//! Errors from restic itself are in `restic/failure.rs`, which classifies its output.
 
 mod node;
 mod restore;

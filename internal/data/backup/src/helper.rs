@@ -1,7 +1,7 @@
-//! Runs restic, or the SFTP server of a directory, for the daemon: `jacod restic-helper`. All code here blocks.
+//! Implements `jacod restic-helper`, which runs restic or an SFTP server for the daemon. All code here is blocking.
 //!
-//! The order comes over standard input, so that no secret is in a container's settings or in a process's arguments. The program is ended when
-//! that input closes, so also when the daemon dies.
+//! The request arrives on standard input, so that no secret appears in a container's configuration or in process
+//! arguments. The child process is terminated when that input closes, including when the daemon dies.
 
 pub(crate) mod frames;
 mod sftp;
@@ -25,30 +25,30 @@ use serde::{Deserialize, Serialize};
 use frames::Kind;
 use sftp::DurableOrder;
 
-/// The socket in the program's folder by which restic reaches the tunnel.
+/// The socket in the child's working directory through which restic reaches the tunnel.
 const SOCKET: &str = "tunnel.sock";
-/// The time that restic has to take its lock out of the repository.
+/// How long restic gets to release its repository lock before it is killed.
 const GRACE: Duration = Duration::from_secs(5);
 const TRAFFIC_TICK: Duration = Duration::from_secs(1);
 const PIECE: usize = 256 * 1024;
 
-/// The program that a helper runs.
+/// The process that a helper should run.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub(crate) program: PathBuf,
     pub(crate) arguments: Vec<String>,
     pub(crate) environment: BTreeMap<String, SecretText>,
-    /// Written to a folder in memory, which is the program's current one.
+    /// Files to write to the child's working directory, which is in memory.
     pub(crate) files: BTreeMap<String, SecretText>,
     pub(crate) tunnel: Option<TunnelEnd>,
 }
 
-/// What the frames of the tunnel are connected to.
+/// What the tunnel frames are connected to.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum TunnelEnd {
-    /// The program starts [`connect`].
+    /// The child process starts [`connect`].
     Client,
-    /// Standard input and output of the program, which serves this directory.
+    /// The standard input and output of the child process, which serves this directory.
     Server(PathBuf),
 }
 
@@ -65,7 +65,7 @@ impl Output {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).write_all(&frames::encode(kind, content))
     }
 
-    /// Sends all that a source gives.
+    /// Forwards everything from `source` as frames of this kind.
     fn pass_on(&self, kind: Kind, mut source: impl Read) -> io::Result<()> {
         let mut piece = vec![0; PIECE];
         while let count @ 1.. = source.read(&mut piece)? {
@@ -80,7 +80,7 @@ impl Output {
     }
 }
 
-/// Carries out one order. Threads that wait for the input or the tunnel end with those.
+/// Executes one request. Threads that read the input or the tunnel exit when those close.
 pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 'static) -> io::Result<()> {
     let (_, order) = frames::read(&mut input)?;
     let order: Order = serde_json::from_slice(&order).map_err(|_| io::Error::other("the order cannot be read"))?;
@@ -96,7 +96,7 @@ pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 
         let output = output.clone();
         let give_tunnel = give_tunnel.clone();
         thread::spawn(move || {
-            // `restic init` connects twice, one after the other. OpenSSH's server takes the second greeting like the first.
+            // `restic init` connects twice in sequence. OpenSSH's server accepts the second handshake like the first.
             for connection in listener.incoming() {
                 let connection = connection?;
                 drop(give_tunnel.send(Box::new(connection.try_clone()?)));
@@ -135,7 +135,7 @@ pub fn serve(mut input: impl Read + Send + 'static, output: impl Write + Send + 
         sync_of(directory)?()?;
     }
     output.send(Kind::Ended, &code.to_be_bytes())?;
-    // The engine drops the last output if the helper ends while input is on its way.
+    // Docker drops the last output if the helper exits while input is still in flight.
     events.recv().ok();
     Ok(())
 }
@@ -145,7 +145,7 @@ fn sync_of(directory: &Path) -> io::Result<impl FnMut() -> io::Result<()> + Send
     Ok(move || Ok(rustix::fs::syncfs(&directory)?))
 }
 
-/// Returns when the input has ended.
+/// Forwards tunnel frames until the input closes.
 fn follow_input(mut input: impl Read, tunnel: &Receiver<Box<dyn Write + Send>>) -> io::Result<()> {
     let mut open = None;
     loop {
@@ -154,14 +154,14 @@ fn follow_input(mut input: impl Read, tunnel: &Receiver<Box<dyn Write + Send>>) 
         if kind != Kind::Tunnel {
             open = None;
         }
-        // The program finds its tunnel closed then, and its exit code tells the daemon.
+        // The child then finds its tunnel closed, and reports that to the daemon through its exit code.
         if open.as_mut().is_some_and(|open| open.write_all(&content).is_err()) {
             open = None;
         }
     }
 }
 
-/// Returns the program's exit code, or `None` after it was ended because the daemon has gone.
+/// Returns the child's exit code, or `None` if the child was terminated because the daemon disconnected.
 fn supervise(mut child: Child, output: &Output, report: Sender<Event>, events: &Receiver<Event>) -> Option<i32> {
     let process = Pid::from_child(&child);
     thread::spawn(move || report.send(Event::Ended(child.wait().ok().and_then(|end| end.code()).unwrap_or(-1))));
@@ -183,14 +183,15 @@ fn supervise(mut child: Child, output: &Output, report: Sender<Event>, events: &
     None
 }
 
-/// The bytes that a process has read and written, from files and sockets alike. Old versions of restic report no progress of their own.
+/// Returns the bytes that a process has read and written, on both files and sockets. Old restic versions report no
+/// progress themselves.
 fn traffic(process: Pid) -> Option<Vec<u8>> {
     let text = fs::read_to_string(format!("/proc/{}/io", process.as_raw_nonzero())).ok()?;
     let count = |name| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
     Some([count("rchar:")?.to_be_bytes(), count("wchar:")?.to_be_bytes()].concat())
 }
 
-/// Stands in for `ssh`: connects standard input and output to the tunnel of the helper whose folder is the current one.
+/// Replaces `ssh`: connects standard input and output to the helper's tunnel socket in the current directory.
 pub fn connect(mut input: impl Read + Send + 'static, mut output: impl Write) -> io::Result<()> {
     let mut connection = UnixStream::connect(SOCKET)?;
     let mut sending = connection.try_clone()?;
@@ -198,7 +199,7 @@ pub fn connect(mut input: impl Read + Send + 'static, mut output: impl Write) ->
     copy(&mut connection, &mut output)
 }
 
-/// `io::copy` would splice, which keeps a pipe locked while it waits.
+/// Avoids `io::copy`, which would use splice and keep a pipe locked while it waits.
 fn copy(from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
     let mut piece = vec![0; PIECE];
     while let count @ 1.. = from.read(&mut piece)? {

@@ -1,7 +1,7 @@
-//! Gives the cluster its repository: `jaco backup init`.
+//! Implements `jaco backup init`, which sets up the cluster's backup repository.
 //!
-//! The repository has two keys. One is the recovery key itself, so that plain restic opens it with that. The other is the cluster's password,
-//! which is derived from it: the cluster never stores the recovery key.
+//! The repository has two keys. One is the recovery key itself, so that restic alone can open the repository. The other
+//! is the cluster's password, which is derived from the recovery key because the cluster never stores that key.
 
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::{self, part_order::Order};
@@ -18,7 +18,7 @@ use crate::lockstep::PartCall;
 use crate::restic::{Access, Command, failure};
 use crate::{Backups, Report, done, results, schedule, status};
 
-/// Errors: `validation_failed` unless it is the recovery key of this cluster.
+/// Errors: `validation_failed` unless `text` is this cluster's recovery key.
 pub(crate) fn check_recovery_key(view: &View, text: &str) -> Result<RecoveryKey, UserError> {
     let key = RecoveryKey::parse(text).map_err(|error| InitError::MalformedKey(error.to_string()))?;
     if view.list::<RecoveryRecipient>().all(|recipient| recipient.public_key != key.public().to_string()) {
@@ -50,7 +50,7 @@ pub(crate) async fn init(
     let is_recorded = view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(is_same);
 
     report("repository", "opening it", 0);
-    // The cluster's own repository may be missing only because its disk is not mounted.
+    // The configured repository may be missing only because its disk is not mounted.
     let may_make = !is_recorded || request.anew;
     let Opened { key_hint, is_new } = open_or_make(backups, &access, &key, may_make).await?;
     access.secrets.key_hint = key_hint;
@@ -85,7 +85,7 @@ fn directory_node<'v>(view: &'v View, address: &Address, named: &str) -> Result<
 
 /// A repository that the cluster's password opens.
 struct Opened {
-    /// The id of that password's key.
+    /// The ID of the key that this password unlocks.
     key_hint: String,
     is_new: bool,
 }
@@ -110,7 +110,7 @@ async fn open_or_make(
         return Err(UserError { message: text, ..refusal });
     }
     if is_new {
-        // With the recovery key first, so that there is never a repository which that does not open.
+        // Initialize with the recovery key, so that it can open the repository at all times.
         backups.restic(&by_recovery_key, &Command::Init).await?;
     } else if !failure::is(&refusal, "wrong_key") {
         return Err(refusal);
@@ -120,7 +120,7 @@ async fn open_or_make(
     Ok(Opened { key_hint: current_key(&keys), is_new })
 }
 
-/// Empty if it is not known, which only costs time.
+/// Returns the current key's ID, or an empty string if it is unknown, which only slows restic down.
 fn current_key(printed: &[u8]) -> String {
     #[derive(Deserialize)]
     struct Key {
@@ -131,7 +131,8 @@ fn current_key(printed: &[u8]) -> String {
     keys.into_iter().find(|key| key.current).map(|key| key.id).unwrap_or_default()
 }
 
-/// The schedules stay. The results of another repository go, as they would tell of backups that this one may lack.
+/// Builds the transaction that stores the repository settings. It keeps the schedules, but deletes the results from a
+/// previous repository, because this one may lack those backups.
 fn record(
     backups: &Backups,
     view: &View,
@@ -179,7 +180,7 @@ fn record(
     Ok(transaction)
 }
 
-/// A node without restic, or behind a firewall, should show now and not in the night.
+/// Detects a missing restic or a blocking firewall now, rather than during the nightly backup.
 async fn probe_nodes(backups: &Backups, view: &View) -> Vec<String> {
     let others = view.list::<Node>().filter(|node| node.id != backups.parts().node && !view.is_lost(node.id));
     let probe = async |node: &Node| {

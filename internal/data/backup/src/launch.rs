@@ -1,4 +1,4 @@
-//! Starts helpers, and is the daemon's end of their streams.
+//! Starts restic helpers and manages the daemon's end of their streams.
 
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -16,26 +16,26 @@ use crate::helper::{self, Order};
 /// The standard input of a helper.
 pub type Input = Pin<Box<dyn AsyncWrite + Send>>;
 
-/// What a helper must be able to reach. Each mount has its path in the helper, and says whether it is written to.
+/// The resources that a helper needs. Each mount includes its path inside the helper and whether it is writable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Needs {
-    /// Volumes of this node.
+    /// Volumes on this node.
     pub volumes: Vec<(String, String, bool)>,
-    /// Paths of this node.
+    /// Host paths on this node.
     pub paths: Vec<(PathBuf, String, bool)>,
-    /// Directories that are written to under their own path, and made if they are missing.
+    /// Directories that are mounted writable at the same path, and created if missing.
     pub new_directories: Vec<String>,
-    /// The host's network.
+    /// Whether the helper uses the host network.
     pub has_network: bool,
 }
 
 impl Needs {
-    /// Adds a file or a program under its own path.
+    /// Mounts a file or executable read-only at the same path.
     pub(crate) fn read(&mut self, path: &Path) {
         self.paths.push((path.to_owned(), path.display().to_string(), false));
     }
 
-    /// Adds the directory of a repository under its own path, so that restic's messages name that.
+    /// Mounts a repository directory at the same path, so that restic's messages show the real path.
     pub(crate) fn directory(&mut self, path: &str, is_written: bool, creates: bool) {
         if creates {
             self.new_directories.push(path.to_owned());
@@ -45,13 +45,13 @@ impl Needs {
     }
 }
 
-/// Starts [`helper::serve`] somewhere.
+/// Starts [`helper::serve`] in a container or thread.
 pub trait Launcher: Send + Sync + 'static {
     /// Returns the helper's standard input and output.
     fn start(&self, needs: Needs) -> Call<'_, (Input, Pieces<'static>)>;
 }
 
-/// Runs the helper in a thread, where it sees what this process sees. For a restore of the cluster, which has no daemon yet.
+/// Runs the helper in a thread, without isolation. Used for a cluster restore, when no daemon is running yet.
 pub struct InProcess;
 
 impl Launcher for InProcess {
@@ -78,10 +78,10 @@ fn broken(reason: impl std::fmt::Display) -> UserError {
     ProgramError::HelperEnded(reason.to_string()).into()
 }
 
-/// The frames to a helper. Dropping this and its [`FromHelper`] ends the program.
+/// Sends frames to a helper. Dropping this and its [`FromHelper`] terminates the child process.
 pub(crate) struct ToHelper(Input);
 
-/// The frames of a helper.
+/// Receives frames from a helper.
 pub(crate) struct FromHelper {
     pieces: Pieces<'static>,
     buffer: BytesMut,
@@ -105,7 +105,7 @@ impl ToHelper {
 }
 
 impl FromHelper {
-    /// Cancelling loses nothing.
+    /// Returns the next frame. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<(Kind, Bytes), UserError> {
         loop {
             if let Some(frame) = frames::take(&mut self.buffer).map_err(broken)? {
@@ -117,7 +117,7 @@ impl FromHelper {
     }
 }
 
-/// The real path of a program of this node. `package` is the name under which Debian has it.
+/// Returns the canonical path of an executable on this node. `package` is its Debian package name.
 pub(crate) fn find_program(name: &str, package: &str) -> Result<PathBuf, UserError> {
     const FURTHER: [&str; 5] =
         ["/usr/local/bin", "/usr/bin", "/usr/lib/openssh", "/usr/libexec/openssh", "/usr/lib/ssh"];
@@ -128,7 +128,7 @@ pub(crate) fn find_program(name: &str, package: &str) -> Result<PathBuf, UserErr
         .ok_or_else(|| ProgramError::NotInstalled { name: name.to_owned(), package: package.to_owned() }.into())
 }
 
-/// Whether the engine has refused a container because a path of its node does not exist.
+/// Whether Docker rejected a container because a host path does not exist.
 pub(crate) fn is_missing_path(error: &UserError) -> bool {
     error.message.contains("bind source path does not exist")
 }

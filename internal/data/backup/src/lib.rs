@@ -1,9 +1,10 @@
 //! Backs up the cluster to a restic repository, and restores from it (docs/adr/0029).
 //!
-//! The leader runs one task at a time: a backup, a drill or a prune. A restore is led by the node that the operator has called. Either gives
-//! each node its part in steps ([`lockstep`], [`part`]), and each node talks to the repository itself.
+//! The leader runs one task at a time: a backup, a restore test or a prune. A restore is coordinated by the node that
+//! the operator called. The coordinator drives each node through its part step by step ([`lockstep`], [`part`]), and
+//! each node accesses the repository directly.
 //!
-//! restic, the disks and the other nodes are behind traits, so all of that runs in one process.
+//! restic, the disks and the other nodes are behind traits, so tests can run everything in one process.
 
 mod address;
 mod backup;
@@ -54,10 +55,10 @@ pub use lost_cluster::LostCluster;
 pub use restic::{Access, Command, IMAGES_FOLDER, Label, Printed, Program, Restic, STORE_FILE, Traffic, Tunnels};
 pub use status::{status, volumes};
 
-/// Takes the subject of some work, what is being done, and the bytes so far.
+/// Progress callback. Takes the subject, the current activity, and the bytes processed so far.
 type Report<'a> = &'a (dyn Fn(&str, &str, u64) + Sync);
 
-/// The other nodes.
+/// Client for calls to other nodes.
 pub trait Peers: Send + Sync + 'static {
     /// Calls [`Backups::do_part`] on a node.
     fn part<'a>(
@@ -67,20 +68,20 @@ pub trait Peers: Send + Sync + 'static {
     ) -> Call<'a, Answers<v1::PartAnswer>>;
     /// Calls [`Backups::lead`] on a node.
     fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>>;
-    /// Calls [`Volumes::list`] on a node, and waits this long for its answer.
+    /// Calls [`Volumes::list`] on a node, with `deadline` as the timeout.
     fn volumes<'a>(&'a self, node: &'a Node, deadline: Duration) -> Call<'a, Vec<v1::Volume>>;
 }
 
-/// The files of a backup that are no volumes.
+/// Writes and checks the files that a backup contains besides volumes.
 pub trait ClusterFiles: Send + Sync + 'static {
-    /// Writes the store with its project files to [`STORE_FILE`] in a folder, and the images that no registry has to [`IMAGES_FOLDER`].
-    /// Returns what it had to leave out, each with the reason.
+    /// Writes the cluster state and project files to [`STORE_FILE`] in `dir`, and the images that are in no registry to
+    /// [`IMAGES_FOLDER`]. Returns the items that it had to omit, each with the reason.
     fn write<'a>(&'a self, view: &'a View, folder: &'a Path) -> Call<'a, Vec<String>>;
-    /// Restores the [`STORE_FILE`] of a folder into that folder.
+    /// Test-restores the [`STORE_FILE`] in `dir` into that same directory.
     fn rehearse<'a>(&'a self, folder: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()>;
 }
 
-/// The parts that [`Backups`] are built from.
+/// The dependencies of [`Backups`].
 #[allow(missing_docs)]
 pub struct Parts {
     pub node: NodeId,
@@ -93,27 +94,29 @@ pub struct Parts {
     pub launcher: Arc<dyn Launcher>,
     pub peers: Arc<dyn Peers>,
     pub files: Arc<dyn ClusterFiles>,
-    /// A folder in the data directory, which each task empties.
+    /// A scratch directory under the data directory. Each task empties it.
     pub work_folder: PathBuf,
 }
 
-/// The backups of a cluster, as one node serves them. Cheap to clone.
+/// The backup service of one node. Cheap to clone.
 ///
-/// The calls check no rights. Each that streams ends with its last answer or an error, and is given up when its answers are dropped.
+/// The methods do not check permissions. A streaming call ends with its last response or an error, and is canceled when
+/// its response stream is dropped.
 #[derive(Clone)]
 pub struct Backups(Arc<Inner>);
 
 struct Inner {
     parts: Parts,
-    /// Held while this node leads a task.
+    /// Held while this node coordinates a task.
     turn: tokio::sync::Mutex<()>,
-    /// Shared by the restores that this node leads. They take no lock in the repository, so a prune asks every node for this.
+    /// Read-locked by each restore that this node coordinates. Restores take no repository lock, so a prune checks this
+    /// lock on every node.
     restores: tokio::sync::RwLock<()>,
     calls: TaskTracker,
 }
 
 impl Backups {
-    /// Connects the parts.
+    /// Creates the service.
     pub fn new(parts: Parts) -> Self {
         Backups(Arc::new(Inner {
             parts,
@@ -132,7 +135,7 @@ impl Backups {
 
     /// Serves `Backups.Change`.
     pub async fn change(&self, request: &v1::ChangeBackupsRequest, actor: &str) -> Result<(), UserError> {
-        // A change that seems to have no effect is not proposed, so the view must be current.
+        // A change that appears to be a no-op is not proposed, so the view must be current.
         self.current_view().await?;
         let plan = |view: &View| settings::change(view, request, actor, self.now_ms());
         update(&*self.parts().store, Retry::default(), plan).await.map(drop).map_err(UpdateError::into_user_error)
@@ -150,7 +153,7 @@ impl Backups {
         })
     }
 
-    /// Serves `Backups.Run`, on whichever node leads.
+    /// Serves `Backups.Run`, forwarding the request to the leader if necessary.
     pub async fn run(&self, request: v1::BackupTaskRequest) -> Result<Answers<v1::BackupEvent>, UserError> {
         let view = self.current_view().await?;
         match self.parts().store.leadership() {
@@ -163,17 +166,18 @@ impl Backups {
         }
     }
 
-    /// The same on the leader itself.
+    /// Serves `Backups.Run` on the leader itself.
     pub fn lead(&self, request: v1::BackupTaskRequest) -> Answers<v1::BackupEvent> {
         self.start(|backups, output| async move { tasks::run_for_operator(&backups, request, &output).await })
     }
 
-    /// Runs the task that is due, if this node leads. Its failure is recorded, and is no error here.
+    /// Runs the task that is due, if this node is the leader. A task failure is recorded rather than returned.
     pub async fn run_due(&self) -> Result<(), UserError> {
         tasks::run_due(self).await
     }
 
-    /// Serves `Backups.Restore`. `listed` is what the nodes have, and `judge` refuses a volume that the operator may not write to.
+    /// Serves `Backups.Restore`. `listed` contains the volumes that the nodes reported, and `authorize` rejects a
+    /// volume that the operator may not write to.
     pub fn restore(
         &self,
         request: v1::RestoreBackupRequest,
@@ -187,19 +191,19 @@ impl Backups {
         })
     }
 
-    /// Starts this node's part of a backup, a restore or a drill.
+    /// Starts this node's part of a backup, restore or restore test.
     pub fn do_part(&self, orders: BoxStream<'static, v1::PartOrder>) -> Answers<v1::PartAnswer> {
         self.start(|backups, output| async move { part::carry_out(&backups, orders, &output).await })
     }
 
-    /// Serves a directory of this node to the restic of another.
+    /// Serves a directory on this node to restic on another node.
     pub fn serve_directory(&self, requests: BoxStream<'static, v1::RepositoryBytes>) -> Answers<v1::RepositoryBytes> {
         self.start(|backups, output| async move {
             output.while_wanted(tunnel::serve(&*backups.parts().launcher, requests, &output)).await
         })
     }
 
-    /// Runs a call in a task of its own, which can clean up after its caller has gone.
+    /// Runs a call in its own task, so that it can clean up after the caller disconnects.
     fn start<T: Send + 'static, F: Future<Output = Result<T, UserError>> + Send + 'static>(
         &self,
         work: impl FnOnce(Backups, Arc<Output<T>>) -> F,
@@ -227,7 +231,7 @@ impl Backups {
         self.parts().store.linearizable_view().await.map_err(|error| error.user_error())
     }
 
-    /// This node's way to the cluster's repository.
+    /// Returns the settings with which this node accesses the cluster's repository.
     fn access(&self, view: &View) -> Result<Access, UserError> {
         let settings = settings::settings(view)?;
         let text = self
@@ -251,7 +255,8 @@ impl Backups {
         Ok(self.parts().restic.run(access, command, &|_| {}).await?.output)
     }
 
-    /// Runs a command that takes a lock. The lock of a node that has died never goes by itself, so restic is told to remove such.
+    /// Runs a command that locks the repository. A dead node's lock is never released on its own, so a lock conflict
+    /// triggers `restic unlock` and one retry.
     async fn write(
         &self,
         access: &Access,
@@ -272,7 +277,7 @@ impl Backups {
         Catalog::read(self.parts().restic.run(access, &Command::Snapshots, &|_| {}).await?, &cluster_key(view))
     }
 
-    /// Empties the folder of the task that has the turn, also of what a dead daemon has left.
+    /// Empties the work directory for the task that holds the lock, including files left by a crashed daemon.
     async fn clear_work_folder(&self) -> Result<&Path, UserError> {
         let folder = &self.parts().work_folder;
         drop(tokio::fs::remove_dir_all(folder).await);
@@ -306,7 +311,8 @@ fn reporter(output: &Output<v1::BackupEvent>) -> impl Fn(&str, &str, u64) + Sync
     }
 }
 
-/// The bytes that a new snapshot has added, from the summary that restic prints. Old versions count them before the compression.
+/// Returns the bytes that a new snapshot added, according to restic's summary. Old versions report the size before
+/// compression.
 fn added_bytes(printed: &[u8]) -> u64 {
     let objects = serde_json::Deserializer::from_slice(printed).into_iter::<serde_json::Value>().map_while(Result::ok);
     objects
@@ -315,9 +321,9 @@ fn added_bytes(printed: &[u8]) -> u64 {
         .unwrap_or(0)
 }
 
-/// One error for several, with the code of the first.
+/// Combines several errors into one that has the code of the first.
 fn joined(errors: impl IntoIterator<Item = UserError>) -> Option<UserError> {
-    /// The message is stored, and shown in the status.
+    /// Limits the length of the message, which is stored and shown in the status.
     const MOST: usize = 5;
     let mut errors = errors.into_iter();
     let first = errors.next()?;

@@ -1,4 +1,4 @@
-//! Gives the nodes their parts of a backup or a restore, one step at a time.
+//! Drives the nodes through their parts of a backup or restore, one step at a time.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1::part_answer::{Answer, Reached};
@@ -12,16 +12,16 @@ use tokio::sync::mpsc;
 use crate::error::PartError;
 use crate::{Backups, Report, copies};
 
-/// The call for one node's part. Dropping it makes the node give up the part, and lets its services go on.
+/// The streaming call for one node's part. Dropping it aborts the part and resumes the node's services.
 pub(crate) struct PartCall {
     host: String,
-    /// Names the part in lines of progress.
+    /// Identifies the part in progress output.
     subject: String,
     orders: mpsc::UnboundedSender<PartOrder>,
     answers: Answers<PartAnswer>,
 }
 
-/// Each error of a part begins with its node.
+/// Prefixes an error with the name of its node.
 fn on(host: &str, error: UserError) -> UserError {
     UserError { message: format!("on {host}: {}", error.message), ..error }.with("host", host)
 }
@@ -45,9 +45,9 @@ impl PartCall {
         Ok(PartCall { subject: format!("{subject} on {host}"), host, orders, answers })
     }
 
-    /// Returns when the node has carried out the order.
+    /// Sends a command and waits until the node has executed it.
     pub(crate) async fn step(&mut self, order: Order, report: Report<'_>) -> Result<Reached, UserError> {
-        // A node that takes no more orders has said why.
+        // A node that stopped accepting commands has already sent its error.
         drop(self.orders.send(PartOrder { order: Some(order) }));
         loop {
             let answer = self.answers.try_next().await;

@@ -1,4 +1,4 @@
-//! Reads a repository with nothing but its address, its login and the recovery key, for a restore of the whole cluster.
+//! Reads a repository for a full cluster restore, using only its address, its credentials and the recovery key.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::launch::InProcess;
 use crate::restic::{Access, CLUSTER_PATH, Command, Printed, Program, Restic};
 use crate::{copies, time_text};
 
-/// The repository of a cluster that is gone.
+/// The repository of a cluster that no longer exists.
 pub struct LostCluster {
     access: Access,
-    /// The way of the restored cluster to it.
+    /// The settings with which the restored cluster will access the repository.
     pub repository: FoundRepository,
     catalog: Catalog,
 }
@@ -30,13 +30,13 @@ async fn restic(access: &Access, command: &Command) -> Result<Printed, UserError
 }
 
 impl LostCluster {
-    /// Lists the backups. It writes nothing to the repository, here or later.
+    /// Opens the repository and lists its backups. This type never writes to the repository.
     pub async fn open(address: &str, login: v1::RepositoryLogin, key: &RecoveryKey) -> Result<LostCluster, UserError> {
         let address = Address::parse(address)?;
         let secrets = Secrets::of_login(&address, login)?;
         let own_secrets = secrets.with_password(&key.repository_password()).to_text()?;
         let access = Access { address, other_node: None, secrets: secrets.with_password(&key.reveal()) };
-        // It gives up on a server that does not answer much sooner than the listing would.
+        // This times out on an unresponsive server much sooner than the listing would.
         restic(&access, &Command::Open).await?;
         let catalog =
             Catalog::read(restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;
@@ -50,7 +50,7 @@ impl LostCluster {
         Ok(LostCluster { access, repository, catalog })
     }
 
-    /// The newest backup that was complete at this time.
+    /// Returns the newest backup that had finished by `at_ms`.
     ///
     /// Errors: `backup_not_found`.
     pub fn newest(&self, at_ms: Option<u64>) -> Result<&Backup, UserError> {
@@ -62,17 +62,18 @@ impl LostCluster {
         found.ok_or_else(|| self.catalog.qualified(none().into()))
     }
 
-    /// Present if the repository may have backups that could not be listed.
+    /// Returns a warning if the repository may contain backups that could not be listed.
     pub fn warning(&self) -> Option<String> {
         self.catalog.warning()
     }
 
-    /// Writes the file of the store alone.
+    /// Downloads only the cluster state file.
     pub async fn fetch_store(&self, backup: &Backup, file: &Path) -> Result<(), UserError> {
         restic(&self.access, &Command::DumpStore(backup.snapshot.clone(), file.to_owned())).await.map(drop)
     }
 
-    /// The volumes for which the replicas of a restored store will wait, each with its node, and with its newest backup if it has one.
+    /// Returns the volumes that replicas will wait for after the restore, each with its node and its newest backup, if
+    /// any.
     pub fn needed_volumes(&self, view: &View, at_ms: Option<u64>) -> Vec<(String, String, Option<&SavedVolume>)> {
         let mut volumes = Vec::new();
         let awaited = copies_to_await(view, &self.repository.volumes);
@@ -85,7 +86,7 @@ impl LostCluster {
         volumes
     }
 
-    /// Writes the store and the images below a folder, and returns the folder that has them.
+    /// Downloads the cluster state and the images under `dir`, and returns the directory that contains them.
     pub async fn fetch(&self, backup: &Backup, folder: &Path) -> Result<PathBuf, UserError> {
         restic(&self.access, &Command::Unpack(backup.snapshot.clone(), folder.to_owned())).await?;
         Ok(folder.join(CLUSTER_PATH.trim_start_matches('/')))

@@ -1,5 +1,5 @@
-//! Asks the nodes for the labels of their volumes before a backup, and corrects the records that name another maker.
-//! [`crate::ownership`] says why.
+//! Queries the nodes for their volume labels before a backup, and corrects records that name the wrong creating
+//! deployment. See [`crate::ownership`] for the reason.
 
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use jaco_types::{Actor, Node, Stored, UserError, VolumeCopy};
 use crate::Backups;
 use crate::ownership::{Labels, has_label};
 
-/// A node that is silent for longer must not hold up the backups of the others.
+/// An unresponsive node must not delay the backups of the others for longer than this.
 const LIST_LIMIT: Duration = Duration::from_secs(5);
 
-/// Returns the labels. The volumes of a node that does not answer are saved as their records say, without a tag for their maker.
+/// Returns the labels. The volumes of an unresponsive node are backed up according to their records, without a creator
+/// tag.
 pub(crate) async fn correct(backups: &Backups) -> Result<Labels, UserError> {
     let view = backups.current_view().await?;
     let is_asked = |node: &&Node| {
-        // The labels of a node that was put back to a snapshot are as old as its data.
+        // On a node that was restored from a snapshot, the labels are as old as the data.
         let is_current = !view.is_lost(node.id) && !view.data_waits(node.id);
         is_current && view.on_node::<VolumeCopy>(node.id).any(has_label)
     };
@@ -32,7 +33,7 @@ pub(crate) async fn correct(backups: &Backups) -> Result<Labels, UserError> {
     Ok(labels)
 }
 
-/// Empty if the node does not answer.
+/// Returns an empty list if the node does not respond.
 async fn volumes_of(backups: &Backups, node: &Node) -> Vec<v1::Volume> {
     let parts = backups.parts();
     let list = if node.id == parts.node { parts.volumes.disk().list() } else { parts.peers.volumes(node, LIST_LIMIT) };

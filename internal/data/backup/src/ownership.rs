@@ -1,19 +1,19 @@
-//! Decides whose data a volume has, where two deployments may have a volume of one name. Pure.
+//! Determines which deployment owns a volume's data when two deployments may use the same volume name. Does no I/O.
 //!
-//! Placeholders can give two deployments one name. A node makes the volume for the deployment that comes first, the
-//! **maker**, labels it so, and refuses it to the other unless that declares it external. The scheduler sees no labels.
-//! So the record of the copy has writers of both deployments, and may name the wrong one as the maker.
+//! Placeholders can give two deployments the same volume name. A node creates the volume for the first of them, the
+//! **creator**, labels it accordingly, and denies it to the other unless that one declares it external. The scheduler
+//! does not see labels, so the copy's record lists writers from both deployments and may name the wrong creator.
 //!
 //! The label is the only proof, and it is lost with its node. Therefore:
 //!
-//! 1. Before each backup the leader asks the nodes for the labels, and corrects the makers in the records. A volume is
-//!    saved under its [`holder`], which follows from the maker.
-//! 2. The snapshot has a tag with the maker of each volume whose label has confirmed its record.
-//! 3. A restore goes by that tag, or else by the label that the node reports.
-//! 4. Without either, the volume is a deployment's only if no other claims it. Otherwise its [`Ownership`] is unknown,
-//!    and it is not restored.
-//! 5. A recorded maker that has given up the name is no rival of the only other writer, if the newest backup has the
-//!    volume under that writer: see [`crate::copies::corrected_by_backup`].
+//! 1. Before each backup, the leader queries the nodes for the labels and corrects the creators in the records. A
+//!    volume is backed up under its [`holder`], which is derived from the creator.
+//! 2. The snapshot has a creator tag for each volume whose label confirmed its record.
+//! 3. A restore uses that tag, or else the label that the node reports.
+//! 4. Without either, a deployment owns the volume only if no other deployment claims it. Otherwise its [`Ownership`]
+//!    is unknown, and it is not restored.
+//! 5. A recorded creator that no longer uses the name does not compete with the only other writer, if the newest backup
+//!    has the volume under that writer. See [`crate::copies::corrected_by_backup`].
 
 use std::collections::BTreeMap;
 
@@ -23,18 +23,18 @@ use jaco_scheduler::node_name;
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, VolumeCopy};
 
-/// Whose data a volume has, as seen from one deployment.
+/// The ownership of a volume's data, from one deployment's point of view.
 #[derive(Debug)]
 pub(crate) enum Ownership {
-    /// The deployment has made the volume, or may use that of its maker.
+    /// The deployment created the volume, or may use its creator's volume.
     Ours,
-    /// Another deployment has made it.
+    /// Another deployment created the volume.
     Anothers { maker: DeploymentName },
-    /// Another deployment claims it too, and no label is known.
+    /// Another deployment also claims the volume, and no label is known.
     Unknown { rival: DeploymentName },
 }
 
-/// A deployment that asks whether a volume has its data.
+/// A deployment whose ownership of a volume is being checked.
 pub(crate) struct Claimant<'a> {
     pub(crate) view: &'a View,
     pub(crate) name: &'a DeploymentName,
@@ -43,12 +43,13 @@ pub(crate) struct Claimant<'a> {
 }
 
 impl<'a> Claimant<'a> {
-    /// A deployment with its active spec.
+    /// Creates a claimant with the deployment's active spec.
     pub(crate) fn new(view: &'a View, name: &'a DeploymentName) -> Self {
         Claimant { view, name, spec: view.active_spec(name) }
     }
 
-    /// Decides by the `maker` that a label names. Without one it looks for a rival in the `records` of the volume.
+    /// Determines ownership from the `creator` in the label. Without a label, looks for a competing deployment in the
+    /// volume's `records`.
     pub(crate) fn ownership(&self, volume: &str, maker: Option<&DeploymentName>, records: &[&VolumeCopy]) -> Ownership {
         let is_foreign = |other: &DeploymentName| other != self.name && !borrows(self.view, self.spec, volume, other);
         if let Some(maker) = maker {
@@ -64,25 +65,25 @@ impl<'a> Claimant<'a> {
     }
 }
 
-/// Whether the record of a copy names a deployment, as its maker or for a writer.
+/// Whether a copy's record names a deployment as its creator or as a writer.
 pub(crate) fn is_named_in(copy: &VolumeCopy, deployment: &DeploymentName) -> bool {
     copy.deployment == *deployment || copy.writers.iter().any(|writer| writer.deployment == *deployment)
 }
 
-/// The labels that nodes have reported, by the name of the host and then by that of the volume.
+/// The volume labels that the nodes reported, by hostname and then by volume name.
 #[derive(Debug, Default)]
 pub(crate) struct Labels(BTreeMap<String, BTreeMap<String, Origin>>);
 
-/// What the labels of a volume say.
+/// The contents of a volume's labels.
 #[derive(Debug)]
 struct Origin {
     maker: DeploymentName,
-    /// As [`VolumeCopy::source`].
+    /// See [`VolumeCopy::source`].
     source: String,
 }
 
 impl Labels {
-    /// Reads listed volumes, which must name their hosts.
+    /// Collects the labels of listed volumes, whose `host` field must be set.
     pub(crate) fn of(volumes: &[v1::Volume]) -> Labels {
         let mut labels = Labels::default();
         for volume in volumes {
@@ -93,7 +94,7 @@ impl Labels {
         labels
     }
 
-    /// The deployment that has made a volume on a host.
+    /// Returns the deployment that created a volume on a host.
     pub(crate) fn maker(&self, volume: &str, host: &str) -> Option<&DeploymentName> {
         Some(&self.0.get(host)?.get(volume)?.maker)
     }
@@ -105,29 +106,29 @@ impl Labels {
         self.0.get(&node_name(view, copy.node))?.get(&copy.volume)
     }
 
-    /// The record that a copy must have by its label; `None` if the label does not contradict the present one.
+    /// Returns the copy's record corrected to match its label, or `None` if the label does not contradict the record.
     pub(crate) fn correction(&self, view: &View, copy: &VolumeCopy) -> Option<VolumeCopy> {
         let origin = self.origin_of(view, copy).filter(|origin| origin.maker != copy.deployment)?;
         Some(VolumeCopy { deployment: origin.maker.clone(), source: origin.source.clone(), ..copy.clone() })
     }
 
-    /// Whether the label proves that a copy has the data of a preview, which its holder may not use.
+    /// Whether the label proves that a copy holds a preview's data, which the owning deployment may not use.
     pub(crate) fn give_to_preview(&self, view: &View, copy: &VolumeCopy) -> bool {
         let Some(Origin { maker, .. }) = self.origin_of(view, copy) else { return false };
         view.preview(maker).is_some() && !borrows(view, view.active_spec(holder(view, copy)), &copy.volume, maker)
     }
 
-    /// Whether the label proves that a copy has the data of its holder.
+    /// Whether the label proves that a copy holds the data of its owning deployment.
     pub(crate) fn confirm(&self, view: &View, copy: &VolumeCopy) -> bool {
         let is_maker_right = self.origin_of(view, copy).is_some_and(|origin| origin.maker == copy.deployment);
         let holder = holder(view, copy);
-        // No spec shows that a deleted deployment has declared the volume external.
+        // A deleted deployment has no spec that could show that it declared the volume external.
         let is_holder_right = *holder == copy.deployment || view.active_spec(holder).is_some();
         is_maker_right && is_holder_right
     }
 }
 
-/// Whether a copy is a named volume of the cluster that has data. Only such a one has a label that matters.
+/// Whether a copy is a cluster-managed named volume that holds data. Labels matter only for these copies.
 pub(crate) fn has_label(copy: &VolumeCopy) -> bool {
     copy.owner().is_none() && copy.is_written && !copy.is_superseded() && !copy.is_external()
 }

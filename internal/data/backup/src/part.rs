@@ -1,6 +1,6 @@
-//! Carries out this node's part of a backup, a restore or a drill, by the orders of the node that leads that.
+//! Executes this node's part of a backup, restore or restore test, following the coordinator's commands.
 //!
-//! Invariant: when the orders end early, no volume is changed and no service stays stopped or frozen.
+//! Invariant: if the command stream ends early, no volume is changed and no service stays stopped or frozen.
 
 mod duplicate;
 mod fetch;
@@ -20,22 +20,23 @@ use crate::Backups;
 use crate::error::PartError;
 use crate::restic::Command;
 
-/// No container starts or stops on settled volumes, so they are not kept so for long while another node copies or waits for a job.
+/// How long volumes stay settled while another node copies or waits for a job. It is short because no container can
+/// start or stop on settled volumes.
 pub(crate) const SETTLED_LIMIT: Duration = Duration::from_secs(30);
 
-/// The node's end of a part's call.
+/// The node's end of the streaming call for a part.
 struct Orders<'a> {
     orders: BoxStream<'static, PartOrder>,
     output: &'a Output<PartAnswer>,
 }
 
 impl Orders<'_> {
-    /// Cancelling loses nothing.
+    /// Returns the next command. Cancel safe.
     async fn next(&mut self) -> Result<Order, UserError> {
         self.orders.next().await.and_then(|order| order.order).ok_or_else(|| PartError::GivenUp.into())
     }
 
-    /// Confirms the last order, and waits for the next.
+    /// Acknowledges the last command and waits for the next.
     async fn confirm(&mut self, reached: Reached) -> Result<Order, UserError> {
         self.output.send(PartAnswer { answer: Some(Answer::Reached(reached)) }).await;
         self.next().await
@@ -47,7 +48,7 @@ fn progress(output: &Output<PartAnswer>, doing: &str, bytes: u64) {
     output.offer(PartAnswer { answer: Some(Answer::Progress(progress)) });
 }
 
-/// Returns the answer to the last order.
+/// Executes the commands and returns the response to the last one.
 pub(crate) async fn carry_out(
     backups: &Backups,
     orders: BoxStream<'static, PartOrder>,
@@ -56,7 +57,7 @@ pub(crate) async fn carry_out(
     let mut orders = Orders { orders, output };
     let first = orders.next().await?;
     let view = backups.current_view().await?;
-    // A duplicate needs no repository.
+    // Duplicating a copy needs no repository.
     let access = backups.access(&view);
     drop(view);
     let reached = match first {

@@ -1,4 +1,4 @@
-//! Names the commands that JACO gives restic, and runs them in a helper.
+//! Defines the restic commands that JACO uses, and runs them in a helper.
 
 mod arguments;
 pub(crate) mod failure;
@@ -13,31 +13,31 @@ use jaco_volumes::Call;
 use crate::address::{Address, Secrets};
 pub use program::{Program, Tunnels};
 
-/// The folder of a snapshot that has the store and the images. It is laid out like a backup set.
+/// The directory in a snapshot that contains the cluster state and the images. It has the layout of a backup set.
 pub(crate) const CLUSTER_PATH: &str = "/jaco/cluster";
-/// The file of the store in that folder.
+/// The name of the cluster state file in that directory.
 pub const STORE_FILE: &str = "cluster.tar.gz";
-/// The folder of the images in it.
+/// The name of the image subdirectory in that directory.
 pub const IMAGES_FOLDER: &str = "images";
 
-/// The path of a volume in a snapshot.
+/// Returns the path of a volume in a snapshot.
 pub(crate) fn volume_path(engine_name: &str) -> String {
     format!("/jaco/volumes/{engine_name}")
 }
 
-/// The way to a repository.
+/// Everything needed to access a repository.
 #[derive(Debug, Clone)]
 pub struct Access {
-    /// Where it is.
+    /// The repository address.
     pub address: Address,
-    /// The node of a directory, unless that is this node.
+    /// The node that hosts a directory repository, unless it is this node.
     pub other_node: Option<Node>,
-    /// Its login and a password.
+    /// The credentials and a repository password.
     pub secrets: Secrets,
 }
 
 impl Access {
-    /// The repository in a message.
+    /// Returns the repository's name for messages.
     pub(crate) fn name(&self) -> String {
         match &self.other_node {
             Some(node) => format!("{} on {}", self.address, node.hostname),
@@ -46,75 +46,77 @@ impl Access {
     }
 }
 
-/// What a new snapshot says of itself.
+/// The metadata of a new snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Label {
-    /// The node.
+    /// The node's hostname.
     pub host: String,
-    /// The moment of its data, milliseconds since the Unix epoch.
+    /// When the data was captured, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// None has a comma.
+    /// The snapshot tags, which must not contain commas.
     pub tags: Vec<String>,
 }
 
-/// A run of restic.
+/// A restic invocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Fails unless the repository is there and the password opens it.
+    /// Fails unless the repository exists and the password opens it.
     Open,
-    /// The same with a lock, so it also fails if the repository cannot be written to. Prints the keys.
+    /// Like `Open`, but takes a lock, so it also fails if the repository is not writable. Prints the keys.
     Lock,
-    /// Makes the repository.
+    /// Creates the repository.
     Init,
     /// Adds a password.
     AddKey(SecretText),
     /// Prints the snapshots.
     Snapshots,
-    /// Makes a snapshot of volumes of this node, each under a path. Prints a summary.
+    /// Creates a snapshot of volumes on this node, each under the given path. Prints a summary.
     SaveVolumes(Vec<(String, String)>, Label),
-    /// Makes a snapshot of a folder, under [`CLUSTER_PATH`]. Prints a summary.
+    /// Creates a snapshot of a directory, under [`CLUSTER_PATH`]. Prints a summary.
     SaveCluster(PathBuf, Label),
-    /// Writes paths of a snapshot into empty volumes of this node, which are named first.
+    /// Restores paths from a snapshot into empty volumes on this node. Each pair is a volume name and a path.
     Fetch(String, Vec<(String, String)>),
-    /// Writes a snapshot below a folder of this process.
+    /// Restores a snapshot into a directory in this process's file system.
     Unpack(String, PathBuf),
-    /// Writes the file of the store in a snapshot to this path.
+    /// Writes a snapshot's cluster state file to this path.
     DumpStore(String, PathBuf),
-    /// Checks that the repository has all that its snapshots name.
+    /// Checks that the repository contains all data that its snapshots reference.
     Check,
-    /// Adds a tag to snapshots, which changes their ids.
+    /// Adds a tag to snapshots, which changes their IDs.
     Tag(Vec<String>, &'static str),
     /// Deletes snapshots.
     Forget(Vec<String>),
-    /// Deletes the data that no snapshot has.
+    /// Deletes data that no snapshot references.
     Prune,
-    /// Removes the locks that have not been renewed for 30 minutes.
+    /// Removes locks that have not been refreshed for 30 minutes.
     Unlock,
 }
 
 /// The bytes that restic has read and written so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// From files and from the repository.
+    /// Bytes read from files and from the repository.
     pub read: u64,
-    /// To files and to the repository.
+    /// Bytes written to files and to the repository.
     pub written: u64,
 }
 
-/// The result of a run that has succeeded.
+/// The output of a successful run.
 #[derive(Debug, Default)]
 pub struct Printed {
-    /// Its standard output.
+    /// restic's standard output.
     pub output: Vec<u8>,
-    /// The first warning that it has left snapshots out of a listing, without secrets. restic exits with 0 all the same.
+    /// The first warning that snapshots were omitted from a listing, with secrets redacted. restic still exits with
+    /// code 0.
     pub omission: Option<String>,
 }
 
 /// Runs restic.
 pub trait Restic: Send + Sync + 'static {
-    /// Dropping the call ends it.
+    /// Runs a command. Dropping the future terminates restic.
     ///
-    /// Errors have the detail `reason`: `missing`, `wrong_key`, `locked`, `full`, `damaged`, `unread`, `slow`, `no_program` or `other`.
+    /// Errors have a `reason` detail: `missing`, `wrong_key`, `locked`, `full`, `damaged`, `unread`, `slow`,
+    /// `no_program` or `other`.
     fn run<'a>(
         &'a self,
         access: &'a Access,

@@ -1,7 +1,9 @@
-//! Leads a restore of volumes in a living cluster: back to an earlier time, onto other nodes, or into a second deployment.
+//! Coordinates a volume restore in a running cluster: to an earlier time, onto other nodes, or into a second
+//! deployment.
 //!
-//! The volumes of one deployment are all fetched before any of its services stops, and all its services on them are stopped, and all
-//! volumes unpacked, before any is replaced. A lost copy stays the valid one until its successor is whole, so its replicas wait until then.
+//! All of a deployment's volumes are downloaded before any of its services stops. No volume is replaced until all
+//! services that use them have stopped and all volumes are unpacked. A lost copy stays the valid one until its
+//! replacement is complete, so its replicas wait until then.
 
 mod new_node;
 mod plan;
@@ -31,16 +33,16 @@ use crate::{Backups, Report, copies, done, event, joined, reporter, results, tim
 struct Plan {
     steps: Vec<Step>,
     notes: Vec<String>,
-    /// The copies that it cannot bring back, each with the reason.
+    /// One error for each copy that cannot be restored.
     unmet: Vec<UserError>,
 }
 
 /// The restore of one copy.
 #[derive(Debug, Clone)]
 struct Step {
-    /// The record of the copy. If it is of another node than `node`, that is lost.
+    /// The copy's record. If its node differs from `node`, that node is lost.
     copy: VolumeCopy,
-    /// The node that gets the data.
+    /// The node that receives the data.
     node: NodeId,
     snapshot: String,
     saved: SavedVolume,
@@ -68,12 +70,12 @@ impl Plan {
     }
 }
 
-/// An operator's restore.
+/// A restore that an operator requested.
 pub(crate) struct Restore<'a> {
     pub(crate) backups: &'a Backups,
     pub(crate) request: &'a v1::RestoreBackupRequest,
     pub(crate) by: &'a Requester,
-    /// What the nodes have.
+    /// The volumes that the nodes reported.
     pub(crate) listed: &'a v1::ListVolumesResponse,
 }
 
@@ -86,7 +88,7 @@ impl Restore<'_> {
         let backups = self.backups;
         let request = self.request;
         let report = reporter(output);
-        // A prune is recorded before it asks the nodes, so at least one of the two sees the other.
+        // A prune is recorded before it queries the nodes, so at least one of the two operations sees the other.
         let _no_prune = backups.0.restores.read().await;
         let view = backups.current_view().await?;
         let catalog = if request.from_copies {
@@ -113,7 +115,7 @@ impl Restore<'_> {
             if second.is_some() { Plan::default() } else { facts.plan().map_err(|error| catalog.qualified(error))? };
         let plan = second.as_ref().map_or(&in_place, |second| &second.plan);
         for step in &plan.steps {
-            // The rights for the data that is read count as well as those for the volume that is written.
+            // The operator needs permission for both the source data and the target volume.
             [&step.saved.volume, &step.copy.volume]
                 .into_iter()
                 .try_for_each(|volume| judge(&view, self.by.identity.as_str(), volume))?;
@@ -146,7 +148,7 @@ impl Restore<'_> {
         self.carry_out(&view, plan, &report).await
     }
 
-    /// Restores one deployment after the other. One that fails does not keep the others from being restored.
+    /// Restores one deployment at a time. A failure in one does not stop the others.
     async fn carry_out(&self, view: &View, plan: &Plan, report: Report<'_>) -> Result<v1::BackupEvent, UserError> {
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&Step>> = BTreeMap::new();
         plan.steps.iter().for_each(|step| by_deployment.entry(holder(view, &step.copy)).or_default().push(step));
@@ -236,7 +238,7 @@ impl Restore<'_> {
         }
         self.check_is_unchanged(view, steps).await?;
         try_join_all(calls.iter_mut().map(|call| call.step(Order::Hold(Default::default()), report))).await?;
-        // One node's failure must not cut off the others here.
+        // A failure on one node must not interrupt the others at this point.
         let replacements = calls.iter_mut().map(|call| call.step(Order::Replace(Default::default()), report));
         if let Some(error) =
             joined(futures_util::future::join_all(replacements).await.into_iter().filter_map(Result::err))
@@ -252,7 +254,7 @@ impl Restore<'_> {
         self.end_wait(&awaited).await
     }
 
-    /// Makes the copies valid that a restored cluster has waited for.
+    /// Marks the copies that a restored cluster was waiting for as valid.
     async fn end_wait(&self, steps: &[&Step]) -> Result<(), UserError> {
         if steps.is_empty() {
             return Ok(());
@@ -261,7 +263,7 @@ impl Restore<'_> {
         self.commit(|view| take_restored(view, &restored, self.by.identity.as_str()).map(Some)).await
     }
 
-    /// Plans on a view that has the reports of the nodes.
+    /// Plans and commits a transaction on a view that includes the nodes' reports.
     async fn commit(
         &self,
         plan: impl FnMut(&View) -> Result<Option<Transaction>, UserError> + Send,
@@ -273,7 +275,7 @@ impl Restore<'_> {
             .map_err(UpdateError::into_user_error)
     }
 
-    /// A download takes long. A lost node may have come back meanwhile, and its data is newer than any backup.
+    /// Rechecks the plan after the slow download. A lost node may be back, and its data is newer than any backup.
     async fn check_is_unchanged(&self, planned: &View, steps: &[&Step]) -> Result<(), UserError> {
         let view = self.backups.current_view().await?;
         for Step { copy, node, .. } in steps {
@@ -290,7 +292,7 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Makes the restored copy the valid one. That of a node which may come back becomes a diverged copy.
+    /// Marks the restored copy as valid. The copy on a node that may come back becomes a diverged copy.
     async fn make_valid(&self, Step { copy, node, saved, .. }: &Step) -> Result<(), UserError> {
         let plan = |view: &View| {
             let own = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
@@ -309,8 +311,8 @@ impl Restore<'_> {
     }
 }
 
-/// The copies with data, each with the maker that its label names, or else its newest backup. A dry run must not write, so the records
-/// stay until the next backup.
+/// Returns the copies that hold data, each with the creator from its label or else from its newest backup. A dry run
+/// must not write, so the stored records stay unchanged until the next backup.
 fn corrected_copies(view: &View, labels: &Labels, catalog: &Catalog) -> Vec<VolumeCopy> {
     let correction = |copy: &VolumeCopy| match labels.maker(&copy.volume, &node_name(view, copy.node)) {
         Some(_) => labels.correction(view, copy),
@@ -320,7 +322,8 @@ fn corrected_copies(view: &View, labels: &Labels, catalog: &Catalog) -> Vec<Volu
     all.filter(|copy| copies::has_data(view, copy)).collect()
 }
 
-/// The deployment whose label a restored volume gets; `None` if neither its holder nor its maker has it as a named volume of its own.
+/// Returns the deployment to put in a restored volume's label, or `None` if neither the owning nor the creating
+/// deployment declares it as its own named volume.
 fn made_for<'c>(view: &View, copy: &'c VolumeCopy) -> Option<&'c DeploymentName> {
     if copy.owner().is_some() {
         return None;

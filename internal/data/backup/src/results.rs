@@ -1,4 +1,4 @@
-//! Builds the records of results, from those before and from what a run or the repository tells.
+//! Builds backup result records from the previous records and from a run or the repository.
 
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
@@ -12,7 +12,7 @@ pub(crate) fn result_of(view: &View, subject: &BackupSubject) -> BackupResult {
     view.get(&subject.key()).cloned().unwrap_or_else(|| BackupResult::new(subject.clone()))
 }
 
-/// The newest backup of each copy that a service uses. Only those are shown, and the others may be many.
+/// Returns the newest backup of each copy that a service uses. Only these are displayed, and there may be many others.
 pub(crate) fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVolume]) -> Vec<SavedVolume> {
     let is_known = |copy: &&VolumeCopy| now.iter().chain(before).any(|saved| saved.volume == copy.volume);
     let is_shown = |copy: &&VolumeCopy| copies::is_used(view, copy) || copies::is_needed(view, copy);
@@ -25,10 +25,10 @@ pub(crate) fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVo
     newest
 }
 
-/// Records the backups that the cluster does not know of. A restored store is from the beginning of its backup, and a repository that the
-/// cluster returns to has backups from before.
+/// Records backups that the cluster does not know about. A restored cluster state dates from the start of its backup,
+/// and a reused repository contains earlier backups.
 ///
-/// `read_in` is the view whose repository the catalog is of.
+/// `read_in` is the view whose repository the catalog was read from.
 pub(crate) async fn learn(backups: &Backups, read_in: &View, catalog: &Catalog) -> Result<(), UserError> {
     let version = read_in.version::<BackupSettings>(CLUSTER_KEY);
     let plan = |view: &View| -> Result<_, UserError> {
@@ -62,7 +62,7 @@ fn newer_results(view: &View, settings: &BackupSettings, catalog: &Catalog) -> V
     let mut results = Vec::new();
     for (subject, began_at_ms, volumes) in found {
         let before = result_of(view, &subject);
-        // restic keeps whole seconds.
+        // restic stores whole seconds.
         let is_of_later_run = before.started_at_ms >= began_at_ms + 1000;
         if before.is_running || is_of_later_run || before.succeeded_at_ms == Some(before.started_at_ms) {
             continue;

@@ -1,8 +1,9 @@
-//! Decides which snapshots are deleted. Pure.
+//! Applies the retention policy to select the snapshots to delete. Does no I/O.
 //!
 //! Invariants:
-//! - a backup that lacks something never takes the place of a whole one, nor of the last copy of a volume;
-//! - time alone deletes nothing: periods count only if they have a backup, so those of a deleted deployment stay.
+//! - A partial backup never displaces a complete backup, or the last backup of a volume.
+//! - The passage of time alone deletes nothing. Only periods that have a backup count, so a deleted deployment's
+//!   backups are kept.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +16,19 @@ use jiff::tz::TimeZone;
 use crate::catalog::Catalog;
 use crate::copies;
 
-/// A part without its store may belong to a run that is still under way, such as that of a restored cluster.
+/// A part without a cluster state snapshot may belong to a run that is still in progress, such as one of a restored
+/// cluster.
 const UNCONFIRMED_STAY_MS: u64 = 2 * 24 * 3600 * 1000;
 
-/// What the policy knows of a backup.
+/// The properties of a backup that the retention policy considers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Taken {
     time_ms: u64,
     is_whole: bool,
 }
 
-/// The snapshots to delete. Those of stores come first, so that a deletion that is cut off leaves no backup that seems whole.
+/// Returns the snapshots to delete. Cluster state snapshots come first, so that an interrupted deletion leaves no
+/// backup that appears complete.
 pub(crate) fn spent_snapshots(view: &View, catalog: &Catalog, settings: &BackupSettings, now_ms: u64) -> Vec<String> {
     let kept_parts = kept_parts(view, catalog, settings, now_ms);
     let taken = Vec::from_iter(
@@ -37,7 +40,7 @@ pub(crate) fn spent_snapshots(view: &View, catalog: &Catalog, settings: &BackupS
     for (position, backup) in catalog.backups.iter().enumerate() {
         let parts = Vec::from_iter(backup.deployments.values().flat_map(|saved| saved.snapshots()));
         let is_kept_by_policy = kept_stores.contains(&position);
-        // A part counts only together with the snapshot of its store.
+        // A part is valid only together with its cluster state snapshot.
         let confirms_kept_part = parts.iter().any(|part| kept_parts.contains(part));
         if !is_kept_by_policy && !confirms_kept_part {
             spent_stores.push(backup.snapshot.clone());
@@ -49,7 +52,7 @@ pub(crate) fn spent_snapshots(view: &View, catalog: &Catalog, settings: &BackupS
     spent_stores.into_iter().chain(spent_parts).chain(abandoned.map(|(id, _)| id.clone())).collect()
 }
 
-/// The snapshots of volumes that stay: by the policy of their deployment, or as the last backup of a copy.
+/// Returns the volume snapshots to keep, either under their deployment's policy or as the last backup of a copy.
 fn kept_parts<'c>(
     view: &'c View,
     catalog: &'c Catalog,
@@ -64,9 +67,11 @@ fn kept_parts<'c>(
         let positions = kept_positions(&taken, settings.policy(Some(name)).keep, now_ms);
         kept.extend(positions.into_iter().filter_map(|position| all.get(position)).flat_map(|saved| saved.snapshots()));
     }
-    // A volume that was left out, or lost with its node, is in no newer backup. Its last one stays as long as its record.
+    // A volume that was excluded or lost with its node is in no newer backup. Keep its last backup as long as its
+    // record exists.
     for copy in copies::with_data(view) {
-        // A restore refuses a backup whose maker is in doubt. That may still be the only one, and plain restic can read it.
+        // A restore rejects a backup whose creator is uncertain, but it may be the only backup, and restic can still
+        // read it.
         for name in copy.writers.iter().map(|writer| &writer.deployment).chain([&copy.deployment]) {
             let last = catalog.of(name).find_map(|saved| copies::find_in(view, copy, name, saved));
             kept.extend(last.map(|found| found.snapshot));
@@ -78,9 +83,9 @@ fn kept_parts<'c>(
     kept
 }
 
-/// `backups` has the newest first. The whole ones are judged as if there were no others.
+/// `backups` is sorted newest first. The policy is also applied to the complete backups on their own.
 fn kept_positions(backups: &[Taken], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
-    // A backup from the future comes from a wrong clock. It stays, and takes no other's place.
+    // A timestamp in the future comes from a wrong clock. Such a backup is kept, and displaces no other.
     let (future, past): (Vec<_>, Vec<_>) =
         backups.iter().copied().enumerate().partition(|(_, taken)| taken.time_ms > now_ms);
     let whole = Vec::from_iter(past.iter().copied().filter(|(_, taken)| taken.is_whole));
@@ -90,7 +95,7 @@ fn kept_positions(backups: &[Taken], keep: Retention, now_ms: u64) -> BTreeSet<u
     kept
 }
 
-/// Takes backups with their positions, the newest first, and returns the positions of those that stay.
+/// Takes backups with their positions, newest first, and returns the positions to keep.
 fn by_policy(backups: &[(usize, Taken)], keep: Retention) -> Vec<usize> {
     let newest = backups.first().map_or(0, |(_, taken)| taken.time_ms);
     let is_recent = |taken: &Taken| u128::from(newest.saturating_sub(taken.time_ms)) <= keep.within.as_millis();

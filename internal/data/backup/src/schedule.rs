@@ -1,4 +1,4 @@
-//! Tells when each task is due, and when it is overdue. Pure.
+//! Computes when each backup task is due or overdue. Does no I/O.
 
 use jaco_state::View;
 use jaco_types::{BackupResult, BackupSettings, BackupSubject, Deployment, DeploymentRevision, Schedule};
@@ -7,27 +7,27 @@ use crate::copies;
 
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
-/// A task may wait for another, and its run takes time. Twice the length of its last run is added.
+/// Allows for a task waiting behind another. Twice the duration of its last run is added to this.
 const OVERDUE_AFTER_MS: u64 = 30 * MINUTE_MS;
 
-/// The drills of a new repository. No backup reads what is stored already, so nothing else finds data that has rotted.
+/// Returns the default restore test schedule. Backups never read stored data back, so nothing else detects bit rot.
 pub(crate) fn weekly_drill() -> Schedule {
     Schedule { cron: "0 5 * * 0".to_owned(), time_zone: "UTC".to_owned() }
 }
 
-/// The times of one subject.
+/// The schedule and last result of one subject.
 #[derive(Debug, Clone)]
 pub(crate) struct Timing<'v> {
     pub(crate) subject: BackupSubject,
     pub(crate) schedule: Option<Schedule>,
     pub(crate) result: Option<&'v BackupResult>,
-    /// Its schedule counts from here until its first run.
+    /// The time from which the schedule counts until the first run.
     since_ms: u64,
-    /// Its schedule does not count yet.
+    /// Whether the schedule is inactive because no backup exists yet.
     lacks_backup: bool,
 }
 
-/// The store, the deployments that have data, the drill and the prune.
+/// Returns the timings of the cluster state, each deployment that has data, the restore test and the prune.
 pub(crate) fn timings<'v>(view: &'v View, settings: &BackupSettings) -> Vec<Timing<'v>> {
     let timing = |subject: BackupSubject, schedule, since_ms: u64| Timing {
         result: view.get(&subject.key()),
@@ -38,7 +38,7 @@ pub(crate) fn timings<'v>(view: &'v View, settings: &BackupSettings) -> Vec<Timi
     };
     let mut all = vec![timing(BackupSubject::Store, settings.policy(None).schedule, 0)];
     for name in copies::to_save(view, settings).into_keys() {
-        // A new deployment is not frozen while it sets its database up.
+        // Avoid freezing a new deployment while it initializes its database.
         let active = view.get::<Deployment>(name.as_str()).map(|deployment| deployment.active_revision);
         let revision =
             active.and_then(|number| view.get::<DeploymentRevision>(&DeploymentRevision::key_of(name, number)));
@@ -66,13 +66,14 @@ impl Timing<'_> {
         self.result.map_or(self.since_ms, |result| result.started_at_ms)
     }
 
-    /// A time that was missed counts as now. `None` without a schedule.
+    /// Returns the time of the next run, or `None` without a schedule. A missed run is due now.
     pub(crate) fn next_ms(&self, now_ms: u64) -> Option<u64> {
         let last_ms = self.last_ms();
         let next_ms = self.next_after(last_ms)?;
-        // A run that was cut off is repeated once. One that costs the node its lead must not do so for ever.
+        // An interrupted run is retried only once, because a run that makes the node lose leadership must not repeat
+        // forever.
         let is_repeated = self.result.is_some_and(|result| result.cut_offs == 1 && !result.is_running);
-        // A wrong clock must not put off the next run until its time has come.
+        // A run recorded with a wrong clock must not postpone the next run until that future time.
         let was_in_future = last_ms > now_ms + OVERDUE_AFTER_MS;
         Some(if is_repeated || was_in_future { now_ms } else { next_ms.max(now_ms) })
     }
@@ -88,20 +89,21 @@ impl Timing<'_> {
     }
 }
 
-/// The subjects of the next run; none if nothing is due. Backups go together, and first.
+/// Returns the subjects of the next run, or none if nothing is due. Due backups run together, and take priority.
 pub(crate) fn due(view: &View, settings: &BackupSettings, now_ms: u64) -> Vec<BackupSubject> {
     if settings.is_paused {
         return Vec::new();
     }
     let all = timings(view, settings);
-    // Old backups may be all that is left of a damaged repository.
+    // Old backups may be all that is left of a damaged repository, so do not prune it.
     let is_in_doubt = all.iter().any(|timing| timing.subject == BackupSubject::Drill && timing.has_failed());
     let is_due = |timing: &&Timing<'_>| {
         timing.next_ms(now_ms) == Some(now_ms) && !(is_in_doubt && timing.subject == BackupSubject::Prune)
     };
     let is_backup = |timing: &&Timing<'_>| matches!(timing.subject, BackupSubject::Store | BackupSubject::Volumes(_));
     let (backups, others): (Vec<_>, Vec<_>) = all.iter().filter(is_due).partition(is_backup);
-    // Backups that take as long as their interval are always due. One that has begun since the other was due has had its turn.
+    // Backups that take as long as their interval are always due. Once one has started since another task became due,
+    // that task goes first.
     let last_backup_ms =
         all.iter().filter(is_backup).filter_map(|timing| timing.result).map(|result| result.started_at_ms).max();
     let has_waited = |timing: &Timing<'_>| timing.next_after(timing.last_ms()) < last_backup_ms;

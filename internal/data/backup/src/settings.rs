@@ -1,4 +1,4 @@
-//! Plans an operator's change of the schedules. Pure.
+//! Validates an operator's change to the backup settings and builds its transaction. Does no I/O.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use jaco_types::{
 
 use crate::error::{AccessError, SettingsError};
 
-/// Each backup copies the volumes whole on their node, and freezes their services.
+/// Each backup copies entire volumes on their node and freezes their services.
 const SHORTEST_INTERVAL_MS: u64 = 15 * 60_000;
 const MAX_ENTRIES: usize = 1000;
 
-/// Errors: `backup_not_found` while the cluster has no repository.
+/// Errors: `backup_not_found` if the cluster has no repository.
 pub(crate) fn settings(view: &View) -> Result<&BackupSettings, UserError> {
     view.get(CLUSTER_KEY).ok_or_else(|| AccessError::NoRepository.into())
 }
 
-/// `None` if the request changes nothing.
+/// Returns `None` if the request changes nothing.
 pub(crate) fn change(
     view: &View,
     request: &v1::ChangeBackupsRequest,
@@ -70,7 +70,7 @@ pub(crate) fn change(
     Ok(Some(transaction))
 }
 
-/// A deleted deployment may still have data and backups.
+/// Validates a deployment name. A deleted deployment may still have data and backups.
 pub(crate) fn known_deployment(
     view: &View,
     settings: &BackupSettings,
@@ -84,7 +84,7 @@ pub(crate) fn known_deployment(
     DeploymentName::new(name).ok().filter(is_known).ok_or_else(|| SettingsError::NoDeployment(name.to_owned()).into())
 }
 
-/// A volume that no node has made yet counts too, so that it can be left out before its first backup.
+/// Accepts a volume that no node has created yet, so that it can be excluded before its first backup.
 fn check_volume(view: &View, name: &str) -> Result<(), UserError> {
     let is_of_spec = name.split_once('/').is_some_and(|(deployment, source)| {
         let spec = DeploymentName::new(deployment).ok().and_then(|deployment| view.active_spec(&deployment));
@@ -113,7 +113,7 @@ fn choices(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupChoi
 }
 
 fn schedule(given: &v1::BackupSchedule, now_ms: u64) -> Result<Option<Schedule>, UserError> {
-    /// More than the most that a day may have, so every gap of a day is seen.
+    /// Exceeds the maximum number of runs per day, so that every gap in a day is checked.
     const SAMPLES: usize = 100;
     if given.cron.is_empty() {
         return Ok(None);

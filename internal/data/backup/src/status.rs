@@ -1,4 +1,4 @@
-//! Renders the state of the backups from the records, and the list of them from the catalog. Pure.
+//! Builds the backup status from the records, and the backup list from the catalog. Does no I/O.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use crate::catalog::Catalog;
 use crate::copies;
 use crate::schedule::{Timing, timings};
 
-/// The status of all, or of one deployment. `None` while the cluster has no repository.
+/// Returns the backup status of all deployments or of one, or `None` if the cluster has no repository.
 ///
-/// `is_limited`: the reader may know only of the deployments in the view.
+/// If `is_scoped` is set, the caller may see only the deployments in the view.
 pub fn status(view: &View, deployment: Option<&str>, is_limited: bool, now_ms: u64) -> Option<v1::BackupStatus> {
     let settings = view.get::<BackupSettings>(CLUSTER_KEY)?;
     let is_shown = |timing: &Timing<'_>| match timing.subject.deployment() {
@@ -21,7 +21,7 @@ pub fn status(view: &View, deployment: Option<&str>, is_limited: bool, now_ms: u
     };
     let timings = Vec::from_iter(timings(view, settings).into_iter().filter(is_shown));
     let volumes = volumes(view, deployment);
-    // A failure of the whole run is said once.
+    // Report a failure of the entire run only once.
     let of_store =
         timings.iter().find(|timing| timing.subject == BackupSubject::Store).and_then(|store| reason(store, false));
     let is_repeated = |timing: &Timing<'_>| {
@@ -50,7 +50,7 @@ pub fn status(view: &View, deployment: Option<&str>, is_limited: bool, now_ms: u
     })
 }
 
-/// The copies that services use, of all deployments or of one, each with its newest backup.
+/// Returns the copies that services use, in all deployments or in one, each with its newest backup.
 pub fn volumes(view: &View, deployment: Option<&str>) -> Vec<backup_status::Volume> {
     let is_listed = |copy: &&VolumeCopy| {
         let is_of_interest =
@@ -95,7 +95,7 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms
         task: timing.subject.task().to_owned(),
         deployment: timing.subject.deployment().map(ToString::to_string).unwrap_or_default(),
         schedule: schedule.map(|schedule| v1::BackupSchedule { cron: schedule.cron, time_zone: schedule.time_zone }),
-        // A time that has come stays the same, so that a watch sees no change.
+        // Round down so that the time of a due task stays constant, and a watch sees no change.
         next_at_ms: if settings.is_paused { None } else { timing.next_ms(now_ms - now_ms % 60_000) },
         started_at_ms: timing.result.map(|result| result.started_at_ms),
         succeeded_at_ms: result.succeeded_at_ms,
@@ -110,7 +110,7 @@ fn task(timing: &Timing<'_>, settings: &BackupSettings, is_limited: bool, now_ms
     }
 }
 
-/// The message may name the repository.
+/// Returns the last error. A scoped caller sees only its code, because the message may name the repository.
 fn reason(timing: &Timing<'_>, is_limited: bool) -> Option<String> {
     let failure = timing.result?.failure.as_ref()?;
     Some(if is_limited { format!("{}; an admin sees more", failure.code) } else { failure.message.clone() })
@@ -140,7 +140,7 @@ fn beside_repository(settings: &BackupSettings, volumes: &[backup_status::Volume
     })
 }
 
-/// The rows of `jaco backup list`, of one deployment or of all with the store.
+/// Returns the rows of `jaco backup list` for one deployment, or for all deployments and the cluster state.
 pub(crate) fn listed(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBackup> {
     let mut rows = Vec::new();
     for backup in &catalog.backups {

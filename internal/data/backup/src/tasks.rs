@@ -1,7 +1,7 @@
-//! Runs the leader's tasks one at a time, and records how they end.
+//! Runs the leader's backup tasks one at a time, and records their results.
 //!
-//! A task is recorded as running before it begins, and ends with its leader's term. The next leader finds that record, and so no failure goes
-//! unnoticed.
+//! A task is recorded as running before it starts, and is aborted when its leader's term ends. The next leader finds
+//! that record, so no failure goes unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,9 +28,9 @@ use crate::{
     Backups, Report, copies, done, drill, init, joined, makers, reporter, retention, schedule, settings, status,
 };
 
-/// How often a task looks whether it must end.
+/// How often a task checks whether it must abort.
 const INTERRUPTION_CHECK: Duration = Duration::from_secs(1);
-/// They are arguments of restic.
+/// Batch size for `restic forget`, which takes the snapshot IDs as arguments.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
 enum Task {
@@ -62,13 +62,13 @@ pub(crate) async fn run_for_operator(
         return Err(TaskError::Paused.into());
     }
     let Ok(_turn) = backups.0.turn.try_lock() else {
-        // Waiting would not help a request that has a mistake, so that is reported first.
+        // Waiting would not help an invalid request, so report that first.
         wanted_task(&view, request.task, Labels::default())?;
         return Err(TaskError::AnotherRuns.into());
     };
     let mut labels = Labels::default();
     if is_backup {
-        // The makers decide which deployments have data.
+        // The creators determine which deployments have data.
         labels = makers::correct(backups).await?;
         view = backups.current_view().await?;
     }
@@ -113,7 +113,7 @@ pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
         let is_due = |settings| !schedule::due(view, settings, backups.now_ms()).is_empty();
         view.list::<BackupResult>().any(|result| result.is_running) || view.get(CLUSTER_KEY).is_some_and(is_due)
     };
-    // The first look keeps this loop from taking the turn for nothing, which would refuse an operator's task.
+    // Check before locking, because taking the lock needlessly would reject an operator's task.
     if !has_work(&backups.parts().store.view()) {
         return Ok(());
     }
@@ -121,7 +121,7 @@ pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
     backups.current_view().await?;
     record(backups, term, Actor::System, end_cut_off).await?;
     let is_backup = matches!(due_subjects(backups)?.first(), Some(BackupSubject::Store | BackupSubject::Volumes(_)));
-    // The makers decide which deployments have data, and so which are due.
+    // The creators determine which deployments have data, and therefore which are due.
     let labels = if is_backup { makers::correct(backups).await? } else { Labels::default() };
     let due = due_subjects(backups)?;
     let task = match due.first() {
@@ -143,7 +143,7 @@ fn due_subjects(backups: &Backups) -> Result<Vec<BackupSubject>, UserError> {
     Ok(schedule::due(&view, settings::settings(&view)?, backups.now_ms()))
 }
 
-/// The caller has the turn, so a task that is recorded as running has ended with another leader or daemon.
+/// Marks running tasks as interrupted. The caller holds the task lock, so they belong to a previous leader or daemon.
 fn end_cut_off(view: &View, transaction: &mut Transaction) {
     for result in view.list::<BackupResult>().filter(|result| result.is_running) {
         let error = UserError::from(TaskError::CutOff);
@@ -152,7 +152,7 @@ fn end_cut_off(view: &View, transaction: &mut Transaction) {
     }
 }
 
-/// Returns the lines for an operator. The caller has the turn.
+/// Runs a task and returns the output lines for the operator. The caller holds the task lock.
 async fn run(
     backups: &Backups,
     task: Task,
@@ -176,7 +176,8 @@ async fn run(
     let writes = !matches!(task, Task::Drill(_));
     let ended = tokio::select! {
         ended = Box::pin(work(backups, &view, task, report)) => {
-            // After an interruption restic may still read it, and would save what is left. Then the next task empties it.
+            // Skipped after an interruption, when restic may still be reading the directory and would upload the
+            // remains. The next task empties it then.
             drop(tokio::fs::remove_dir_all(&backups.parts().work_folder).await);
             ended
         }
@@ -202,14 +203,14 @@ async fn run(
     joined(outcomes.into_iter().filter_map(named)).map_or(Ok(lines), Err)
 }
 
-/// Completes when this node leads no more, or a task that writes is paused.
+/// Completes when this node loses leadership, or when backups are paused during a task that writes.
 async fn interruption(backups: &Backups, term: u64, writes: bool) -> UserError {
     let store = &backups.parts().store;
     let mut checks = tokio::time::interval(INTERRUPTION_CHECK);
     loop {
         checks.tick().await;
         let view = store.view();
-        // A leader that a majority has not confirmed for a moment may still be the leader.
+        // A leader that briefly lacks confirmation from a quorum may still be the leader.
         let has_successor =
             matches!(store.leadership(), Leadership::Follower { leader: Some(other) } if other != backups.parts().node);
         if view.term() > term || has_successor {
@@ -263,12 +264,13 @@ async fn prune(backups: &Backups, view: &View, report: Report<'_>) -> Result<Str
     for snapshots in spent.chunks(FORGOTTEN_AT_ONCE) {
         backups.write(&access, &Command::Forget(snapshots.to_vec()), &|_| {}).await?;
     }
-    // Also without a spent snapshot: a run that has failed leaves data behind.
+    // Prune even if no snapshot expired, because a failed run leaves data behind.
     backups.write(&access, &Command::Prune, &|_| {}).await?;
     Ok(format!("Snapshots deleted: {}.", spent.len()))
 }
 
-/// Only the leader of one term writes the result of a running task, and it has the turn. So that needs no check of its version.
+/// Commits result records. They need no version check: only the leader of one term writes a running task's result, and
+/// it holds the task lock.
 async fn record(
     backups: &Backups,
     term: u64,

@@ -1,4 +1,4 @@
-//! Tests backups and restores of three nodes in one process, and the handling of the real restic.
+//! Tests backups and restores on three in-process nodes, and the integration with the real restic.
 
 mod backups;
 mod disk;

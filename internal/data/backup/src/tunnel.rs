@@ -1,7 +1,7 @@
-//! Serves a directory of this node to the restic of another node, with OpenSSH's SFTP server in a helper.
+//! Serves a directory on this node to restic on another node, by running OpenSSH's SFTP server in a helper.
 //!
-//! Any directory is served, as `backup init` opens one before it is recorded. That gives a node nothing new: it can apply a deployment that
-//! binds any path.
+//! Any directory can be served, because `backup init` opens one before it is recorded. This gives a node no new access:
+//! it can already apply a deployment that bind-mounts any path.
 
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -16,7 +16,7 @@ use crate::helper::{Order, TunnelEnd};
 use crate::launch::{Launcher, Needs, find_program, is_missing_path, launch};
 use crate::restic::failure;
 
-/// Returns the last answer, when all is on the disk.
+/// Serves the directory, and returns the last response once everything is synced to disk.
 pub(crate) async fn serve(
     launcher: &dyn Launcher,
     mut requests: BoxStream<'static, RepositoryBytes>,
@@ -29,7 +29,7 @@ pub(crate) async fn serve(
     let mut needs = Needs::default();
     needs.directory(directory, true, first.creates);
     needs.read(&program);
-    // The server refuses to run for a user without a name.
+    // The server refuses to run as a user that has no name.
     needs.read("/etc/passwd".as_ref());
     let order = Order { program, tunnel: Some(TunnelEnd::Server(directory.into())), ..Order::default() };
     let launched = launch(launcher, needs, &order).await;

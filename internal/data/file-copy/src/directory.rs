@@ -1,4 +1,4 @@
-//! Writes entries into a directory, and never outside of it.
+//! Writes entries into a directory, without ever writing outside it.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
@@ -9,13 +9,14 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
 
 use crate::entry::{Entry, EntryKind, attributes, if_present, invalid, is_copied_attribute};
 
-/// Files are written and compared in pieces of this size.
+/// Files are written and compared in blocks of this size.
 pub(crate) const BLOCK: u64 = 256 * 1024;
 
 /// A directory that is being written.
 pub(crate) struct Directory<'a> {
     root: &'a Path,
-    /// Directories get their times and access lists last: new children would change the first and inherit the second.
+    /// Directories whose timestamps and ACLs are set last, because new children would change the timestamps and inherit
+    /// the ACLs.
     unfinished: Vec<Entry>,
 }
 
@@ -24,7 +25,7 @@ impl<'a> Directory<'a> {
         Directory { root, unfinished: Vec::new() }
     }
 
-    /// The whole path of an entry. Refuses `..`, and a way through a link or a file.
+    /// Returns the full path of an entry. Rejects `..`, and paths that traverse a link or a file.
     pub(crate) fn locate(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
         let mut whole = self.root.to_owned();
         for part in path.as_ref().components().filter(|part| *part != Component::CurDir) {
@@ -37,12 +38,12 @@ impl<'a> Directory<'a> {
         Ok(whole)
     }
 
-    /// Writes an entry in place of whatever has its path. An existing directory keeps its content.
+    /// Writes an entry, replacing whatever is at its path. An existing directory keeps its content.
     pub(crate) fn put(&mut self, entry: &Entry, content: &mut dyn Read) -> io::Result<()> {
         self.put_with(entry, |path| write_sparse(&File::create_new(path)?, content, entry.size))
     }
 
-    /// The same, but `create` makes a regular file at the path that it gets.
+    /// Like [`Directory::put`], but calls `create` to create a regular file at the given path.
     pub(crate) fn put_with(&mut self, entry: &Entry, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
         let path = self.locate(&entry.path)?;
         let stays_directory =
@@ -68,7 +69,8 @@ impl<'a> Directory<'a> {
         set_metadata(&path, entry)
     }
 
-    /// As [`Directory::put`], but a reader, also after a power cut, finds either the old file or the new one.
+    /// Like [`Directory::put`], but atomic: a reader sees either the old file or the new one, even after a power
+    /// failure.
     pub(crate) fn replace(&mut self, entry: &Entry, content: &mut dyn Read) -> io::Result<()> {
         if entry.kind != EntryKind::File {
             return self.put(entry, content);
@@ -79,12 +81,12 @@ impl<'a> Directory<'a> {
         fs::rename(self.locate(temporary)?, self.locate(&entry.path)?)
     }
 
-    /// Gives the directories their metadata.
+    /// Sets the metadata of the directories.
     pub(crate) fn complete(&self) -> io::Result<()> {
         self.unfinished.iter().rev().try_for_each(|entry| set_metadata(&self.locate(&entry.path)?, entry))
     }
 
-    /// Completes the directories, and waits until everything is on the disk.
+    /// Sets the metadata of the directories, and syncs everything to disk.
     pub(crate) fn finish(self) -> io::Result<()> {
         self.complete().and_then(|()| sync(self.root))
     }
@@ -112,7 +114,7 @@ pub(crate) fn is_zero(block: &[u8]) -> bool {
     block.chunks(ZEROS.len()).all(|part| ZEROS.starts_with(part))
 }
 
-/// Blocks of zeros become holes, so that a sparse file does not grow.
+/// Writes blocks of zeros as holes, so that a sparse file does not grow.
 fn write_sparse(file: &File, content: &mut dyn Read, size: u64) -> io::Result<()> {
     let mut block = vec![0; size.min(BLOCK) as usize];
     for offset in (0..size).step_by(BLOCK as usize) {

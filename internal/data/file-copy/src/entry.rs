@@ -1,4 +1,4 @@
-//! Describes the entries of a directory tree, and walks through it.
+//! Describes the entries of a directory tree, and walks the tree.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -20,30 +20,30 @@ pub enum EntryKind {
     Directory,
     /// A symbolic link, with its target.
     Link(OsString),
-    /// Another name of the earlier entry with this path.
+    /// A hard link to the earlier entry with this path.
     HardLink(OsString),
     /// A named pipe.
     Fifo,
 }
 
-/// An entry without its content.
+/// A file system entry, without its content.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Entry {
-    /// Path below the root; empty for the root itself.
+    /// The path relative to the root, or empty for the root itself.
     pub path: OsString,
-    /// Its type.
+    /// The entry type.
     pub kind: EntryKind,
-    /// Bytes of a regular file.
+    /// The size of a regular file, in bytes.
     pub size: u64,
     /// Permission bits.
     pub mode: u32,
-    /// Owner.
+    /// The owner's user ID.
     pub uid: u32,
-    /// Group.
+    /// The group ID.
     pub gid: u32,
-    /// Seconds and nanoseconds since the Unix epoch; `None` stands for the time of unpacking.
+    /// The modification time in seconds and nanoseconds since the Unix epoch. `None` means the time of unpacking.
     pub modified: Option<(i64, i64)>,
-    /// Extended attributes, which include access lists.
+    /// Extended attributes, including ACLs.
     pub attributes: Vec<(String, Vec<u8>)>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn invalid(text: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, text)
 }
 
-/// `None` when the file does not exist.
+/// Maps a not-found error to `None`.
 pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
@@ -64,13 +64,14 @@ pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Opens a file for reading. A link or a pipe that has taken its place is neither followed nor waited for.
+/// Opens a file for reading. If a link or a pipe has replaced the file, this neither follows the link nor blocks.
 pub(crate) fn open(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
-/// Visits the root and all below it, parents first and in the order of names. `visit` gets the path below the root, and returns whether to
-/// enter a directory. Links are not followed, and entries that vanish meanwhile are left out.
+/// Visits the root and everything under it, parents first and sorted by name. `visit` receives the relative path, and
+/// returns whether to descend into a directory. Links are not followed, and entries that disappear during the walk are
+/// skipped.
 pub fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<bool>) -> io::Result<()> {
     let mut waiting = vec![PathBuf::new()];
     while let Some(path) = waiting.pop() {
@@ -93,8 +94,8 @@ pub fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<b
 }
 
 impl Entry {
-    /// Describes a file of data as exactly as possible. `None` for a socket, which its program makes anew. `first_names` remembers the files
-    /// with several names, by device and inode.
+    /// Describes a volume's file with all its metadata. Returns `None` for a socket, which its process recreates.
+    /// `first_names` tracks hard-linked files by device and inode.
     pub fn read(
         root: &Path,
         path: &Path,
@@ -121,7 +122,7 @@ impl Entry {
         }))
     }
 
-    /// Describes a file of a project. Times are left out, so that a fresh checkout has the same digest.
+    /// Describes a project file. Timestamps are omitted, so that a fresh checkout has the same digest.
     pub fn of_project(path: &Path, kind: EntryKind, metadata: &Metadata) -> Entry {
         let size = if kind == EntryKind::File { metadata.len() } else { 0 };
         Entry {
@@ -136,7 +137,7 @@ impl Entry {
     }
 }
 
-/// Whether an extended attribute belongs to the data, and not to the host's security policy.
+/// Whether an extended attribute belongs to the data rather than to the host's security policy.
 pub(crate) fn is_copied_attribute(name: &str) -> bool {
     name.starts_with("user.") || name.starts_with("system.posix_acl_") || name == "security.capability"
 }

@@ -1,6 +1,7 @@
-//! Divides a stream into frames: four bytes of length, big-endian, and the content.
+//! Splits a stream into frames, each a four-byte big-endian length followed by the payload.
 //!
-//! A body is any number of frames and then an empty one, so a broken connection never looks like its end.
+//! A body is any number of frames followed by an empty one, so a broken connection is never mistaken for the end of a
+//! body.
 
 use std::io::{self, Cursor, Read, Write};
 
@@ -9,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::entry::invalid;
 
-/// The largest frame. It has room for the list of a project's files.
+/// The maximum frame size. It is large enough for a project's file list.
 pub const MAX_FRAME_BYTES: usize = 32 << 20;
 
 pub(crate) fn write_frame(output: &mut impl Write, content: &[u8]) -> io::Result<()> {
@@ -38,7 +39,7 @@ pub(crate) fn write_json(output: &mut impl Write, value: &impl Serialize) -> io:
     write_frame(output, &serde_json::to_vec(value)?)
 }
 
-/// `None` at the end of the input.
+/// Returns `None` at the end of the input.
 pub(crate) fn read_json<T: DeserializeOwned>(input: &mut impl Read) -> io::Result<Option<T>> {
     let mut first = [0];
     if input.read(&mut first)? == 0 {
@@ -69,7 +70,7 @@ impl<R: Read> Read for BodyReader<R> {
     }
 }
 
-/// Writes the frames of a body, but not its end.
+/// Writes the frames of a body, but not the empty frame that ends it.
 pub(crate) struct BodyWriter<W>(pub(crate) W);
 
 impl<W: Write> Write for BodyWriter<W> {
@@ -89,7 +90,7 @@ impl<W: Write> Write for BodyWriter<W> {
 mod tests {
     use super::*;
 
-    /// A body that is cut short must never look complete.
+    /// A truncated body must never look complete.
     #[test]
     fn fuzz_archive_frames() {
         jaco_fuzz::fuzz([b"\0\0\0\x02ab\0\0\0\x01c\0\0\0\0rest"], |data| {

@@ -1,7 +1,7 @@
 //! Serves the daemon's requests in the helper container.
 //!
-//! The daemon sends a frame with a [`Request`] and then a body. The helper answers with a body and then a frame with a [`Reply`]. It ends
-//! after an error, and with its input.
+//! The daemon sends a frame with a [`Request`], followed by a body. The helper responds with a body, followed by a
+//! frame with a [`Reply`]. It exits after an error, or when its input closes.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
@@ -14,10 +14,10 @@ pub use crate::frames::MAX_FRAME_BYTES;
 use crate::frames::{BodyReader, BodyWriter, read_json, write_frame, write_json};
 use crate::{Round, Seeded, mirror, restore, room, seed, tarball};
 
-/// A request of the daemon.
+/// A request from the daemon.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Request {
-    /// The directory, as the helper sees it.
+    /// The directory's path inside the helper.
     pub root: PathBuf,
     /// The operation on that directory.
     pub operation: Operation,
@@ -26,46 +26,47 @@ pub struct Request {
 /// An operation on a directory.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Operation {
-    /// Deletes its content.
+    /// Deletes the directory's content.
     Clear,
-    /// Deletes its content, and unpacks the body.
+    /// Deletes the directory's content, and unpacks the body into it.
     Fill,
-    /// Updates it from the body. Has the last result, unless the directory is new.
+    /// Updates the directory from the body. Contains the previous result, unless the directory is new.
     Seed(Option<Seeded>),
-    /// Writes the secrets in the body. Those directly in the root keep their inode, because containers mount them one by one.
-    /// Their write is therefore not atomic.
+    /// Writes the secrets in the body. Files directly in the root keep their inode, because containers mount them
+    /// individually, so writing them is not atomic.
     WriteSecrets,
-    /// Answers with its [`crate::Room`], as JSON.
+    /// Responds with the directory's [`crate::Room`] as JSON.
     Measure,
-    /// Waits until what other programs have written to it is on the disk.
+    /// Syncs what other processes have written to the directory to disk.
     Sync,
-    /// Answers with its archive.
+    /// Responds with an archive of the directory.
     Pack,
-    /// Replaces its content by the body, all or nothing.
+    /// Atomically replaces the directory's content with the body.
     Restore,
-    /// The same for the directory of a single file. Any other archive is refused.
+    /// Like `Restore`, for the directory of a single file. Rejects any other archive.
     RestoreFile,
-    /// Completes or undoes a restore that was cut off.
+    /// Completes or rolls back an interrupted restore.
     FinishRestore,
-    /// Answers with the changes since the last such request; at first with everything.
+    /// Responds with the changes since the last such request, or with everything the first time.
     SendChanges,
-    /// Writes the same changes into another directory of this helper.
+    /// Like `SendChanges`, but writes the changes into another directory in this helper.
     Stage {
-        /// That directory.
+        /// The destination directory.
         target: PathBuf,
-        /// Whether more may follow.
+        /// Whether more sync passes may follow.
         round: Round,
     },
-    /// Applies an answer to [`Operation::SendChanges`].
+    /// Applies a response to [`Operation::SendChanges`].
     ReceiveChanges,
-    /// The same for the directory of a single file. It keeps its owner: the daemon's user has another number on each node.
+    /// Like `ReceiveChanges`, for the directory of a single file. The directory keeps its owner, because the daemon's
+    /// user ID differs between nodes.
     ReceiveFileChanges,
 }
 
-/// The result of an operation. Only that of [`Operation::Seed`] is not empty.
+/// The result of an operation. It is empty except for [`Operation::Seed`].
 pub type Reply = Result<Seeded, Failure>;
 
-/// Why an operation failed.
+/// The error of a failed operation.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Failure {
     /// The path and the reason.
@@ -86,7 +87,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
         write_json(&mut output, &reply)?;
         output.flush()?;
         if reply.is_err() {
-            // The engine drops the reply if the helper ends while input is on its way.
+            // Docker drops the reply if the helper exits while input is still in flight.
             return io::copy(&mut input, &mut io::sink()).map(drop);
         }
     }
@@ -100,8 +101,8 @@ fn perform(
     sender: &mut mirror::Sender,
 ) -> io::Result<Seeded> {
     let mut seeded = Seeded::default();
-    // The lock waits for the helper of a daemon that has died. Other operations skip it, because a running container may hold it.
-    // A failure is ignored, because network file systems cannot lock a directory.
+    // The lock waits for a helper left over from a dead daemon. Other operations skip it, because a running container
+    // may hold it. Errors are ignored, because network file systems cannot lock a directory.
     let is_exclusive = matches!(
         operation,
         Operation::Fill
@@ -131,7 +132,7 @@ fn perform(
     answer.flush().map(|()| seeded)
 }
 
-/// The lock lasts until the file is dropped.
+/// Locks the directory until the returned file is dropped.
 fn lock(root: &Path) -> io::Result<File> {
     let directory = File::open(root)?;
     directory.lock()?;

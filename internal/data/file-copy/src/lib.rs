@@ -1,10 +1,11 @@
-//! Copies directory trees with their owners and modes: as tar archives, as seeds of volumes, and from node to node.
+//! Copies directory trees, preserving ownership and modes: to and from tar archives, into seeded volumes, and between
+//! nodes.
 //!
-//! All code here blocks. The daemon may not read volumes, so it runs [`helper::serve`] as root in a container that mounts nothing else
-//! writable (docs/adr/0019).
+//! All code here is blocking. The daemon has no permission to read volumes, so it runs [`helper::serve`] as root in a
+//! container that has no other writable mounts (docs/adr/0019).
 //!
-//! Invariants: nothing is written outside of the given directory or through a link; no device is created; an archive that is cut off is an
-//! error.
+//! Invariants: nothing is written outside the given directory or through a link; no device node is created; a truncated
+//! archive is an error.
 
 mod directory;
 mod entry;
@@ -27,5 +28,5 @@ pub use room::Room;
 pub use seed::{Seeded, changed_paths};
 pub use tarball::Packer;
 
-/// The name of the only entry in the archive of a single file.
+/// The name of the only entry in a single-file archive.
 pub const SINGLE_FILE: &str = "file";

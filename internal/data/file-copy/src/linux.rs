@@ -1,4 +1,5 @@
-//! Makes the calls that only Linux has. Only nodes unpack archives, but the client's other systems compile this crate too.
+//! Wraps Linux-only system calls. Only nodes unpack archives, but the client also compiles this crate on other
+//! platforms.
 
 use std::io;
 use std::path::Path;

@@ -1,6 +1,7 @@
-//! Copies a directory in rounds while a program writes to it. Each round sends the blocks that differ from the round before.
+//! Copies a directory in sync passes while a process writes to it. Each pass sends the blocks that changed since the
+//! previous pass.
 //!
-//! The copy is exact after a round during which nothing was written.
+//! The copy is exact after a pass during which nothing was written.
 
 mod receivers;
 
@@ -21,24 +22,25 @@ use crate::directory::{BLOCK, Directory, is_zero};
 use crate::entry::{Entry, EntryKind, at_path, if_present, open, walk};
 use crate::sparse::extents;
 
-/// A copy on one machine is bound by the kernel's work for each page, and a file takes one writer at a time. So files of this size are
-/// copied side by side.
+/// Files of at least this size are copied in parallel. A local copy is limited by the kernel's per-page work, and a
+/// file allows one writer at a time.
 const LARGE_FILE_BYTES: u64 = 8 * BLOCK;
-/// The services need the other processors.
+/// Leaves the remaining CPUs to the services.
 const MOST_THREADS: usize = 4;
-/// File systems count time in steps. A file that was changed this recently may change again and keep its time.
+/// The coarsest timestamp granularity of file systems. A file that changed this recently may change again and keep its
+/// timestamp.
 const TIME_STEP_SECONDS: u64 = 2;
 
-/// Whether another round may follow.
+/// Whether another sync pass may follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Round {
-    /// It prepares the next one, for which it writes the changed files of the source to their disk.
+    /// Another pass follows. To prepare for it, this pass syncs the changed source files to disk.
     Live,
-    /// It leaves that out, since programs wait for its end.
+    /// The final pass. It skips that sync, because processes are waiting for it to finish.
     Last,
 }
 
-/// The `ctime` of a file. No program can set it back, unlike the time of modification.
+/// A file's `ctime`. Unlike the modification time, no process can set it back.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct ChangeTime {
     seconds: i64,
@@ -50,48 +52,49 @@ impl ChangeTime {
         ChangeTime { seconds: metadata.ctime(), nanoseconds: metadata.ctime_nsec() }
     }
 
-    /// Whether any later write gives the file another time.
+    /// Whether any later write is certain to change the timestamp.
     fn is_settled(self) -> bool {
         UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() >= self.seconds.unsigned_abs() + TIME_STEP_SECONDS)
     }
 }
 
-/// A file of an earlier copy whose source is a regular file too.
+/// A file in an earlier copy whose source is also a regular file.
 struct CopiedFile {
     path: PathBuf,
     source_inode: u64,
     size: u64,
 }
 
-/// The offset and the hash of each block that is not all zeros, in order.
+/// The offset and hash of each nonzero block, in order.
 type Blocks = Vec<(u64, u128)>;
 
-/// A regular file as the receiver has it.
+/// The state of a regular file on the receiver.
 struct SentFile {
     inode: u64,
-    /// Its time when it was sent. `None` if a later write could leave that time as it is, so that the next round must
-    /// compare the content.
+    /// The file's `ctime` when it was sent. `None` if a later write could leave it unchanged, in which case the next
+    /// pass must compare the content.
     changed: Option<ChangeTime>,
     blocks: Blocks,
 }
 
-/// A file that the receiver has, but perhaps with other content.
+/// A file that exists on the receiver, but whose content may differ.
 struct StaleFile {
     entry: Entry,
     inode: u64,
-    /// As [`SentFile::changed`]. It is judged when `entry` is read, which may be long before the content.
+    /// See [`SentFile::changed`]. Determined when `entry` is read, which may be long before the content is read.
     changed: Option<ChangeTime>,
     blocks: Blocks,
 }
 
-/// Remembers what the receiver has.
+/// Tracks what the receiver already has.
 #[derive(Default)]
 pub(crate) struct Sender(BTreeMap<PathBuf, Option<SentFile>>);
 
 impl Sender {
-    /// Makes one round into a directory of this machine. It does not wait for the disk, so the copy does not survive a power cut.
+    /// Runs one sync pass into a local directory. It does not sync to disk, so the copy does not survive a power
+    /// failure.
     ///
-    /// Before the first round the directory may have anything, such as an earlier copy.
+    /// Before the first pass, the directory may contain anything, such as an earlier copy.
     pub(crate) fn round_into(&mut self, root: &Path, target: &Path, round: Round) -> io::Result<()> {
         if self.0.is_empty() {
             self.0 = read_copy(root, target)?;
@@ -111,7 +114,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Returns the large files whose content is still to be sent.
+    /// Sends all changes except the content of large files, and returns those files.
     fn send_all_but_large(
         &mut self,
         root: &Path,
@@ -125,7 +128,7 @@ impl Sender {
             let Some(entry) = if_present(Entry::read(root, path, metadata, &mut first_names))?.flatten() else {
                 return Ok(false);
             };
-            // The first name vanished before it was read. The next round sends this one.
+            // The link's first name disappeared before it was read. The next pass sends this entry.
             if matches!(&entry.kind, EntryKind::HardLink(first) if !self.0.contains_key(Path::new(first))) {
                 return Ok(false);
             }
@@ -152,7 +155,7 @@ impl Sender {
             }
             Ok(true)
         })?;
-        // The walk has taken out each path that it has sent or kept.
+        // The walk removed every path that it sent or kept, so the remaining paths were deleted.
         for gone in before.into_keys() {
             receiver.take(Change::Remove(gone.into()))?;
         }
@@ -160,13 +163,13 @@ impl Sender {
     }
 }
 
-/// What a directory has already. No time is trusted, so the round compares all content.
+/// Indexes the existing content of `target`. No timestamp is trusted, so the pass compares all content.
 fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<SentFile>>> {
     let mut entries = BTreeMap::new();
     let mut files = Vec::new();
     walk(target, |path, metadata| {
         entries.insert(path.to_owned(), None);
-        // A file with several names is made anew, as these may be different files by now.
+        // Hard-linked files are recreated, because their names may refer to different files by now.
         if metadata.is_file() && metadata.nlink() == 1 {
             let source = root.join(path).symlink_metadata().ok().filter(Metadata::is_file);
             files.extend(source.map(|source| CopiedFile {
@@ -189,14 +192,14 @@ fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<
     Ok(entries)
 }
 
-/// Works on several files at a time. The results are in no order.
+/// Processes files in parallel. The results are unordered.
 fn side_by_side<F: Send, R: Send>(
     mut files: Vec<F>,
     size: impl Fn(&F) -> u64,
     work: impl Fn(F) -> io::Result<R> + Sync,
 ) -> io::Result<Vec<R>> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MOST_THREADS).min(files.len());
-    // The largest begin first, so that the threads end together.
+    // Start with the largest files, so that the threads finish at about the same time.
     files.sort_by_key(size);
     let waiting = Mutex::new(files);
     let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).pop();
@@ -210,7 +213,7 @@ fn side_by_side<F: Send, R: Send>(
     })
 }
 
-/// Gives each block that is not all zeros to `visit`, with its offset. Returns `size`, or less if the file ends earlier.
+/// Calls `visit` with each nonzero block and its offset. Returns `size`, or less if the file ends earlier.
 fn read_blocks(mut file: &File, size: u64, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
     let mut block = Vec::with_capacity(size.min(BLOCK) as usize);
     for extent in extents(file, size, BLOCK)? {
@@ -230,7 +233,7 @@ fn read_blocks(mut file: &File, size: u64, mut visit: impl FnMut(u64, &[u8]) -> 
     Ok(size)
 }
 
-/// Outside of the walk, which names the path in its errors.
+/// Adds the path to errors, because this runs outside the walk that normally does so.
 fn send_large_file(
     root: &Path,
     file: StaleFile,
@@ -240,7 +243,8 @@ fn send_large_file(
     send_file(root, file, receiver).map_err(at_path(path))
 }
 
-/// Returns the path, and what the receiver has there. That is not known of a file that has vanished, which the next round removes.
+/// Returns the path and its state on the receiver. The state is unknown if the file disappeared; the next pass removes
+/// it.
 fn send_file(
     root: &Path,
     StaleFile { entry, inode, changed, blocks: known }: StaleFile,
@@ -249,7 +253,7 @@ fn send_file(
     let path = PathBuf::from(&entry.path);
     let Some(file) = if_present(open(&root.join(&path)))? else { return Ok((path, None)) };
     if changed.is_some() {
-        // A write through mapped memory changes the file's time only if its page was clean.
+        // A write through mapped memory updates the file's timestamp only if its page was clean.
         file.sync_data()?;
     }
     let mut blocks = Vec::new();

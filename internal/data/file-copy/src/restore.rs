@@ -1,7 +1,7 @@
-//! Replaces the content of a volume by that of an archive, all or nothing.
+//! Atomically replaces a volume's content with the content of an archive.
 //!
-//! The archive is unpacked into a folder inside the volume. The folder's name tells how far the exchange has come, so that [`finish`] can
-//! complete or undo it after a crash.
+//! The archive is unpacked into a directory inside the volume. That directory's name records the progress of the swap,
+//! so that [`finish`] can complete it or roll it back after a crash.
 
 use std::collections::HashMap;
 use std::fs;
@@ -12,19 +12,19 @@ use crate::directory::{remove, set_metadata, sync};
 use crate::entry::{Entry, invalid};
 use crate::{SINGLE_FILE, tarball};
 
-/// The old content counts.
+/// The old content is still authoritative.
 const UNPACKING: &str = ".jaco-restore-unpacking";
-/// The new content is whole, and the old one is being deleted.
+/// The new content is complete, and the old content is being deleted.
 pub(crate) const UNPACKED: &str = ".jaco-restore-unpacked";
-/// The old content is gone, and the new one is being moved up.
+/// The old content is gone, and the new content is being moved into place.
 pub(crate) const MOVING: &str = ".jaco-restore-moving";
 
-/// An earlier restore must have been finished.
+/// Restores an archive. Any earlier restore must have been finished.
 pub(crate) fn restore(root: &Path, archive: impl Read) -> io::Result<()> {
     exchange(root, archive, |_| Ok(()))
 }
 
-/// The same for the directory of a single file. That keeps its owner, as the daemon must be able to enter it.
+/// Restores the directory of a single file. The directory keeps its owner, because the daemon must be able to enter it.
 pub(crate) fn restore_file(root: &Path, archive: impl Read) -> io::Result<()> {
     exchange(root, archive, |folder| {
         let is_file = folder.join(SINGLE_FILE).symlink_metadata().is_ok_and(|found| found.is_file());
@@ -35,24 +35,24 @@ pub(crate) fn restore_file(root: &Path, archive: impl Read) -> io::Result<()> {
     })
 }
 
-/// Does some work on a directory, which then gets its own owner and mode back.
+/// Runs `work`, and then restores the directory's owner and mode.
 pub(crate) fn keeping_metadata(root: &Path, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let before = Entry::read(root, Path::new(""), &root.metadata()?, &mut HashMap::new())?;
     work().and(before.map_or(Ok(()), |entry| set_metadata(root, &entry)))
 }
 
-/// `check` sees the new content before it counts.
+/// Swaps in the archive's content. `check` validates the new content before it is committed.
 fn exchange(root: &Path, archive: impl Read, check: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     remove_markers(root)?;
     let folder = root.join(UNPACKING);
     fs::create_dir(&folder)?;
     let unpacked = unpack_into(root, &folder, archive, check);
-    // This deletes the old content only if the folder has got its second name. Otherwise it deletes the folder.
+    // This deletes the old content only if the directory was renamed to `UNPACKED`. Otherwise it deletes the directory.
     let finished = finish(root);
     unpacked.and(finished)
 }
 
-/// Fills the folder, and renames it when its content is whole. From that rename on the new content counts.
+/// Unpacks into `dir`, and renames it once its content is complete. That rename commits the new content.
 fn unpack_into(
     root: &Path,
     folder: &Path,
@@ -61,19 +61,19 @@ fn unpack_into(
 ) -> io::Result<()> {
     copy_metadata(root, folder)?;
     tarball::unpack(folder, &mut archive)?;
-    // The sender ends the input properly only when its checksum was right.
+    // The sender ends the input cleanly only if its checksum matched.
     io::copy(&mut archive, &mut io::sink())?;
     remove_markers(folder)?;
     check(folder)?;
     fs::rename(folder, root.join(UNPACKED))
 }
 
-/// Folders of these names that a container or an archive has made would mislead [`finish`].
+/// Removes directories with these names that a container or an archive created, because they would mislead [`finish`].
 fn remove_markers(folder: &Path) -> io::Result<()> {
     [UNPACKING, UNPACKED, MOVING].iter().try_for_each(|name| remove(&folder.join(name)))
 }
 
-/// Undoes an exchange whose new content is not whole, and completes any other. It may itself be cut off and repeated.
+/// Rolls back a swap whose new content is incomplete, and completes any other. Safe to interrupt and retry.
 pub(crate) fn finish(root: &Path) -> io::Result<()> {
     let has = |name| root.join(name).symlink_metadata().is_ok_and(|found| found.is_dir());
     let children = |folder: &Path| fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>();

@@ -1,4 +1,4 @@
-//! Measures the room that a directory takes, and the room that is left beside it.
+//! Measures a directory's disk usage, and the free space on its file system.
 
 use std::collections::HashSet;
 use std::io;
@@ -10,20 +10,20 @@ use serde::{Deserialize, Serialize};
 use crate::entry::walk;
 use crate::sparse::STAT_BLOCK;
 
-/// Amounts of a disk.
+/// The disk usage of a directory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Room {
-    /// What the directory takes. Holes do not count, and a file with several names counts once.
+    /// The bytes that the directory occupies. Holes do not count, and a hard-linked file counts once.
     pub used_bytes: u64,
-    /// What programs without privileges may still write to its file system.
+    /// The bytes available to unprivileged processes on the directory's file system.
     pub free_bytes: u64,
-    /// Whether the directory has no entry.
+    /// Whether the directory is empty.
     pub is_empty: bool,
 }
 
 impl Room {
-    /// The free room that a copy of this size asks for. It is a tenth more, as data grows meanwhile and file systems differ, and a full
-    /// disk would make the other services of its node fail.
+    /// Returns the free space required for a copy of this size. Adds one tenth, because data grows during the copy,
+    /// file systems differ, and a full disk would break the node's other services.
     pub fn needed_for(used_bytes: u64) -> u64 {
         used_bytes.saturating_add(used_bytes / 10)
     }

@@ -1,7 +1,7 @@
-//! Updates a directory from the project's files, and keeps what a container has changed.
+//! Updates a directory from project files, preserving changes that a container made.
 //!
-//! Three versions of each path are compared, as package managers do with configuration files: the one that was shipped last, the one on the
-//! disk, and the new one.
+//! As package managers do with configuration files, this compares three versions of each path: the one last shipped,
+//! the one on disk, and the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -13,11 +13,11 @@ use crate::directory::{Directory, clear, remove};
 use crate::entry::{Entry, EntryKind, if_present, invalid, open};
 use crate::tarball;
 
-/// The files that a directory has got from the project.
+/// The project files that a directory was seeded with.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Seeded {
     shipped: BTreeMap<String, Shipped>,
-    /// The paths that a container has changed or deleted, and that were left as they are.
+    /// The paths that a container changed or deleted, and that were left untouched.
     pub kept: BTreeSet<String>,
 }
 
@@ -32,14 +32,15 @@ struct Shipped {
 enum Content {
     Absent,
     Directory,
-    /// With its SHA-256.
+    /// A regular file with its SHA-256.
     File(String),
     Link(String),
-    /// Something that no project ships.
+    /// A file type that projects never contain.
     Other,
 }
 
-/// Without `before` the directory is new, and anything in it is left from an attempt that was cut off.
+/// Seeds a directory. If `before` is `None`, the directory is new, and anything in it is left over from an interrupted
+/// attempt.
 pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> io::Result<Seeded> {
     let is_new = before.is_none();
     if is_new {
@@ -68,11 +69,11 @@ pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> i
         after.shipped.insert(path, new);
         Ok(())
     })?;
-    // These have left the project. In reverse order, children come before their directory.
+    // These paths were removed from the project. Reverse order visits children before their directory.
     for (path, old) in before.into_iter().rev().filter(|(path, _)| !path.is_empty()) {
         match on_disk(&directory, &path)? {
             Content::Absent => {}
-            // This fails for a directory with files of the container, which then stays.
+            // This fails if the container created files in the directory, which is then kept.
             Content::Directory => drop(std::fs::remove_dir(directory.locate(&path)?)),
             present if present == old.content => remove(&directory.locate(&path)?)?,
             Content::File(_) | Content::Link(_) | Content::Other => drop(after.kept.insert(path)),
@@ -81,8 +82,8 @@ pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> i
     directory.finish().map(|()| after)
 }
 
-/// The paths that a merge of the archive `new` could change in a directory that was seeded with `old`. Owners do not count: they differ from
-/// checkout to checkout.
+/// Returns the paths that merging the archive `new` could change in a directory seeded with `old`. Ownership is
+/// ignored, because it differs between checkouts.
 pub fn changed_paths(old: Option<impl Read>, new: impl Read) -> io::Result<Vec<String>> {
     let old = old.map(index).transpose()?.unwrap_or_default();
     let new = index(new)?;
@@ -90,7 +91,7 @@ pub fn changed_paths(old: Option<impl Read>, new: impl Read) -> io::Result<Vec<S
     Ok(paths.into_iter().filter(|path| old.get(*path) != new.get(*path)).cloned().collect())
 }
 
-/// The content and the mode of each path below the root.
+/// Returns the content and mode of each path under the root.
 fn index(archive: impl Read) -> io::Result<BTreeMap<String, (Content, u32)>> {
     let mut paths = BTreeMap::new();
     tarball::read(archive, |entry, content| {
@@ -107,7 +108,8 @@ fn index(archive: impl Read) -> io::Result<BTreeMap<String, (Content, u32)>> {
     Ok(paths)
 }
 
-/// Whether no work of a container is lost. A directory may hold some, so it never becomes a file.
+/// Whether replacing the path loses none of a container's changes. A directory may contain some, so it is never
+/// replaced with a file.
 fn may_replace(old: Option<&Shipped>, present: &Content, new: &Content) -> bool {
     let is_up_to_date = present == new;
     let is_left_alone = present == old.map_or(&Content::Absent, |old| &old.content);

@@ -1,4 +1,4 @@
-//! Finds the parts of a file that have data, so that a copy need not read its holes.
+//! Finds the data extents of a sparse file, so that a copy can skip its holes.
 
 use std::fs::File;
 use std::io;
@@ -11,8 +11,8 @@ use rustix::io::Errno;
 /// The unit of `st_blocks`.
 pub(crate) const STAT_BLOCK: u64 = 512;
 
-/// The ranges below `size` that may have data, in order. They begin at multiples of `alignment`, and end at one or at `size`.
-/// The position of the file is undefined afterwards.
+/// Returns the ranges below `size` that may contain data, in order. Each starts at a multiple of `alignment`, and ends
+/// at such a multiple or at `size`. The file position is undefined afterward.
 pub(crate) fn extents(file: &File, size: u64, alignment: u64) -> io::Result<Vec<Range<u64>>> {
     let whole = || Vec::from_iter((size > 0).then_some(0..size));
     if size <= alignment || file.metadata()?.blocks() * STAT_BLOCK >= size {

@@ -15,28 +15,29 @@ use crate::entry::{Entry, EntryKind, at_path, if_present, invalid, open, walk};
 use crate::sparse::extents;
 
 const ATTRIBUTE: &str = "SCHILY.xattr.";
-/// For values with a line break, which the library cannot read back.
+/// Prefix for hex-encoded values. Used for values that contain a newline, which the `tar` crate cannot read back.
 const HEX_ATTRIBUTE: &str = "JACO.xattr.";
-/// The placeholder for a name that is in a record of its own.
+/// The placeholder for a name that is stored in a separate record.
 const LONG_NAME: &str = "@LongLink";
-/// An archive ends with two blocks of zeros of this size.
+/// The tar block size. An archive ends with two zero blocks.
 const TAR_BLOCK: usize = 512;
-/// Not every program reads a sparse entry, so a file gets one only if that saves much.
+/// Not every tool can read a sparse entry, so one is written only if it saves at least this much.
 const MIN_HOLE_BYTES: u64 = 64 << 20;
-/// The PAX record for a time that the header cannot hold.
+/// The PAX record for a timestamp that the header cannot represent.
 const MTIME: &str = "mtime";
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
-/// Writes an archive. Equal entries give equal bytes.
+/// Writes an archive. The output is deterministic.
 pub struct Packer<W: Write>(tar::Builder<W>);
 
 impl<W: Write> Packer<W> {
-    /// Begins an archive.
+    /// Starts an archive.
     pub fn new(output: W) -> Self {
         Packer(tar::Builder::new(output))
     }
 
-    /// Adds an entry. Content that has shrunk or grown is padded or cut to the entry's size, so the archive stays readable.
+    /// Adds an entry. Content that shrank or grew is padded or truncated to the entry's size, so that the archive stays
+    /// readable.
     pub fn add(&mut self, entry: &Entry, content: impl Read) -> io::Result<()> {
         let (mut header, path) = self.begin(entry)?;
         self.0.append_data(&mut header, path, content.chain(io::repeat(0)).take(entry.size))
@@ -55,7 +56,7 @@ impl<W: Write> Packer<W> {
         self.0.append_data(&mut header, path, map.as_slice().chain(sparse_entry::Extents::new(file, extents)))
     }
 
-    /// Writes the records that precede an entry. Returns its header, and the path for that.
+    /// Writes the records that precede an entry. Returns the entry's header and the path to put in it.
     fn begin<'e>(&mut self, entry: &'e Entry) -> io::Result<(tar::Header, &'e Path)> {
         let mut named: Vec<_> = entry
             .attributes
@@ -83,7 +84,7 @@ impl<W: Write> Packer<W> {
         header.set_gid(entry.gid.into());
         header.set_mtime(entry.modified.map_or(0, |(seconds, _)| seconds.max(1).unsigned_abs()));
         let path = if entry.path.is_empty() { Path::new(".") } else { Path::new(&entry.path) };
-        // The library would tidy the target of a link, and fails on a long name that is not UTF-8.
+        // The `tar` crate would normalize a link target, and fails on a long name that is not UTF-8.
         if let Some(target) = target
             && header.set_link_name_literal(target.as_encoded_bytes()).is_err()
         {
@@ -98,7 +99,7 @@ impl<W: Write> Packer<W> {
         Ok((header, path))
     }
 
-    /// Writes the name or the link target of the next entry as a record of its own.
+    /// Writes the next entry's name or link target as a separate record.
     fn add_long_name(&mut self, kind: EntryType, name: &std::ffi::OsStr) -> io::Result<()> {
         let mut header = tar::Header::new_gnu();
         let name = [name.as_encoded_bytes(), b"\0"].concat();
@@ -107,13 +108,13 @@ impl<W: Write> Packer<W> {
         self.0.append_data(&mut header, LONG_NAME, &name[..])
     }
 
-    /// Ends the archive.
+    /// Finishes the archive.
     pub fn finish(self) -> io::Result<W> {
         self.0.into_inner()
     }
 }
 
-/// Writes a directory as an archive.
+/// Archives a directory.
 pub(crate) fn pack(root: &Path, output: impl Write) -> io::Result<()> {
     let mut packer = Packer::new(output);
     let mut first_names = HashMap::new();
@@ -136,7 +137,7 @@ pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
     let mut directory = Directory::new(root);
     read_entries(input, |entry, found| {
         if found.header().entry_type().is_gnu_sparse() {
-            // The library seeks over the holes.
+            // The `tar` crate seeks over the holes.
             directory.put_with(entry, |path| found.unpack(path).map(drop))
         } else {
             directory.put(entry, found)
@@ -145,7 +146,8 @@ pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
     directory.finish()
 }
 
-/// Visits each entry of an archive with its content. A sparse entry is refused, as a few bytes of it can stand for any amount of content.
+/// Visits each archive entry with its content. Rejects sparse entries, because a few bytes can expand to any amount of
+/// content.
 pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read) -> io::Result<()>) -> io::Result<()> {
     read_entries(input, |entry, found| {
         if found.header().entry_type().is_gnu_sparse() {
@@ -168,11 +170,11 @@ fn read_entries<R: Read>(
         let path: PathBuf = found.path()?.components().filter(|part| *part != Component::CurDir).collect();
         describe(&path, &mut found).and_then(|entry| visit(&entry, &mut found)).map_err(at_path(path))?;
     }
-    // The library takes an input that ends between two entries for a whole archive. It has not read the second block of the end.
+    // The `tar` crate accepts input that ends between two entries. It has not read the second end-of-archive block yet.
     let mut rest = archive.into_inner();
     let mut block = [0; TAR_BLOCK];
     rest.read_exact(&mut block).map_err(|_| invalid("the archive is cut off"))?;
-    // It also takes any block of zeros for the end, such as the start of a disk image.
+    // It also treats any zero block as the end, such as the start of a disk image.
     while is_zero(&block) && !is_empty {
         if rest.read(&mut block)? == 0 {
             return Ok(());
@@ -202,7 +204,7 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
         } else if key == MTIME {
             exact_time = pax.value().ok().and_then(read_time);
         } else if key.starts_with("GNU.sparse.") {
-            // The library would pass the map of the holes on as content.
+            // The `tar` crate would return the sparse map as file content.
             return Err(invalid("a sparse file in the PAX format is not unpacked; use `tar --sparse --format=gnu`"));
         }
     }
@@ -221,7 +223,7 @@ fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<En
     })
 }
 
-/// Seconds since the Unix epoch as a decimal fraction.
+/// Formats a timestamp as fractional seconds since the Unix epoch.
 fn write_time((seconds, nanos): (i64, i64)) -> String {
     let time = i128::from(seconds) * NANOS_PER_SECOND + i128::from(nanos);
     let sign = if time < 0 { "-" } else { "" };

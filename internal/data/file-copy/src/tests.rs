@@ -28,7 +28,7 @@ fn packed(root: &TempDir) -> Vec<u8> {
     bytes
 }
 
-/// Everything about a tree, as other programs see it.
+/// Returns a full description of a tree, as other tools see it.
 fn listing(root: &TempDir) -> String {
     shell(root, r"find . -mindepth 1 -printf '%p %y %m %U:%G %n %l %Ts\n' -type f -exec md5sum {} + | sort")
 }
@@ -160,7 +160,8 @@ fn a_restore_whose_daemon_died_while_it_unpacked_is_undone() {
     assert_eq!(shell(&crashed, "ls -A; cat a"), "a\nold\n");
 }
 
-/// Seeds a volume, lets a container work in it, and merges a second seed. Returns the volume and the paths that were kept.
+/// Seeds a volume, runs a container's script in it, and merges a second seed. Returns the volume and the paths that
+/// were kept.
 fn merged(first: &str, container: &str, second: &str) -> (TempDir, String) {
     let volume = tree("");
     let seeded = seed(volume.path(), &packed(&tree(first))[..], None).unwrap();
@@ -252,7 +253,7 @@ fn command() -> impl Strategy<Value = String> {
         "seq 60000 >X",
         "rm -rf X",
         "mv X Y",
-        // Two names of one symbolic link arrive as two links.
+        // Two hard links to one symbolic link arrive as two separate links.
         "[ -L X ] || ln -f X Y",
         "ln -s Y X",
         "truncate -s 600k X",

@@ -1,4 +1,4 @@
-//! Tests the limits of transactions and the entry format.
+//! Tests the transaction limits and the entry format.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ fn writes_and_bytes_are_limited_and_the_limits_themselves_pass() {
     );
 
     let replying = |bytes: usize| Transaction { reply: vec![0; bytes].into(), ..Transaction::new("") };
-    // One byte of tag and three of length for a field of this size.
+    // A field of this size has one tag byte and three length bytes.
     assert_eq!(Command::new(replying(1_048_576 - 4)).map(|command| command.encoded_len()), Ok(1_048_576));
     assert_eq!(
         Command::new(replying(1_048_576 - 3)),
@@ -142,7 +142,7 @@ proptest! {
         let mut input = if prefixed { full().encode()[..22].to_vec() } else { Vec::new() };
         input.extend_from_slice(&bytes);
         if let Ok(entry) = Entry::decode(input.clone().into()) {
-            // Written again, an accepted entry has the same length. Only the order of its fields may differ.
+            // An accepted entry has the same length when it is re-encoded. Only its field order may differ.
             prop_assert_eq!(entry.encoded_len(), input.len());
         }
     }

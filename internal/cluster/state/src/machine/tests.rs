@@ -177,10 +177,10 @@ fn a_request_is_remembered_for_the_window_and_refused_below_it() {
     // The last entry that still has the first commit above its horizon.
     machine.advance(first + REQUEST_WINDOW - 2, 1);
     assert!(matches!(send(&mut machine, 100, 1), Outcome::Repeated(commit) if commit.index == first));
-    // At the next index the commit is forgotten, and at the same moment its request id is too old.
+    // At the next index, the commit expires, and its request ID becomes too old at the same moment.
     assert_eq!(send(&mut machine, 100, 1), Outcome::RequestTooOld);
     assert_eq!(machine.view().index(), first + REQUEST_WINDOW);
-    // An id whose base is the horizon itself is still accepted.
+    // An ID whose base index equals the horizon is still accepted.
     let horizon = machine.view().index() + 1 - REQUEST_WINDOW;
     committed(send(&mut machine, horizon, 2));
 }

@@ -1,4 +1,4 @@
-//! Tests the store in memory.
+//! Tests the in-memory store.
 
 use jaco_types::RevisionCounter;
 

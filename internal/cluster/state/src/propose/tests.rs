@@ -1,4 +1,4 @@
-//! Tests the errors that users see.
+//! Tests the user-facing errors.
 
 use super::*;
 

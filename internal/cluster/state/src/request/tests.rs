@@ -1,4 +1,4 @@
-//! Tests the table alone. The tests of `apply` cover its effect on requests.
+//! Tests the request table in isolation. The `apply` tests cover its effect on requests.
 
 use super::*;
 

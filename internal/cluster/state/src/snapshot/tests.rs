@@ -1,4 +1,4 @@
-//! Tests the snapshot format: a snapshot is read whole or not at all.
+//! Tests the snapshot format: a snapshot is read completely or not at all.
 
 use jaco_types::RevisionCounter;
 
@@ -36,7 +36,7 @@ fn a_snapshot_comes_back_as_it_was() {
     assert_eq!((view.index(), view.term(), view.now_ms(), view.incarnation()), (3, 2, 3_000, 77));
     assert_eq!(view.get::<RevisionCounter>("b").map(|counter| counter.highest), Some(2));
     assert_eq!(view.audit().count(), 2);
-    // The snapshot contains the remembered requests, so a repeated one is still recognised.
+    // The snapshot contains the committed requests, so a retry is still recognized.
     let outcome = apply(&mut back, |transaction| {
         transaction.request_id(request(1, 3));
     });
@@ -87,7 +87,7 @@ fn a_newer_format_is_refused_by_name() {
     assert!(error.to_string().contains("format 2"), "{error}");
 }
 
-/// Corrects the checksum, so that the other checks are tested on their own.
+/// Recomputes the checksum, so that the other checks are tested in isolation.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let end = bytes.len() - 4;
     let crc = crc32fast::hash(&bytes[..end]);
@@ -95,7 +95,7 @@ fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// A snapshot made of these frames.
+/// Builds a snapshot from these frames.
 fn of_frames(incarnation: u64, frames: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = b"JACOSNAP".to_vec();
     bytes.extend_from_slice(&1u32.to_le_bytes());
@@ -159,7 +159,7 @@ fn an_absurd_length_is_refused_before_memory_is_taken() {
     assert!(matches!(read_snapshot(&bytes[..]), Err(SnapshotError::Damaged { .. })));
 }
 
-/// A writer that counts its bytes, and fails when it has no room left.
+/// A writer that counts its bytes, and fails when its capacity is exhausted.
 struct Measure {
     taken: usize,
     largest: usize,
@@ -214,7 +214,7 @@ fn a_failing_reader_is_an_error_with_its_cause() {
     );
 }
 
-/// The checksum is corrected, because a fuzzer cannot guess it.
+/// The checksum is recomputed, because a fuzzer cannot guess it.
 #[test]
 fn fuzz_snapshot() {
     jaco_fuzz::fuzz([written(&sample()), written(&StateMachine::new())], |data| {

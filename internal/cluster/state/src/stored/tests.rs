@@ -1,7 +1,7 @@
-//! Tests the stored formats with golden files: bytes of earlier versions must be read, and written again without a change.
+//! Tests the stored formats with golden files: bytes from earlier versions must be readable, and re-encode unchanged.
 //!
-//! `JACO_WRITE_GOLDEN=1 cargo test -p jaco-state golden` writes missing files. An existing file is never changed, because
-//! clusters have such bytes on their disks. A new format gets new files beside the old ones.
+//! `JACO_WRITE_GOLDEN=1 cargo test -p jaco-state golden` writes missing files. An existing file is never changed,
+//! because clusters have such bytes on their disks. A new format gets new files next to the old ones.
 
 use std::path::PathBuf;
 
@@ -14,12 +14,12 @@ use crate::machine::{EntryMeta, Outcome, StateMachine};
 use crate::snapshot::{read_snapshot, write_snapshot};
 use crate::transaction::Check;
 
-/// A kind that no version knows yet, and a body with a field that this one does not know.
+/// A kind that no version knows yet, and a body with a field that this version does not know.
 const NEWER_KIND: u32 = 4_000_000;
 const NEWER_BODY: &[u8] = b"\x00\x01 not even text \xff";
 const NEWER_FIELD: &[u8] = br#"{"deployment":"web","highest":3,"lowest":1}"#;
 
-/// The golden file of this name; `fresh` is what this build would write.
+/// Reads the golden file with this name. `fresh` is what this build would write.
 fn golden(name: &str, fresh: &[u8]) -> Bytes {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
     if !path.exists() && std::env::var_os("JACO_WRITE_GOLDEN").is_some() {

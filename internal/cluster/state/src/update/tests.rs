@@ -1,4 +1,4 @@
-//! Tests when a change is planned again.
+//! Tests when a change is replanned.
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ fn store() -> MemoryStore {
     MemoryStore::new(Arc::new(Still(1)))
 }
 
-/// Adds one to a counter, under a check of what was read.
+/// Increments a counter, with a check on the version that was read.
 fn increment(view: &View) -> Transaction {
     let highest = view.get::<RevisionCounter>("a").map_or(0, |counter| counter.highest);
     transaction(|transaction| {

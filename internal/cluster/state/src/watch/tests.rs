@@ -10,7 +10,7 @@ use crate::fixture::{apply, cluster, counter};
 use crate::machine::{Outcome, StateMachine};
 use crate::transaction::Transaction;
 
-/// A machine with its hub.
+/// A state machine with its hub.
 struct Rig {
     machine: StateMachine,
     hub: Hub,
@@ -124,7 +124,7 @@ async fn the_ring_is_bounded_in_bytes() {
         assert_eq!(state.ring_cost, state.ring.iter().map(|(_, cost)| cost).sum::<usize>());
     }
     assert_eq!(snapshot_index(slow.next().await), Some(50));
-    // A single batch over the limit: the watcher gets a snapshot instead.
+    // A single batch exceeds the limit, so the watcher receives a snapshot instead.
     rig.commit(|transaction| {
         for number in 0..100 {
             transaction.put(counter(&format!("n{number}"), 1));
@@ -154,7 +154,7 @@ async fn another_incarnation_of_the_cluster_gives_a_snapshot() {
     rig.commit(|transaction| {
         transaction.put(cluster(7));
     });
-    // The initialisation of the cluster is an ordinary change.
+    // Cluster initialization is an ordinary change.
     assert_eq!(batch_index(before_init.next().await), Some(1));
     assert_eq!(before_init.cursor(), Cursor { incarnation: 7, index: 1 });
     let mut older = rig.hub.watch(WatchFrom::After(Cursor { incarnation: 6, index: 1 }));
@@ -242,8 +242,8 @@ async fn an_index_is_waited_for_until_the_hub_stops() {
     assert_eq!(reached.map(|view| view.index()), Err(HubStopped));
 }
 
-/// The target is 5 ms for 1,000 watchers. The test prints the figure, and fails only far above the target, because other
-/// work on the machine must not make it fail.
+/// The target is 5 ms for 1,000 watchers. The test prints the measurement, but fails only far above the target, because
+/// other load on the machine must not make it fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_watchers_have_a_commit_soon() {
     const WATCHERS: usize = 1_000;

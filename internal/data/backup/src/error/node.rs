@@ -1,11 +1,11 @@
-//! Says why one node cannot do its part of a task or a restore, or cannot run the programs for it.
+//! Defines the errors of a node that cannot run its part of a task or restore, or the processes that it needs.
 
 use std::io;
 use std::path::PathBuf;
 
 use jaco_types::{ErrorCode, NodeMark, UserError, size_text};
 
-/// Why a node's part has failed. The node that leads the work puts the name of that node before the text.
+/// An error in one node's part. The coordinator prefixes the message with that node's name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PartError {
     #[error(
@@ -15,7 +15,7 @@ pub(crate) enum PartError {
     NodeLost { host: String },
     #[error("the connection to the node has ended")]
     ConnectionEnded,
-    /// The orders have ended early, or one does not fit its step.
+    /// The command stream ended early, or a command arrived out of sequence.
     #[error("the node that leads this work has given it up")]
     GivenUp,
     #[error("a restore is running; run `jaco backup prune` after it")]
@@ -53,7 +53,7 @@ impl From<PartError> for UserError {
     }
 }
 
-/// Why restic or the SFTP server has not run to its end.
+/// An error that prevented restic or the SFTP server from completing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProgramError {
     #[error("{name} is not installed; install it, such as with `apt-get install {package}`")]

@@ -1,8 +1,8 @@
-//! Says why a restore in a living cluster is refused, or cannot bring a copy back.
+//! Defines the errors of a volume restore in a running cluster.
 
 use jaco_types::{DeploymentName, ErrorCode, Hostname, ServiceName, UserError};
 
-/// Why volumes are not restored. `name` is that by which commands take a copy or a deployment.
+/// An error that prevents volumes from being restored. `name` identifies a copy or deployment as commands do.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
     #[error("old backups are being deleted; wait for the end of that, or cancel it with `jaco backup pause`")]
@@ -37,7 +37,7 @@ pub(crate) enum RestoreError {
          deployment or a volume to take that back in time"
     )]
     NodeIsUp { host: Hostname },
-    /// `node` is empty if the operator has named none.
+    /// `node` is empty if the operator did not specify one.
     #[error(
         "the cluster knows no data of {name}{}; see `jaco volume list`. A volume that was removed is restored once \
          its service has made it anew",
@@ -53,7 +53,7 @@ pub(crate) enum RestoreError {
     External { name: String, ways_out: String },
     #[error("{name} has no node to go to: {advice}; then run the command again")]
     NoNewNode { name: String, advice: String },
-    /// `latest` is the time that the operator has chosen.
+    /// `latest` is the time that the operator specified.
     #[error("there is no whole backup of {name}{}; see `jaco backup list {name}`", up_to(.latest.as_deref()))]
     NoWholeBackup { name: DeploymentName, latest: Option<String> },
     #[error("there is no backup of {name}{}; {advice}", up_to(.latest.as_deref()))]
@@ -91,7 +91,7 @@ fn up_to(latest: Option<&str>) -> String {
     latest.map(|time| format!(" up to {time}")).unwrap_or_default()
 }
 
-/// Why a backup does not become a second deployment beside the first.
+/// An error that prevents a restore into a second deployment.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecondError {
     #[error("--as makes a whole deployment; name one, and no volume or --node")]

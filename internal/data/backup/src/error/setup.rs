@@ -1,8 +1,8 @@
-//! Says why a repository cannot be named, opened or given its schedules.
+//! Defines the errors of configuring, opening and scheduling a backup repository.
 
 use jaco_types::{ErrorCode, Hostname, LONGEST_FREEZE, ScheduleError, UserError};
 
-/// Why an address or its login is refused. No variant has the address, which may have a password.
+/// An invalid repository address or credentials. No variant includes the address, which may contain a password.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddressError {
     #[error(
@@ -47,12 +47,12 @@ impl From<AddressError> for UserError {
     }
 }
 
-/// Why the cluster does not get a repository, or a recovery key is refused.
+/// An error in `jaco backup init`, or an invalid recovery key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InitError {
     #[error("a node runs a version that knows no repository: upgrade every node first")]
     OlderNode,
-    /// With the parser's reason.
+    /// Contains the parse error.
     #[error("{0}")]
     MalformedKey(String),
     #[error("this is not the recovery key of the cluster; give the one that `jaco cluster init` printed")]
@@ -79,7 +79,7 @@ impl From<InitError> for UserError {
     }
 }
 
-/// Why a node has no way to the cluster's repository. The variants about the login have their cause.
+/// An error that prevents a node from accessing the repository. The credential variants contain their cause.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AccessError {
     #[error("the cluster has no repository for backups; `jaco backup init` gives it one")]
@@ -110,7 +110,7 @@ impl From<AccessError> for UserError {
     }
 }
 
-/// Why a change of the schedules, or a name in a request, is refused.
+/// An invalid schedule change, or an unknown name in a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
     #[error("there is no deployment {0:?}; `jaco ls` shows those there are")]
@@ -141,7 +141,7 @@ impl From<SettingsError> for UserError {
     }
 }
 
-/// The texts of a [`ScheduleError`] are about jobs.
+/// Rewords a [`ScheduleError`], whose messages refer to jobs.
 fn for_backups(error: &ScheduleError) -> String {
     error.to_string().replace("a job runs once a minute at most", "backups are 15 minutes apart at least")
 }

@@ -1,13 +1,13 @@
-//! Rewords the failures of a staged copy for backups into the repository.
+//! Rewords staging copy errors for repository backups.
 //!
-//! The code that stages a copy also serves `jaco volume backup --freeze`, and its errors advise the flags of that command. They arrive
-//! here as [`UserError`]s, so they are recognised by their details, which never change.
+//! The staging code also serves `jaco volume backup --freeze`, and its errors suggest that command's flags. They arrive
+//! here as [`UserError`]s, so they are recognized by their details, which are stable.
 
 use std::time::Duration;
 
 use jaco_types::{UserError, size_text};
 
-/// A failure that the settings of the backups can prevent.
+/// A failure that different backup settings can prevent.
 #[derive(Debug, thiserror::Error)]
 enum StagingError {
     #[error(

@@ -1,11 +1,11 @@
-//! Says why the leader does not run a backup, a drill or a prune, and what a backup lacks.
+//! Defines the errors of backups, restore tests and prunes on the leader.
 
 use std::io;
 use std::path::PathBuf;
 
 use jaco_types::{DeploymentName, ErrorCode, UserError};
 
-/// Why a task has not begun, or has not come to its end.
+/// An error that prevented a task from starting or finishing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TaskError {
     #[error("the cluster is choosing a leader; try again")]
@@ -40,10 +40,10 @@ impl From<TaskError> for UserError {
     }
 }
 
-/// Why the repository has no whole backup of something.
+/// An error that reports a missing or partial backup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BackupError {
-    /// With an item that the files of the cluster had to leave out, and the reason.
+    /// Contains the item that was omitted from the cluster files, and the reason.
     #[error("it lacks {0}")]
     StoreLacks(String),
     #[error("on {host}: {name} is gone; `jaco backup restore --missing` brings it back")]

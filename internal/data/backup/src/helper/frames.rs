@@ -1,4 +1,5 @@
-//! Divides the streams between daemon and helper into frames: a byte for the kind, four for the length, and the content.
+//! Encodes and decodes the frames between daemon and helper: one byte for the kind, four for the length, then the
+//! payload.
 
 use std::io::{self, Read};
 
@@ -10,19 +11,19 @@ const MAX_CONTENT_BYTES: usize = 16 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// To the helper, first: the order as JSON.
+    /// To the helper, as the first frame: the request as JSON.
     Order = 1,
-    /// Both ways: bytes of the SFTP connection.
+    /// In both directions: SFTP connection data.
     Tunnel,
-    /// To the helper: no more of those follow.
+    /// To the helper: no more tunnel data follows.
     TunnelEnd,
-    /// The program's standard output.
+    /// The child's standard output.
     Output,
-    /// Its standard error.
+    /// The child's standard error.
     Errors,
-    /// The bytes that it has read and written so far, as two numbers of 64 bits.
+    /// The bytes that the child has read and written so far, as two 64-bit numbers.
     Traffic,
-    /// Its exit code. This is the last frame.
+    /// The child's exit code. This is the last frame.
     Ended,
 }
 
@@ -43,7 +44,7 @@ pub(crate) fn read(input: &mut impl Read) -> io::Result<(Kind, Vec<u8>)> {
     Ok((decode_kind(kind[0])?, read_frame(input, MAX_CONTENT_BYTES)?))
 }
 
-/// Takes the first frame out of a buffer, if it is whole.
+/// Removes the first frame from a buffer, if it is complete.
 pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<(Kind, Bytes)>> {
     let Some(&[kind, length @ ..]) = buffer.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
     let (kind, length) = (decode_kind(kind)?, frame_length(length, MAX_CONTENT_BYTES)?);

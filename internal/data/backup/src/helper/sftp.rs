@@ -1,21 +1,23 @@
-//! Makes an SFTP server write a repository in an order that survives a power cut.
+//! Inserts disk syncs between SFTP requests, so that a repository survives a power failure.
 //!
-//! restic writes each file under another name and renames it, and over SFTP it never asks for a sync. After a power cut an index could then name
-//! a pack that is empty, and later backups would rely on that. A prune could have deleted the old pack, too.
+//! restic writes each file under a temporary name and renames it, but never requests a sync over SFTP. After a power
+//! failure, an index could reference an empty pack that later backups would rely on. A prune might also have deleted
+//! the old pack.
 
 use std::io::{self, Write};
 
-/// A request begins with four bytes of length, and one for its type.
+/// A request starts with a four-byte length and a one-byte type.
 const HEAD_BYTES: usize = 5;
-/// The types that remove or rename a file. restic renames by an extension where the server has one.
+/// The request types that remove or rename a file. restic renames through a protocol extension if the server supports
+/// it.
 const DECISIVE: [u8; 3] = [13, 18, 200];
 
-/// Passes requests on to the server, and syncs before each that lets earlier ones count.
+/// Forwards requests to the server, and syncs the disk before each request that commits earlier ones.
 pub(super) struct DurableOrder<W, S> {
     server: W,
     sync: S,
     head: Vec<u8>,
-    /// The bytes of the present request that follow its head.
+    /// The remaining bytes of the current request after its header.
     left: usize,
 }
 

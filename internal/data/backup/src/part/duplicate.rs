@@ -1,4 +1,4 @@
-//! Fills new volumes from superseded copies on this node.
+//! Populates new volumes from superseded copies on this node.
 
 use jaco_proto::v1::PartAnswer;
 use jaco_proto::v1::part_answer::Reached;
@@ -22,7 +22,7 @@ pub(super) async fn duplicate(
         let deployment = DeploymentName::new(&wanted.deployment).ok();
         let mut target = volumes.open_for_restore(&wanted.engine_name, deployment.as_ref(), &report).await?;
         check_room(source.measure().await?.used_bytes, target.volume.measure().await?.free_bytes)?;
-        // A node that has just come back may still run a container on the source.
+        // A node that just came back up may still be running a container on the source volume.
         let held = [wanted.saved_name.clone(), target.name.clone()];
         let _hold = volumes.disk().hold(&held, &report).await?;
         report("copying");

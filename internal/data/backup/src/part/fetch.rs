@@ -1,7 +1,8 @@
-//! Brings volumes from the repository to this node.
+//! Downloads volumes from the repository to this node.
 //!
-//! Data that takes the place of content is fetched beside it first. So the services run during the download, and a repository that fails
-//! changes nothing. A volume without content is written to directly, and no container starts on it until it is whole.
+//! Data that replaces existing content is first downloaded to a scratch volume. Services therefore keep running during
+//! the download, and a repository failure changes nothing. An empty volume is written directly, and no container starts
+//! on it until it is complete.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use crate::restic::{Access, Command, volume_path};
 
 struct Target {
     open: RestoreTarget,
-    /// `None` if restic writes to the volume itself.
+    /// `None` if restic writes directly to the volume.
     scratch: Option<Box<dyn Staged>>,
 }
 
@@ -36,7 +37,7 @@ pub(super) async fn restore(
     let mut targets = Vec::new();
     let ended = fetch_and_replace(backups, access, order, orders, &mut targets).await;
     for scratch in targets.into_iter().filter_map(|target| target.scratch) {
-        // The node tries again by itself.
+        // The node retries a failed cleanup on its own.
         drop(scratch.discard().await);
     }
     ended.map(|()| Reached::default())
@@ -70,8 +71,8 @@ async fn fetch_and_replace(
     replace(targets, orders).await
 }
 
-/// Unpacks all volumes beside their content, and lets them count only at the order `replace`. From then on the caller is not needed, as
-/// services must not start on some old and some new volumes.
+/// Unpacks all volumes next to their current content, and commits them only on the `replace` command. From then on it
+/// continues without the caller, because services must not start on a mix of old and new volumes.
 async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), UserError> {
     let output = orders.output;
     let unpacked = Barrier::new(targets.len() + 1);
@@ -86,7 +87,7 @@ async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), U
         let decision = wait_for_decision();
         replacements.push(async move {
             match scratch {
-                // A restore replaces nothing before the end of its archive.
+                // A restore replaces nothing until its archive stream ends.
                 Some(scratch) => volume.restore(scratch.pack().await?.chain(stream::once(decision)).boxed()).await,
                 None => {
                     decision.await?;
@@ -106,7 +107,7 @@ async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), U
     tokio::try_join!(try_join_all(replacements), output.while_wanted(decide)).map(drop)
 }
 
-/// Opens the volumes, and downloads their data.
+/// Opens the volumes and downloads their data.
 async fn fetch(
     backups: &Backups,
     access: &Access,
@@ -127,7 +128,7 @@ async fn fetch(
         let is_direct = open.volume.begin_fill().await?;
         let room = open.volume.measure().await?;
         let kept_aside = if order.discards_content { 0 } else { room.used_bytes };
-        // A restore unpacks beside the present content, so the data is on the disk twice for a moment.
+        // A restore unpacks next to the current content, so the data is briefly on disk twice.
         needed += if is_direct { wanted.bytes } else { 2 * wanted.bytes + kept_aside };
         free = free.min(room.free_bytes);
         let scratch = if is_direct { None } else { Some(volumes.disk().scratch(&open.name).await?) };
@@ -139,7 +140,7 @@ async fn fetch(
     download(backups, access, order.volumes.iter().zip(Vec::from_iter(names)), output).await
 }
 
-/// Fetches each volume, and throws it away. One after the other, so that a drill needs no more room than a backup.
+/// Downloads and discards each volume, one at a time, so that a restore test needs no more disk space than a backup.
 pub(super) async fn drill(
     backups: &Backups,
     access: &Access,
@@ -161,7 +162,7 @@ pub(super) async fn drill(
     Ok(reached)
 }
 
-/// Writes each saved volume into the empty volume of this name.
+/// Downloads each backed-up volume into the empty volume that it is paired with.
 async fn download(
     backups: &Backups,
     access: &Access,
@@ -180,7 +181,7 @@ async fn download(
     Ok(())
 }
 
-/// A full disk would make the other services of the node fail.
+/// Checks the free disk space, because a full disk would break the node's other services.
 pub(super) fn check_room(bytes: u64, free_bytes: u64) -> Result<(), PartError> {
     let needed_bytes = Room::needed_for(bytes);
     if needed_bytes > free_bytes {

@@ -1,4 +1,4 @@
-//! Saves volumes of this node: stages their copies, and gives those to restic once the services have gone on.
+//! Backs up volumes on this node: creates staging copies, and uploads them with restic after the services have resumed.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ async fn stage_and_upload(
                     disk.settle(&names, &report).await?
                 }
                 (Order::Freeze(freeze), Some(settled)) => return Ok((freeze, settled)),
-                // The other nodes are freezing now, and must not wait for a job here.
+                // The other nodes are already freezing, and must not wait for a job on this node.
                 (Order::Freeze(_), None) => {
                     return Err(PartError::NeverFreeOfJobs.into());
                 }
@@ -77,7 +77,7 @@ async fn stage_and_upload(
         }
         Ok(())
     };
-    // It is short, and goes on without the caller, so that the node knows when the containers run again.
+    // The freeze is short and continues without the caller, so that the node knows when the containers resume.
     let frozen = staging.freeze(settled, limit, wait_for_others, &report).await?;
 
     let upload = async {
@@ -94,7 +94,7 @@ async fn stage_and_upload(
     Ok(Reached { added_bytes: added_bytes(&printed), frozen_ms, ..Reached::default() })
 }
 
-/// Returns the next order, and the volumes if they are still settled.
+/// Returns the next command, and the volumes if they are still settled.
 async fn wait_settled(
     orders: &mut Orders<'_>,
     reached: Reached,
@@ -108,7 +108,8 @@ async fn wait_settled(
     Ok((next.await?, None))
 }
 
-/// Old data must not pass for today's. No volume moves while it is staged, so the answer holds.
+/// Ensures that stale data is not backed up as current. A volume cannot move while it is staged, so the result stays
+/// valid.
 async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), UserError> {
     let view = backups.current_view().await?;
     let node = backups.parts().node;

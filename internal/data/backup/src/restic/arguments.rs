@@ -1,4 +1,4 @@
-//! Turns a command into the arguments, variables, files and mounts of restic. Pure.
+//! Translates a command into restic's arguments, environment variables, files and mounts. Does no I/O.
 
 use std::path::PathBuf;
 
@@ -9,27 +9,28 @@ use crate::address::{Address, SftpAddress};
 use crate::helper::{Order, TunnelEnd};
 use crate::launch::Needs;
 
-/// Keeps the repository's index between runs, which would else download all of it.
+/// Caches the repository index, which each run would otherwise download in full.
 const CACHE_VOLUME: &str = "jaco-restic-cache";
 const CACHE_PATH: &str = "/jaco/cache";
 const RESTORE_PATH: &str = "/tmp/restore";
 
-/// What restic needs of its node.
+/// The executables and settings on this node that restic needs.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Installation {
     pub(super) restic: PathBuf,
-    /// Major and minor.
+    /// The major and minor version.
     pub(super) version: (u32, u32),
-    /// For SFTP.
+    /// The `ssh` executable, for SFTP.
     pub(super) ssh: PathBuf,
-    /// The file with the authorities that the node trusts.
+    /// The node's CA bundle.
     pub(super) authorities: Option<PathBuf>,
-    /// Such as `HTTPS_PROXY`.
+    /// Proxy environment variables, such as `HTTPS_PROXY`.
     pub(super) proxy_variables: Vec<(String, String)>,
 }
 
 impl Command {
-    /// The others take no lock: that of a dead node must not hold up a restore, and a login that may only read is enough.
+    /// Whether the command writes to the repository. Other commands take no lock, so a dead node's lock cannot block a
+    /// restore, and read-only credentials are sufficient.
     fn writes(&self) -> bool {
         match self {
             Command::Lock
@@ -57,7 +58,7 @@ pub(super) fn plan(access: &Access, command: &Command, installed: &Installation)
     needs.read(&installed.restic);
     add_command(&mut order, &mut needs, command, installed.version);
     add_repository(&mut order, &mut needs, access, command, installed);
-    // What reads does without the cache, which would hide damage from a drill.
+    // Read-only commands skip the cache, which would hide damage from a restore test.
     if command.writes() {
         needs.volumes.push((CACHE_VOLUME.to_owned(), CACHE_PATH.to_owned(), true));
         order.add(&["--cache-dir", CACHE_PATH, "--cleanup-cache"]);
@@ -102,7 +103,7 @@ fn add_command(order: &mut Order, needs: &mut Needs, command: &Command, version:
         Command::Snapshots => order.add(&["snapshots", "--json"]),
         Command::SaveVolumes(volumes, label) => {
             order.add_backup(label);
-            // Size and time prove nothing for a file that is written through mapped memory, so every file is read.
+            // Size and modification time are unreliable for memory-mapped files, so read every file.
             order.add(&["--force"]);
             for (volume, path) in volumes {
                 needs.volumes.push((volume.clone(), path.clone(), false));
@@ -112,7 +113,7 @@ fn add_command(order: &mut Order, needs: &mut Needs, command: &Command, version:
         Command::SaveCluster(folder, label) => {
             order.add_backup(label);
             needs.paths.push((folder.clone(), CLUSTER_PATH.to_owned(), false));
-            // The blobs of images are named by their content, so those of the last snapshot need not be read again.
+            // Image blobs are content-addressed, so those in the last snapshot need not be read again.
             order.add(&["--ignore-inode", CLUSTER_PATH]);
         }
         Command::Fetch(snapshot, volumes) => {
@@ -125,7 +126,7 @@ fn add_command(order: &mut Order, needs: &mut Needs, command: &Command, version:
                 order.add(&["--sparse"]);
             }
             if version >= (0, 18) {
-                // Others, such as the labels of SELinux, belong to the node that made the backup.
+                // Other attributes, such as SELinux labels, are specific to the node that created the backup.
                 for attribute in ["user.*", "system.posix_acl_*", "security.capability"] {
                     order.add(&["--include-xattr", attribute]);
                 }
@@ -172,7 +173,7 @@ fn add_repository(order: &mut Order, needs: &mut Needs, access: &Access, command
         Address::Sftp(SftpAddress { user, host, port, .. }) => {
             needs.has_network = true;
             needs.read(&installed.ssh);
-            // ssh refuses to run for a user without a name.
+            // ssh refuses to run as a user that has no name.
             needs.read("/etc/passwd".as_ref());
             order.write("ssh-key", secrets.ssh_key.clone());
             order.write("known-hosts", secrets.known_hosts.clone().into());

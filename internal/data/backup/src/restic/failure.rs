@@ -1,6 +1,6 @@
-//! Tells from restic's messages why it has failed. Pure.
+//! Classifies restic failures by their error output. Does no I/O.
 //!
-//! Its exit codes say that only from version 0.17 on, and only for some reasons.
+//! restic's exit codes identify the cause only from version 0.17 on, and only for some causes.
 
 use jaco_types::{ErrorCode, UserError};
 
@@ -25,7 +25,7 @@ fn error(code: ErrorCode, reason: &str, text: String) -> UserError {
     UserError::new(code, text).with("reason", reason)
 }
 
-/// Whether an error of [`super::Restic::run`] has this reason.
+/// Whether an error from [`super::Restic::run`] has this `reason` detail.
 pub(crate) fn is(error: &UserError, reason: &str) -> bool {
     error.details.get("reason").is_some_and(|given| given == reason)
 }
@@ -51,7 +51,7 @@ fn has_any(text: &str, marks: &[&str]) -> bool {
     marks.iter().any(|mark| text.contains(mark))
 }
 
-/// SFTP has no word for a full disk or quota, and hardly another reason for this failure of a write.
+/// SFTP has no status code for a full disk or quota, but a write rarely fails this way for another reason.
 fn is_full(line: &str) -> bool {
     has_any(line, &FULL) || (line.contains("save(") && line.contains("write") && line.contains("ssh_fx_failure"))
 }
@@ -60,12 +60,14 @@ fn tells_of_damage(line: &str) -> bool {
     has_any(line, &DAMAGED) || (line.contains("<data/") && line.contains("load(") && has_any(line, &ABSENT))
 }
 
-/// The file `config` is the first that restic reads, and makes a place a repository.
+/// Whether a line reports such an error for `config`, the first file that restic reads and the one that identifies a
+/// repository.
 fn is_of_config(line: &str, marks: &[&str]) -> bool {
     has_any(line, &["unable to open config file", "stat(<config/"]) && has_any(line, marks)
 }
 
-/// Whether the run cannot succeed any more. restic would go on: with the other files, or with a minute of attempts for each.
+/// Whether the run can no longer succeed. restic itself would continue with the other files, or retry each one for a
+/// minute.
 pub(super) fn is_final(line: &str) -> bool {
     let line = line.to_lowercase();
     let lacks_pack = tells_of_damage(&line) && has_any(&line, &ABSENT);
@@ -73,12 +75,12 @@ pub(super) fn is_final(line: &str) -> bool {
     line.contains("ignoring error for") || is_full(&line) || lacks_pack || is_shut
 }
 
-/// Whether `restic snapshots` has skipped a snapshot that it could not load, or all of them.
+/// Whether `restic snapshots` skipped one or all snapshots because it could not load them.
 pub(super) fn is_omission(line: &str) -> bool {
     has_any(&line.to_lowercase(), &["could not load snapshot", "failed to load snapshot", "ignoring \""])
 }
 
-/// `messages` is restic's standard error, without secrets.
+/// Converts a failure into an error. `messages` is restic's standard error, with secrets redacted.
 pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> UserError {
     let lower = messages.to_lowercase();
     let said = quote(messages);
@@ -127,7 +129,7 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
     }
 }
 
-/// The first line and the fatal one: the first often has the cause, such as the message of `ssh`.
+/// Returns the first line and the `Fatal:` line. The first often contains the cause, such as an `ssh` error.
 pub(super) fn quote(messages: &str) -> String {
     let plain = |line: &str| {
         let object = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
@@ -145,7 +147,7 @@ pub(super) fn quote(messages: &str) -> String {
 mod tests {
     use super::*;
 
-    /// As restic 0.14 and 0.18 print them, with shorter names.
+    /// The messages are from restic 0.14 and 0.18, with shortened names.
     #[test]
     fn each_reason_is_told_from_the_messages_of_old_and_new_versions() {
         let cases = [

@@ -1,4 +1,4 @@
-//! Runs the node's own restic in a helper, and ends it when it cannot succeed or makes no progress (docs/adr/0029).
+//! Runs the node's restic binary in a helper, and terminates it if it cannot succeed or stalls (docs/adr/0029).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::error::ProgramError;
 use crate::helper::frames::Kind;
 use crate::launch::{FromHelper, Launcher, ToHelper, find_program, is_missing_path, launch};
 
-/// The first one that compresses. Debian 12 has it.
+/// The first version with compression. Debian 12 ships it.
 const OLDEST_VERSION: (u32, u32) = (0, 14);
-/// For commands that move a few kilobytes. Newer versions of restic would try for a quarter of an hour.
+/// Timeout for commands that transfer only a few kilobytes. Newer restic versions would retry for 15 minutes.
 const SHORT_LIMIT: Duration = Duration::from_secs(45);
-/// Any other command must move [`LEAST_BYTES`] in this time.
+/// Any other command must transfer [`LEAST_BYTES`] within this time.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
 const LEAST_BYTES: u64 = 256 * 1024;
 const MAX_PRINTED_BYTES: usize = 256 << 20;
@@ -33,7 +33,7 @@ const MAX_MESSAGE_BYTES: usize = 64 * 1024;
 const AUTHORITIES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 const PROXY_VARIABLES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"];
 
-/// Reaches the directories of other nodes.
+/// Connects to repository directories on other nodes.
 pub trait Tunnels: Send + Sync + 'static {
     /// Calls [`crate::Backups::serve_directory`] on a node.
     fn open<'a>(
@@ -43,11 +43,11 @@ pub trait Tunnels: Send + Sync + 'static {
     ) -> Call<'a, Answers<RepositoryBytes>>;
 }
 
-/// The restic that is installed on this node.
+/// The restic binary installed on this node.
 pub struct Program {
-    /// Starts its helper.
+    /// Starts the helper.
     pub launcher: Arc<dyn Launcher>,
-    /// `None` without a cluster.
+    /// `None` if there is no cluster.
     pub tunnels: Option<Arc<dyn Tunnels>>,
 }
 
@@ -83,7 +83,7 @@ impl Restic for Program {
                 printed = run.follow(Some(requests)) => printed?,
                 ended = &mut answering => return Err(ended.err().unwrap_or_else(|| cut_off("the SFTP server has ended"))),
             };
-            // The other node's disk may hang in its last sync.
+            // The other node's disk may hang during its final sync.
             let slow = |_| failure::slow(&access.name(), STALL_LIMIT.as_secs(), "");
             timeout(STALL_LIMIT, answering).await.map_err(slow)?.map(|()| printed)
         })
@@ -96,7 +96,7 @@ fn of_directory_node(node: &Node, error: UserError) -> UserError {
     UserError { code, message, ..error }
 }
 
-/// Returns when the other node has all on its disk.
+/// Forwards SFTP responses to the helper until the other node has synced everything to disk.
 async fn pass_answers(mut answers: Answers<RepositoryBytes>, input: &mut ToHelper) -> Result<(), UserError> {
     loop {
         let answer = answers.try_next().await?.ok_or_else(|| cut_off("the connection has ended"))?;
@@ -143,7 +143,7 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Returns what restic has printed, once it has succeeded.
+    /// Waits for restic to succeed, and returns its output.
     async fn follow(mut self, tunnel: Option<mpsc::Sender<RepositoryBytes>>) -> Result<Printed, UserError> {
         let mut file = match self.command {
             Command::DumpStore(_, path) => {
@@ -164,7 +164,7 @@ impl Run<'_> {
             let next = async {
                 let (kind, data) = self.frames.next().await?;
                 if let (Kind::Tunnel, Some(tunnel)) = (kind, &tunnel) {
-                    // The tunnel's own error tells why it takes no more.
+                    // The tunnel reports its own error if it stops accepting data.
                     drop(tunnel.send(RepositoryBytes { data: data.clone(), ..Default::default() }).await);
                 }
                 Ok::<_, UserError>((kind, data))
@@ -205,7 +205,7 @@ impl Run<'_> {
         if let Some(tunnel) = tunnel {
             drop(tunnel.send(RepositoryBytes { is_end: true, ..Default::default() }).await);
         }
-        // The last line may lack its end.
+        // The last line may lack a newline.
         messages.add(b"\n");
         let omission = messages.omission.map(|line| failure::quote(&self.access.secrets.hide_in(&line)));
         Ok(Printed { output: printed, omission })
@@ -216,15 +216,15 @@ impl Run<'_> {
 #[derive(Default)]
 struct Messages {
     end: Vec<u8>,
-    /// The first line that reports a snapshot as left out. Retries may push it out of `end`.
+    /// The first line that reports an omitted snapshot. Retry messages may push it out of `tail`.
     omission: Option<String>,
 }
 
 impl Messages {
-    /// Returns whether a line has ended after which the run cannot succeed.
+    /// Appends output, and returns whether it completed a line that reports a fatal error.
     fn add(&mut self, piece: &[u8]) -> bool {
         let after_last_break = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        // Whole lines go, so that no part of a secret is left that would not be hidden.
+        // Drop only whole lines, because a truncated secret would not be redacted.
         self.end.drain(..after_last_break(&self.end[..self.end.len().saturating_sub(MAX_MESSAGE_BYTES)]));
         let first_new = after_last_break(&self.end);
         self.end.extend_from_slice(piece);
@@ -247,7 +247,7 @@ mod tests {
     use crate::helper::frames::encode;
     use crate::launch::{Input, Needs};
 
-    /// A helper that sends one frame a second, and then nothing.
+    /// A helper that sends one frame per second, and then hangs.
     struct Scripted(Vec<Vec<u8>>);
 
     impl Launcher for Scripted {
@@ -261,7 +261,7 @@ mod tests {
         }
     }
 
-    /// Returns the error, and the seconds until then.
+    /// Returns the error and the elapsed seconds.
     async fn failure_of(command: Command, frames: Vec<Vec<u8>>) -> (UserError, u64) {
         let secrets = Secrets::default().with_password("hunter2");
         let access = Access { address: Address::Directory("/r".into()), other_node: None, secrets };

@@ -1,4 +1,4 @@
-//! Chooses the node for a copy whose own node is lost. Pure.
+//! Selects a new node for a volume copy whose node is lost. Does no I/O.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use super::plan::Facts;
 use crate::{copies, settings};
 
 impl Facts<'_> {
-    /// The node of `--to`.
+    /// Returns the node specified with `--to`.
     pub(super) fn chosen_node(&self) -> Result<Option<NodeId>, UserError> {
         if self.request.to.is_empty() {
             return Ok(None);
@@ -19,13 +19,13 @@ impl Facts<'_> {
         Ok(Some(find_node(self.view, &Hostname::new(&self.request.to)?)?.id))
     }
 
-    /// The member that has the name of a copy's node.
+    /// Returns the current member that has the same hostname as the copy's node.
     pub(super) fn namesake(&self, copy: &VolumeCopy) -> Option<NodeId> {
         let host = copies::host_of(self.view, copy.node);
         self.view.list::<Node>().find(|node| node.hostname.as_str() == host).map(|node| node.id)
     }
 
-    /// Whether a node has, or gets by this plan, another replica's copy in the place of a lost one.
+    /// Whether a node already has, or will receive in this plan, another replica's copy where the lost copy would go.
     fn is_taken(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
         let view = self.view;
         let mut others = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
@@ -37,7 +37,7 @@ impl Facts<'_> {
             || others.any(|step| step.copy.volume == lost.volume)
     }
 
-    /// The number of lost hosts whose copy of this data of a global service has no node yet.
+    /// Returns the number of lost hosts whose copy of this global service volume has no new node yet.
     fn hosts_waiting_like(&self, plan: &Plan, lost: &VolumeCopy) -> usize {
         let view = self.view;
         let is_awaited_data_of_host = lost.awaits_restore() && is_of_host(view, lost);
@@ -54,7 +54,8 @@ impl Facts<'_> {
             .count()
     }
 
-    /// Whether it is a global service's data of one host, and each node has or gets that of another. No replica waits for it then.
+    /// Whether this is one host's data of a global service, and every node has or will receive another host's data. In
+    /// that case no replica waits for it.
     pub(super) fn is_one_host_too_many(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
         let Some(spec) = self.view.active_spec(holder(self.view, copy)) else { return false };
         let nodes = new_homes(self.view, spec, &copy.volume).nodes;
@@ -64,7 +65,7 @@ impl Facts<'_> {
             && nodes.into_iter().all(|node| self.is_taken(plan, node, copy))
     }
 
-    /// The node for a lost copy, or what to do for one.
+    /// Returns the new node for a lost copy, or advice on how to make one available.
     pub(super) fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
         let view = self.view;
         let Some(spec) = view.active_spec(holder(view, copy)) else {
@@ -81,17 +82,17 @@ impl Facts<'_> {
             other.node == copy.node
                 && homes.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
         };
-        // The copies that must follow this one to its node, and itself.
+        // This copy and the copies that must be co-located with it.
         let tied = Vec::from_iter(copies::with_data(view).filter(|other| is_tied(other)).chain([copy]));
         let planned = plan.steps.iter().find(|step| is_tied(&step.copy)).map(|step| step.node);
         let chosen = self.chosen_node()?;
         let anchor = planned.or_else(|| self.node_of_its_writers(copy));
 
         let is_possible = |node: &NodeId| {
-            // A node that has just died still counts as ready for a moment.
+            // A node that just died still counts as ready for a short time.
             let has_answered = !self.listed.unanswered.contains_key(&node_name(view, *node));
             let is_as_required = [chosen, anchor].iter().flatten().all(|required| node == required);
-            // Another replica's copy must not be written over.
+            // Never overwrite another replica's copy.
             let is_free = !tied.iter().any(|lost| self.is_taken(plan, *node, lost));
             has_answered && is_as_required && is_free
         };
@@ -100,7 +101,7 @@ impl Facts<'_> {
         if let Some(namesake) = self.namesake(copy).filter(|node| nodes.contains(node) && is_of_host(view, copy)) {
             return Ok(Ok(namesake));
         }
-        // The host of its name may be one of those that are still to join.
+        // The host with the same name may not have joined yet.
         let is_chosen = planned.is_some() || chosen.is_some();
         if !is_chosen && !nodes.is_empty() && tied.iter().any(|lost| self.hosts_waiting_like(plan, lost) > nodes.len())
         {
@@ -111,7 +112,7 @@ impl Facts<'_> {
             )));
         }
         Ok(self.least_burdened(plan, copy, nodes)?.ok_or_else(|| {
-            // Deleting a copy is advised only where that frees a node.
+            // Suggest deleting a copy only if that frees up a node.
             let frees_node = |node: &NodeId| homes.with_older_copy.contains(node) && is_possible(node);
             let in_the_way = Vec::from_iter(self.nodes_with_older(copy).into_iter().filter(frees_node));
             if let Some(note) = copies::diverged_note(view, copy, &in_the_way) {
@@ -129,8 +130,8 @@ impl Facts<'_> {
         }))
     }
 
-    /// The living nodes that have an older copy of a lost one, the newest copy first. A restore writes over none of them, since a move
-    /// may have left it after the last backup.
+    /// Returns the live nodes that have an outdated copy of a lost volume, newest copy first. A restore never
+    /// overwrites these, because a move may have left them behind after the last backup.
     pub(super) fn nodes_with_older(&self, lost: &VolumeCopy) -> Vec<NodeId> {
         let is_usable = |copy: &&VolumeCopy| copy.is_superseded() && self.has_content(&copy.volume, copy.node);
         let mut older = Vec::from_iter(self.view.copies_of(&lost.volume).filter(is_usable));
@@ -138,9 +139,9 @@ impl Facts<'_> {
         older.into_iter().map(|copy| copy.node).collect()
     }
 
-    /// The living node that has another volume of the replicas that write a copy.
+    /// Returns the live node that has another volume of the replicas that write to this copy.
     fn node_of_its_writers(&self, copy: &VolumeCopy) -> Option<NodeId> {
-        // All replicas of a global service have the same number.
+        // All replicas of a global service have the same index.
         if copy.owner().is_some_and(|owner| owner.index.number().is_none()) {
             return None;
         }
@@ -171,7 +172,7 @@ impl Facts<'_> {
     }
 }
 
-/// What to do when older copies on these hosts, the newest first, leave no node for a lost one.
+/// Returns advice for when outdated copies on these hosts (newest first) leave no node for a lost copy.
 fn advice_on_older(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
     let newest = hosts.first()?;
     let oldest = hosts.last()?;
@@ -184,7 +185,7 @@ fn advice_on_older(lost: &VolumeCopy, hosts: &[String]) -> Option<String> {
     ))
 }
 
-/// What speaks against a node, the weightiest first.
+/// The cost of choosing a node. The fields are in order of priority.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Burden {
     has_other_content: bool,

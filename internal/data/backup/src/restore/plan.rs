@@ -1,4 +1,4 @@
-//! Plans a restore: which copies it is about, and which backup each gets. Pure.
+//! Plans a restore: selects the volume copies, and the backup to use for each. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +15,14 @@ use crate::error::RestoreError;
 use crate::ownership::{Claimant, Labels, Ownership, is_named_in};
 use crate::{copies, settings, time_text};
 
-/// All that a plan is made from.
+/// The inputs to a restore plan.
 pub(super) struct Facts<'a> {
     pub(super) view: &'a View,
     pub(super) catalog: &'a Catalog,
     pub(super) listed: &'a v1::ListVolumesResponse,
-    /// Those of `listed`.
+    /// The labels of the volumes in `listed`.
     pub(super) labels: &'a Labels,
-    /// The copies with data, as these labels and the backups correct their records.
+    /// The copies that hold data, with their records corrected from the labels and backups.
     pub(super) with_data: &'a [VolumeCopy],
     pub(super) request: &'a v1::RestoreBackupRequest,
 }
@@ -32,14 +32,15 @@ impl<'a> Facts<'a> {
         let mut plan = Plan::default();
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&VolumeCopy>> = BTreeMap::new();
         let mut wanted = self.wanted(&mut plan)?;
-        // Host by host, and no other copy takes the node that has the name of a lost one.
+        // Sort by host, with same-name replacements first so that no other copy takes their node.
         wanted.sort_by_cached_key(|copy| (self.namesake(copy).is_none(), copies::host_of(self.view, copy.node)));
         for copy in wanted {
             by_deployment.entry(holder(self.view, copy)).or_default().push(copy);
         }
         let is_deployment = !self.request.name.is_empty() && !self.request.name.contains('/');
         for (name, wanted) in by_deployment {
-            // A deployment goes back to one moment. A single volume, or a lost one, takes the newest backup that has it.
+            // A deployment is restored to one point in time. A single or lost volume uses the newest backup that
+            // contains it.
             let whole = if is_deployment { Some(self.whole_backup(name, &mut plan)?) } else { None };
             let mut revisions = BTreeSet::new();
             for copy in wanted {
@@ -79,7 +80,7 @@ impl<'a> Facts<'a> {
         Ok(plan)
     }
 
-    /// Each node has a record of a share. Two of them must not unpack into it at once.
+    /// Each node has its own record of a network share, and two nodes must not unpack into it concurrently.
     fn check_shares(&self, name: &DeploymentName, steps: &[&Step]) -> Result<(), UserError> {
         let Some(spec) = self.view.active_spec(name) else { return Ok(()) };
         for key in spec.volumes.keys().filter(|key| !spec.holds_its_data(key)) {
@@ -95,13 +96,14 @@ impl<'a> Facts<'a> {
         self.view.version::<Node>(&node.to_string()).is_some()
     }
 
-    /// Whether a node has answered that it has content in a volume.
+    /// Whether a node reported that a volume has content.
     pub(super) fn has_content(&self, volume: &str, node: NodeId) -> bool {
         let host = node_name(self.view, node);
         self.listed.volumes.iter().any(|found| found.engine_name == volume && found.host == host)
     }
 
-    /// Whose data a backup has in a volume. A backup with a tag for the maker was saved by the label, and is found only for the holder.
+    /// Returns the ownership of a backed-up volume. A backup with a creator tag was filed according to the label, and
+    /// is found only for the owning deployment.
     pub(super) fn ownership_of_saved(
         &self,
         claimant: &Claimant<'_>,
@@ -115,9 +117,9 @@ impl<'a> Facts<'a> {
         claimant.ownership(&saved.volume, self.labels.maker(&saved.volume, &saved.host), records)
     }
 
-    /// The reason for which a deployment does not get the data that a copy has on a host; `None` if that is its own.
+    /// Returns the reason to deny a deployment the data of a copy on a host, or `None` if the deployment owns the data.
     ///
-    /// Errors: `unreachable` if the host may still tell whose it is.
+    /// Errors: `unreachable` if the host has not responded but could still identify the owner.
     fn refusal(
         &self,
         claimant: &Claimant<'_>,
@@ -145,7 +147,8 @@ impl<'a> Facts<'a> {
         Ok(Some(refusal.into()))
     }
 
-    /// A missing volume would be made for the only deployment that claims it, which must not get the data of the recorded maker.
+    /// A missing volume would be created for the only deployment that claims it, which must not receive the recorded
+    /// creator's data.
     fn refusal_for_sole_claimant(
         &self,
         copy: &VolumeCopy,
@@ -157,7 +160,7 @@ impl<'a> Facts<'a> {
         self.refusal(&claimant, ownership, copy, &found.saved.host)
     }
 
-    /// Says why the restore of a deployment leaves out a copy that another holds, if the deployment has that volume too.
+    /// Records why a deployment's restore skips a copy that another deployment owns, if both use that volume.
     fn leave_out(&self, plan: &mut Plan, claimant: &Claimant<'_>, copy: &VolumeCopy) -> Result<(), RestoreError> {
         let view = self.view;
         let still_has_it = claimant.spec.is_none_or(|spec| is_own_in(spec, &copy.volume));
@@ -180,7 +183,8 @@ impl<'a> Facts<'a> {
         Ok(())
     }
 
-    /// The error for a copy that the whole backup of its holder lacks, because backups have it under another deployment.
+    /// Returns the error for a copy that is missing from its owner's complete backup because it was backed up under
+    /// another deployment.
     fn saved_under_other(&self, copy: &'a VolumeCopy) -> Option<UserError> {
         let holder = holder(self.view, copy);
         let other = self.newest_backup(copy)?.deployment;
@@ -192,8 +196,8 @@ impl<'a> Facts<'a> {
         Some(RestoreError::SavedUnderOther { name: copy.name(), host, other: other.clone() }.into())
     }
 
-    /// Without a node's list its labels are not known. The whole restore waits, so that a deployment's volumes stay of one moment.
-    /// `name` is that of the volume.
+    /// Checks that a node listed its volumes, because its labels are unknown otherwise. The entire restore fails, so
+    /// that a deployment's volumes stay consistent. `name` is the volume name.
     pub(super) fn check_has_answered(&self, name: &str, host: &str) -> Result<(), RestoreError> {
         let Some(reason) = self.listed.unanswered.get(host) else { return Ok(()) };
         let is_up = |node: &Node| node.hostname.as_str() == host && !self.view.is_lost(node.id);
@@ -203,13 +207,13 @@ impl<'a> Facts<'a> {
         Err(RestoreError::NodeIsSilent { name: name.to_owned(), host: host.to_owned(), reason: reason.clone() })
     }
 
-    /// A node that is only silent may still have its copy.
+    /// A node that is merely unresponsive may still have its copy.
     fn is_missing(&self, copy: &VolumeCopy) -> bool {
         let is_silent = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
         self.view.is_lost(copy.node) || !(is_silent || self.has_content(&copy.volume, copy.node))
     }
 
-    /// Without a label, lists and messages show a copy under the name that its record has.
+    /// Without a label, listings and messages show a copy under the name in its record.
     fn has_name(&self, copy: &VolumeCopy, name: &str) -> bool {
         let has_label = self.labels.maker(&copy.volume, &node_name(self.view, copy.node)).is_some();
         let is_recorded_so = self.view.copy_on(&copy.volume, copy.node).is_some_and(|record| record.name() == name);
@@ -224,7 +228,8 @@ impl<'a> Facts<'a> {
         let all = self.with_data.iter().filter(is_on_node);
         let named = if name.is_empty() {
             self.check_node_is_lost()?;
-            // What no service uses is only named, and only if it has gone with its node. Runs may have left hundreds without a name.
+            // Unused volumes are only reported, and only if they were lost with their node. Runs may have left hundreds
+            // of anonymous ones.
             let is_of_note = |copy: &VolumeCopy| view.is_lost(copy.node) && copy.owner().is_none();
             let is_wanted = |copy: &&VolumeCopy| {
                 self.is_missing(copy)
@@ -262,7 +267,7 @@ impl<'a> Facts<'a> {
         Ok(wanted)
     }
 
-    /// Chooses the copies that the restore of a deployment takes, and says why it leaves out others that it has.
+    /// Selects the copies to restore for a deployment, and records why its other copies are skipped.
     fn of_deployment(
         &self,
         plan: &mut Plan,
@@ -285,7 +290,7 @@ impl<'a> Facts<'a> {
         Ok(taken)
     }
 
-    /// `--node` alone says that a server is dead. That must be the cluster's view too, or else the volumes are there.
+    /// `--node` alone asserts that a server is dead. The cluster must agree, because otherwise the volumes still exist.
     fn check_node_is_lost(&self) -> Result<(), UserError> {
         let view = self.view;
         let node = &self.request.node;
@@ -303,7 +308,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Up to the chosen time, the newest first.
+    /// Returns the deployment's backups up to the requested time, newest first.
     fn backups_of(&self, name: &'a DeploymentName) -> Vec<&'a SavedDeployment> {
         self.catalog
             .of(name)
@@ -311,7 +316,7 @@ impl<'a> Facts<'a> {
             .collect()
     }
 
-    /// Up to the chosen time.
+    /// Returns the copy's newest backup up to the requested time.
     fn newest_backup(&self, copy: &VolumeCopy) -> Option<Found<'a>> {
         copies::find_newest(self.view, self.catalog, copy, self.request.at_ms)
     }
@@ -334,7 +339,7 @@ impl<'a> Facts<'a> {
             .ok_or_else(|| RestoreError::NoWholeBackup { name: name.clone(), latest: self.latest() }.into())
     }
 
-    /// The time that the operator has chosen.
+    /// Returns the time that the operator requested.
     fn latest(&self) -> Option<String> {
         self.request.at_ms.map(time_text)
     }
@@ -355,7 +360,7 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// The note on a backup that only its writers tie to a copy.
+    /// Returns a note if a backup matches a copy only by its writers.
     fn doubt(&self, copy: &VolumeCopy, found: &Found<'_>) -> Option<String> {
         let other = found.deployment;
         if other == holder(self.view, copy) || self.catalog.maker(found.snapshot, &found.saved.volume).is_some() {

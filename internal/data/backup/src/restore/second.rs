@@ -1,6 +1,7 @@
-//! Plans and applies a second deployment beside the first, with the data of a backup or of superseded copies.
+//! Plans and applies a second deployment alongside the original, with data from a backup or from superseded copies.
 //!
-//! Invariant: it shares nothing with the first that it could write to or take requests from: no volume, path, network, name, route or port.
+//! Invariant: the second deployment shares nothing with the original that it could write to or receive requests from:
+//! no volume, host path, network, name, route or port.
 
 use jaco_controlplane::ApplyCommand;
 use jaco_scheduler::intent::{is_left_to, is_own_in, new_homes};
@@ -22,12 +23,12 @@ pub(super) struct Second {
     command: ApplyCommand,
 }
 
-/// The services and the data that a second deployment begins with.
+/// The services and data that a second deployment starts with.
 struct Source<'a> {
     revision: &'a DeploymentRevision,
-    /// Each with its snapshot, if it is in one.
+    /// The volumes, each with its snapshot ID if it comes from a backup.
     volumes: Vec<(String, SavedVolume)>,
-    /// The node that has the data, unless the repository has.
+    /// The node that has the data, or `None` if the data is in the repository.
     node: Option<&'a Node>,
 }
 
@@ -61,7 +62,8 @@ fn active_revision<'v>(view: &'v View, name: &DeploymentName) -> Result<&'v Depl
     revision.ok_or_else(|| SecondError::FirstDeleted(name.clone()))
 }
 
-/// Lets all services run on the node with the data. After the loss of that node, the first deployment may have been pinned to another.
+/// Allows all services to run on the node that has the data. After that node was lost, the original deployment may have
+/// been pinned to another.
 fn allow_on(spec: &mut DeploymentSpec, node: &Node) {
     for service in spec.services.values_mut() {
         if matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(&node.hostname)) {
@@ -128,7 +130,8 @@ impl Second {
         Ok(Second { plan, command })
     }
 
-    /// Records the copies as written before the deployment exists. So its replicas wait for them, and never start empty.
+    /// Records the copies as written before creating the deployment, so that its replicas wait for them and never start
+    /// empty.
     pub(super) async fn apply(&self, backups: &Backups) -> Result<(), UserError> {
         let name = &self.command.spec.name;
         let plan = |view: &View| {
@@ -137,7 +140,7 @@ impl Second {
             }
             let mut transaction = Transaction::new(self.command.by.identity.as_str());
             transaction.check_absent::<Deployment>(name.as_str());
-            // Those of an attempt that has failed have no content.
+            // Copies left by a failed attempt have no content.
             let is_planned = |old: &VolumeCopy| self.plan.steps.iter().any(|step| step.copy.key() == old.key());
             for old in view.list::<VolumeCopy>().filter(|old| old.deployment == *name && !is_planned(old)) {
                 transaction.delete::<VolumeCopy>(old.key());
@@ -155,9 +158,11 @@ impl Second {
     }
 }
 
-/// The note on a saved volume that has another deployment's data; `None` if it has that of the first deployment.
+/// Returns a note if a backed-up volume holds another deployment's data, or `None` if it holds the original
+/// deployment's.
 ///
-/// Errors: `unreachable` if only a silent node knows whose it is, and `conflict` if nothing tells.
+/// Errors: `unreachable` if only an unresponsive node knows the owner, and `conflict` if the owner cannot be
+/// determined.
 fn foreign_data(
     facts: &Facts<'_>,
     first: &DeploymentSpec,
@@ -169,7 +174,7 @@ fn foreign_data(
     if !is_own_in(first, volume) {
         return Ok(None);
     }
-    // The copy may have left that host since.
+    // The copy may have moved off that host since the backup.
     let may_be_it = |copy: &&VolumeCopy| is_named_in(copy, &first.name) || copies::host_of(view, copy.node) == *host;
     let records =
         Vec::from_iter(view.copies_of(volume).filter(may_be_it).filter(|copy| !is_left_to(view, copy, &first.name)));
@@ -202,9 +207,9 @@ fn check_is_free(facts: &Facts<'_>, name: &DeploymentName) -> Result<(), UserErr
     }
 }
 
-/// The spec of the second deployment. Pure.
+/// Builds the spec of the second deployment.
 ///
-/// Errors: `conflict` for a service that cannot be kept from the first.
+/// Errors: `conflict` for a service that cannot be isolated from the original.
 fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpec, UserError> {
     let mut spec = DeploymentSpec {
         name: name.clone(),
@@ -220,7 +225,7 @@ fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpe
         network.fixed = None;
     }
     for volume in spec.volumes.values_mut() {
-        // A name with placeholders gives each replica a volume of its own, also here.
+        // A name with placeholders gives each replica its own volume, in the second deployment too.
         let pattern = volume.literal_name.take().filter(|literal| Placeholder::is_in(literal));
         let literal_name = pattern.map(|pattern| format!("jaco_{name}_{pattern}"));
         *volume = VolumeSpec {
@@ -246,7 +251,7 @@ fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpe
             attachment.ipv6_address = None;
         }
         service.container.mounts.retain(|mount| match mount {
-            // A socket can be written to however it is mounted.
+            // A socket is writable even if it is mounted read-only.
             Mount::Bind { source, read_only, .. } => *read_only && !is_socket_path(source),
             Mount::Volume { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => true,
         });
@@ -254,7 +259,8 @@ fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpe
     Ok(spec)
 }
 
-/// The record that a saved volume has in the second deployment; `None` if none of its services mounts it.
+/// Returns the record of a backed-up volume in the second deployment, or `None` if none of its services mounts the
+/// volume.
 fn copy_for(
     view: &View,
     plan: &Plan,
@@ -276,7 +282,7 @@ fn copy_for(
         let owner = DataOwner { service, index: index.into(), data: data(path.to_owned()) };
         let volume = derived_volume_name(&format!("{}/{}", spec.name, saved.source));
         let copy = VolumeCopy::unnamed(volume, node()?, spec.name.clone(), owner);
-        // A node may have several superseded copies of one owner.
+        // A node may have several superseded copies for the same replica and path.
         let is_first = plan.steps.iter().all(|step| step.copy.key() != copy.key());
         return Ok(is_first.then(|| VolumeCopy { is_written: true, generation: 1, ..copy }.attached()));
     }
@@ -300,7 +306,8 @@ fn copy_for(
     Ok(Some(VolumeCopy { is_written: true, generation: 1, writers: writers.into_iter().collect(), ..copy }))
 }
 
-/// The node that saved a volume, if that may still run its services. The volumes of one node stay together.
+/// Selects the node that backed up a volume, if it can still run the volume's services. Volumes from the same node stay
+/// together.
 fn node_for(facts: &Facts<'_>, plan: &Plan, first: &DeploymentSpec, saved: &SavedVolume) -> Result<NodeId, UserError> {
     let mut nodes = new_homes(facts.view, first, &saved.volume).nodes;
     if let Some(chosen) = facts.chosen_node()? {

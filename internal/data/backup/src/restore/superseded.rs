@@ -1,4 +1,5 @@
-//! Describes the diverged, older and unused copies of a deployment on one node as if they were a backup, for `volume open`. Pure.
+//! Presents a deployment's diverged, outdated and unused copies on one node as a backup, for `volume open`. Does no
+//! I/O.
 
 use std::cmp::Reverse;
 
@@ -11,7 +12,7 @@ use super::Step;
 use super::plan::Facts;
 use crate::error::SecondError;
 
-/// Returns the node, and its copies with the newest of each volume first.
+/// Returns the node and its copies, with the newest copy of each volume first.
 pub(super) fn find<'a>(facts: &Facts<'a>, spec: &DeploymentSpec) -> Result<(&'a Node, Vec<SavedVolume>), UserError> {
     let view = facts.view;
     if !view.cluster().is_some_and(ClusterMeta::records_divergence) {
@@ -36,7 +37,7 @@ pub(super) fn find<'a>(facts: &Facts<'a>, spec: &DeploymentSpec) -> Result<(&'a 
     Ok((node, copies.into_iter().map(saved).collect()))
 }
 
-/// The first replica that would mount a copy. Its record has lost its writers.
+/// Returns the first replica that would mount a copy, whose record no longer lists its writers.
 fn first_writer(view: &View, spec: &DeploymentSpec, copy: &VolumeCopy) -> Option<(jaco_types::ServiceName, u32)> {
     if let Some(owner) = copy.owner() {
         return Some((owner.service.clone(), owner.index.number()?));
@@ -50,7 +51,7 @@ fn first_writer(view: &View, spec: &DeploymentSpec, copy: &VolumeCopy) -> Option
     })
 }
 
-/// Makes the sources of these steps older copies, as the second deployment has their writes now.
+/// Marks the diverged sources of these steps as outdated, because their writes are now in the second deployment.
 pub(super) fn end_divergence(view: &View, steps: &[&Step], actor: &str) -> Option<Transaction> {
     let mut transaction = Transaction::new(actor);
     let sources = steps.iter().filter_map(|step| view.copy_on(&step.saved.volume, step.node));

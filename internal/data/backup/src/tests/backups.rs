@@ -1,4 +1,4 @@
-//! Tests backups, drills and prunes, and all that may fail in them.
+//! Tests backups, restore tests and prunes, including their failure modes.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -197,7 +197,7 @@ async fn a_prune_keeps_the_last_whole_backup_and_the_last_copy_of_each_volume() 
     }
     end_of(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
     assert_eq!(rig.listed().await, [false, false, true]);
-    // Three stores with their four parts, and the parts that have failed in the last two days.
+    // Three cluster state snapshots with their four parts, plus the parts that failed in the last two days.
     assert_eq!(rig.repository().snapshots.len(), 3 + 4 + 2);
 }
 
@@ -266,7 +266,7 @@ async fn a_cluster_with_an_older_node_gets_no_repository() {
 #[tokio::test(start_paused = true)]
 async fn no_node_is_frozen_while_another_waits_for_a_job() {
     let rig = Rig::new().await;
-    // A job starts on b whenever that has waited for long, and c has a long one in its second round.
+    // A job starts on b once it has waited for long, and c has a long job in its second pass.
     rig.disk("b").lock().jobs = [0, 0, 60].map(Duration::from_secs).into();
     rig.disk("c").lock().jobs = [0, 60].map(Duration::from_secs).into();
     rig.back_up().await.unwrap();

@@ -1,4 +1,4 @@
-//! Keeps the volumes of a node as bytes in memory.
+//! Fakes a node's disk, with volumes stored as bytes in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,23 +13,23 @@ use tokio::time::sleep;
 
 #[derive(Default)]
 pub(super) struct DiskState {
-    /// With the staged copies, whose names begin with `staged-`.
+    /// Includes the staging copies, whose names start with `staged-`.
     pub(super) volumes: BTreeMap<String, Vec<u8>>,
-    /// The deployment that has made a volume, for those that have a label.
+    /// The creating deployment of each volume that has a label.
     pub(super) labels: BTreeMap<String, String>,
-    /// Made for a restore, and not whole yet.
+    /// Volumes that were created for a restore and are not complete yet.
     pub(super) incomplete: BTreeSet<String>,
     pub(super) kept_aside: Vec<Vec<u8>>,
     pub(super) is_full: bool,
-    /// The holds and freezes that are in force, and that there have been.
+    /// The number of active locks and freezes, followed by the totals of each.
     pub(super) standstills: u32,
     pub(super) stops: u32,
     pub(super) freezes: u32,
-    /// How often `pre_backup` was asked for.
+    /// The number of `pre_backup` calls.
     pub(super) dumps: u32,
-    /// The length of each round of a staged copy, and the wait before its freeze begins.
+    /// The duration of each sync pass of a staging copy, and the delay before its freeze starts.
     pub(super) slowness: Duration,
-    /// The time for which each of the next waits for jobs lasts.
+    /// The durations of the upcoming waits for jobs.
     pub(super) jobs: std::collections::VecDeque<Duration>,
 }
 
@@ -174,7 +174,7 @@ impl Settled for MemoryDisk {
     }
 }
 
-/// A volume, or its staged copy.
+/// A volume or its staging copy.
 struct Volume {
     disk: MemoryDisk,
     name: String,

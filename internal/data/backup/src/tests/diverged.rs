@@ -1,4 +1,4 @@
-//! Tests the copy of a server that comes back after a restore.
+//! Tests the diverged copy on a server that comes back after a restore.
 
 use jaco_proto::v1::RestoreBackupRequest;
 use jaco_testkit::{cluster_meta, hostname};

@@ -1,4 +1,4 @@
-//! Tests that backups and restores go by the labels that the nodes report, where two deployments have a volume of one name.
+//! Tests that backups and restores follow the labels that nodes report when two deployments use the same volume name.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use jaco_types::{
 use super::restores::{apply, backed_up};
 use super::rig::{DB, Ended, FILES, NEW_YEAR_2027, Rig, end_of, node, shop};
 
-/// The list in which b reports that `owner` has made the volume of the database.
+/// Returns a volume list in which b reports that `owner` created the database volume.
 fn labelled(owner: &str) -> ListVolumesResponse {
     let volume = |name: &str, host: &str, deployment: &str| v1::Volume {
         engine_name: name.into(),
@@ -25,7 +25,7 @@ fn labelled(owner: &str) -> ListVolumesResponse {
     ListVolumesResponse { volumes: vec![volume(DB, "b", owner), volume(FILES, "c", "shop")], ..Default::default() }
 }
 
-/// The list that b has not answered.
+/// Returns a volume list to which b did not respond.
 fn without_b() -> ListVolumesResponse {
     let mut listed = labelled("shop");
     listed.volumes.retain(|volume| volume.host != "b");
@@ -78,7 +78,7 @@ async fn nothing_is_overwritten_while_the_node_of_a_copy_has_not_listed_its_volu
     assert_eq!(rig.content("c", DB), rig.saved(DB), "a node that is down never answers");
 }
 
-/// `other` has the database's volume too. It is the first writer, and the record names it as the maker.
+/// `other` also uses the database volume. It is the first writer, and the record names it as the creator.
 async fn claimed_by(other: &str, external: bool) -> Rig {
     let mut rig = Rig::new().await;
     rig.shop = None;
@@ -106,7 +106,7 @@ fn label_as_shops(rig: &Rig) {
     rig.disk("b").lock().labels.insert(DB.into(), "shop".into());
 }
 
-/// The deployment under which the newest backup has the database's volume.
+/// Returns the deployment under which the newest backup stores the database volume.
 fn saved_under(rig: &Rig) -> Option<String> {
     let repository = rig.repository();
     let path = crate::restic::volume_path(DB);
@@ -114,7 +114,8 @@ fn saved_under(rig: &Rig) -> Option<String> {
     label.tags.iter().find_map(|tag| tag.strip_prefix("jaco-deployment=")).map(str::to_owned)
 }
 
-/// The one backup knows no label, like those of earlier versions, and has the volume under `app`. The record names `shop`.
+/// The only backup has no labels, like those of earlier versions, and stores the volume under `app`. The record names
+/// `shop`.
 async fn saved_under_app(external: bool) -> Rig {
     let rig = claimed_by("app", external).await;
     rig.back_up().await.unwrap();
@@ -249,7 +250,7 @@ async fn a_restore_names_the_volume_that_backups_have_under_another_deployment()
     restore(&rig, of("shop/db"), labelled("shop")).await.1.unwrap();
     assert_eq!(rig.content("b", DB), rig.saved(DB));
 
-    // The label counts before a backup has corrected the record.
+    // The label applies even before a backup has corrected the record.
     let (plan, ended) = restore(&rig, of("app"), labelled("app")).await;
     ended.unwrap();
     assert_eq!(plan.volumes[0].name, "app/db");
@@ -336,7 +337,7 @@ async fn the_backup_of_an_earlier_volume_of_another_deployment_is_not_restored()
     rig.disk("b").lock().volumes.insert(DB.into(), vec![9]);
     assert_db_has_no_backup(&rig).await;
 
-    // The replicas of both have the same service and number, and shop is applied after the backup.
+    // Both deployments' replicas have the same service name and index, and shop is applied after the backup.
     let rig = saved_under_app(false).await;
     let mut later = deployed(shop());
     later.revision.applied_at_ms = NEW_YEAR_2027 + 3_600_000;
@@ -368,7 +369,7 @@ async fn two_deployments_that_have_each_lost_a_volume_of_one_name_get_their_own(
     }
     rig.back_up().await.unwrap();
 
-    // New servers have taken the names of both nodes.
+    // New servers have taken over the names of both nodes.
     for (host, ..) in cases {
         let copy = rig.view().copy_on(DB, node(host)).unwrap().clone();
         let old = NodeId(copy.node.0 + 10);

@@ -1,6 +1,7 @@
-//! Tests where the data of global services and of those with `reschedule: always` goes after a restore of the cluster.
+//! Tests where a cluster restore places the data of global services and of services with `reschedule: always`.
 //!
-//! The nodes of the rig stand for the new hosts. The old ones have been theirs until the backup, and get other ids then.
+//! The rig's nodes act as the old hosts until the backup, and as the new hosts afterward. The old hosts are then given
+//! different IDs.
 
 use jaco_scheduler::intent::copies_to_await;
 use jaco_testkit::{deployment_name, hostname, service_name};
@@ -15,7 +16,7 @@ fn anonymous(host: &str) -> String {
     host.repeat(64)
 }
 
-/// `db` is global. On each of these hosts it has the host's name in its volume, and in an anonymous one.
+/// `db` is global. On each of these hosts, it stores the hostname in its named volume and in an anonymous volume.
 async fn with_global_db(hosts: &[&str]) -> Rig {
     let mut rig = Rig::new().await;
     rig.shop = None;
@@ -41,7 +42,7 @@ fn to_await(view: &jaco_state::View) -> Vec<&VolumeCopy> {
     copies_to_await(view, &view.list::<VolumeCopy>().map(|copy| copy.volume.clone()).collect())
 }
 
-/// Does to the records what a restore of the cluster does, and gives the nodes these names.
+/// Changes the records as a cluster restore does, and gives the nodes these names.
 fn lose_cluster(rig: &Rig, names: [&str; 3]) {
     let (view, old_id) = (rig.view(), |id: NodeId| NodeId(id.0 + 10));
     let lose = |transaction: &mut jaco_state::Transaction| {

@@ -1,4 +1,4 @@
-//! Tests the helper with the real restic, and with programs that stand in for one which hangs.
+//! Tests the helper with the real restic, and with scripts that simulate a hanging one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ async fn restic_names_its_failures_and_reads_without_a_lock() {
     restic(&["init"]);
     restic(&["backup", address.join("config").to_str().unwrap()]);
     assert_eq!(run("other", Command::Snapshots).await.unwrap_err(), "wrong_key");
-    // Old versions take a lock for some commands in spite of --no-lock.
+    // Old versions take a lock for some commands despite --no-lock.
     std::fs::remove_dir(address.join("locks")).unwrap();
     std::fs::write(address.join("locks"), "").unwrap();
     for command in [Command::Open, Command::Snapshots, Command::Check] {

@@ -1,4 +1,4 @@
-//! Stands in for restic, with a repository in memory.
+//! Fakes restic with an in-memory repository.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -12,24 +12,24 @@ use super::disk::MemoryDisk;
 use crate::restic::failure;
 use crate::{Access, Command, Label, Printed, Restic, Traffic, time_text};
 
-/// The time of each command.
+/// The duration of each command.
 pub(super) const COMMAND_TIME: Duration = Duration::from_secs(1);
 
-/// Tells from the node and the command whether that fails.
+/// Decides whether a command fails on a node.
 pub(super) type Fault = fn(&str, &Command) -> bool;
 
 #[derive(Default)]
 pub(super) struct Repository {
-    /// Empty while there is no repository.
+    /// Empty until the repository exists.
     pub(super) passwords: BTreeSet<String>,
-    /// By id, each with the content of its paths.
+    /// The snapshots by ID, each with the content of its paths.
     pub(super) snapshots: BTreeMap<String, (Label, BTreeMap<String, Vec<u8>>)>,
-    /// A snapshot that fails is stored all the same, as by restic when it cannot read a file.
+    /// A failed snapshot is still stored, as restic does when it cannot read a file.
     pub(super) fault: Option<Fault>,
     pub(super) has_stale_lock: bool,
-    /// The content of a volume that cannot be read, in whichever snapshot.
+    /// Volume content that cannot be read from any snapshot.
     pub(super) damaged: Option<Vec<u8>>,
-    /// The snapshot that a listing leaves out.
+    /// The snapshot that listings omit.
     pub(super) unreadable: Option<String>,
     made: u32,
 }

@@ -1,4 +1,4 @@
-//! Tests restores in a living cluster.
+//! Tests restores in a running cluster.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn of_dead_b(request: &mut RestoreBackupRequest) {
     request.node = "b".into();
 }
 
-/// With one backup, and more writes after it.
+/// Returns a rig with one backup, and more writes after it.
 pub(super) async fn backed_up() -> Rig {
     let mut rig = Rig::new().await;
     rig.back_up().await.unwrap();
@@ -38,7 +38,7 @@ pub(super) fn apply(rig: &Rig, change: impl FnOnce(&mut DeploymentSpec)) {
     rig.cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
 }
 
-/// The nodes of the copies of a volume that replicas use.
+/// Returns the nodes that have a copy of the volume that replicas use.
 fn homes(rig: &Rig, volume: &str) -> Vec<u64> {
     rig.view().copies_of(volume).filter(|copy| !copy.writers.is_empty()).map(|copy| copy.node.0).collect()
 }
@@ -156,7 +156,7 @@ async fn lost_data_goes_only_where_its_service_may_run() {
     assert_eq!(homes(&rig, DB), [1]);
 }
 
-/// A move leaves an older copy, which may have been written after the last backup.
+/// A move leaves an outdated copy, which may have been written after the last backup.
 #[tokio::test(start_paused = true)]
 async fn a_restore_of_lost_data_names_the_newest_copy_that_a_living_node_has() {
     let rig = backed_up().await;
@@ -183,7 +183,7 @@ async fn a_restore_of_lost_data_names_the_newest_copy_that_a_living_node_has() {
                   copy newer; `jaco volume use shop/db --node a` then takes it";
     assert!(error.code == ErrorCode::DataMissing && error.message.contains(advice), "{error}");
 
-    // Nobody must be led to delete a copy whose node could not take the data anyway.
+    // Never suggest deleting a copy whose node could not receive the data anyway.
     let to_a = |request: &mut RestoreBackupRequest| {
         dry_run(request);
         request.to = "a".into();
@@ -297,7 +297,7 @@ async fn a_restore_and_a_prune_exclude_each_other() {
     }
 }
 
-/// Gives the service `files` a copy of the volume `db` too, on its own node.
+/// Gives the `files` service its own copy of the `db` volume, on its own node.
 fn share_db(rig: &Rig, options: serde_json::Value) {
     apply(rig, |spec| {
         let mounts = spec.services["db"].container.mounts.clone();

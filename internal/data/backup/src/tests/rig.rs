@@ -1,4 +1,5 @@
-//! Builds the nodes a, b and c. The deployment `shop` writes each row first to `db` on b, and then to `files` on c. a leads.
+//! Builds a test cluster with the nodes a (the leader), b and c. The deployment `shop` writes each row first to `db` on
+//! b, and then to `files` on c.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -56,7 +57,7 @@ pub(super) fn shop() -> DeploymentSpec {
     DeploymentSpec { volumes, ..deployment_spec("shop", ["db", "files"].map(with_volume)) }
 }
 
-/// Carries the messages between nodes, until a number of them has passed.
+/// Forwards messages between nodes until a set number of them has passed.
 #[derive(Default)]
 struct Link {
     nodes: OnceLock<BTreeMap<NodeId, Backups>>,
@@ -120,7 +121,7 @@ pub(super) struct Rig {
     pub(super) leader: Backups,
     pub(super) key: RecoveryKey,
     pub(super) messages_left: Arc<AtomicU64>,
-    /// Dropping it ends the writes.
+    /// Dropping this stops the writes.
     pub(super) shop: Option<JoinSet<()>>,
     repository: Arc<Mutex<Repository>>,
     disks: [MemoryDisk; 3],
@@ -128,7 +129,7 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    /// A cluster without a repository.
+    /// Creates a cluster without a repository.
     pub(super) fn bare() -> Rig {
         let (cluster, key, secret) =
             (cluster_store(&HOSTS), RecoveryKey::generate().unwrap(), SealSecretKey::generate().unwrap());
@@ -188,7 +189,7 @@ impl Rig {
         }
     }
 
-    /// With a repository on a.
+    /// Creates a cluster with a repository on a.
     pub(super) async fn new() -> Rig {
         let rig = Rig::bare();
         rig.init(|_| {}).await.unwrap();
@@ -223,7 +224,7 @@ impl Rig {
         self.repository.lock().unwrap()
     }
 
-    /// The content of a volume in the newest snapshot that has it.
+    /// Returns a volume's content in the newest snapshot that contains it.
     pub(super) fn saved(&self, volume: &str) -> Vec<u8> {
         let path = crate::restic::volume_path(volume);
         self.repository().snapshots.values().rev().find_map(|(_, paths)| paths.get(&path).cloned()).unwrap()
@@ -246,7 +247,7 @@ impl Rig {
         self.start(backup_task_request::Task::Backup(Default::default()))
     }
 
-    /// A minute later than the last one.
+    /// Advances the clock by a minute, and runs a backup.
     pub(super) async fn back_up(&self) -> Ended {
         self.pass(Duration::from_secs(60));
         end_of(self.start_backup()).await.1
@@ -277,7 +278,7 @@ impl Rig {
         crate::status(&self.view(), None, false, self.leader.now_ms()).unwrap()
     }
 
-    /// Whether each backup of `shop` is whole, the newest first.
+    /// Returns whether each backup of `shop` is complete, newest first.
     pub(super) async fn listed(&self) -> Vec<bool> {
         let events = self.leader.list(v1::ListBackupsRequest { deployment: "shop".into() });
         let is_whole = async |event: Result<v1::BackupEvent, UserError>| match event.unwrap().event {
@@ -287,7 +288,7 @@ impl Rig {
         events.filter_map(is_whole).collect().await
     }
 
-    /// No service stands still, and no staged copy is left.
+    /// Asserts that no service is stopped or frozen, and no staging copy is left.
     pub(super) async fn assert_undisturbed(&self) {
         sleep(Duration::from_secs(20)).await;
         for disk in &self.disks {
@@ -314,7 +315,8 @@ pub(super) async fn end_of(mut events: Answers<v1::BackupEvent>) -> (v1::Restore
     }
 }
 
-/// Two services that write independently, except that a file is written only for a row that the database has.
+/// Simulates two services that write independently, except that a file is written only for a row that is in the
+/// database.
 async fn write_for_ever([(db_disk, db), (files_disk, files)]: [(MemoryDisk, &'static str); 2]) {
     loop {
         sleep(TICK).await;

@@ -1,4 +1,4 @@
-//! Tests when the leader runs tasks, and what the status says of them.
+//! Tests when the leader runs tasks, and how the status reports them.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn cron(text: &str) -> Option<BackupSchedule> {
     Some(BackupSchedule { cron: text.to_owned(), time_zone: String::new() })
 }
 
-/// Looks for due tasks each minute.
+/// Checks for due tasks once per simulated minute.
 async fn run_for(rig: &Rig, minutes: u32) {
     for _ in 0..minutes {
         rig.pass(MINUTE);

@@ -1,4 +1,4 @@
-//! Takes the changes of a round: into a directory, or into a stream to another node, which applies them there.
+//! Applies the changes of a sync pass to a directory, or streams them to another node that applies them.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -14,9 +14,9 @@ use crate::frames::{MAX_FRAME_BYTES, read_frame, read_json, write_frame, write_j
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Change {
-    /// Creates an entry anew; a file is empty.
+    /// Creates or recreates an entry. A file is created empty.
     Put(Entry),
-    /// In a stream: the next frame belongs into this file.
+    /// Only in a stream: the next frame contains data for this file.
     Write {
         path: OsString,
         offset: u64,
@@ -31,7 +31,7 @@ pub(super) trait Receiver {
     fn write(&mut self, path: &OsStr, offset: u64, block: &[u8]) -> io::Result<()>;
 }
 
-/// Writes the input of [`receive`].
+/// Encodes changes as input for [`receive`].
 pub(super) struct Stream<W>(pub(super) W);
 
 impl<W: Write> Receiver for Stream<W> {
@@ -55,7 +55,7 @@ impl Receiver for Directory<'_> {
                 writable(&path)?.set_len(entry.size)?;
                 set_metadata(&path, &entry)
             }
-            // A path cannot be located when a file has replaced its directory. Then it is gone already.
+            // The path cannot be located if a file has replaced its directory, in which case it is already gone.
             Change::Remove(path) => self.locate(path).map_or(Ok(()), |path| remove(&path)),
         }
     }
@@ -72,7 +72,7 @@ fn writable(path: &Path) -> io::Result<File> {
     File::options().write(true).open(path)
 }
 
-/// Applies one round, and waits until it is on the disk.
+/// Applies one sync pass, and syncs it to disk.
 pub(crate) fn receive(root: &Path, mut input: impl Read) -> io::Result<()> {
     let mut directory = Directory::new(root);
     while let Some(change) = read_json(&mut input)? {

@@ -1,6 +1,6 @@
-//! Writes a file as a sparse entry of the GNU format: a map of its extents, and then their data.
+//! Writes a file as a GNU sparse entry: a map of its extents, followed by their data.
 //!
-//! Releases up to 0.0.3 refuse such an entry. They would restore one of the PAX format with wrong content.
+//! Releases up to 0.0.3 reject such an entry, whereas they would restore a PAX sparse entry with the wrong content.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,7 +11,7 @@ use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 
 use crate::entry::invalid;
 
-/// Puts the first extents into the header. Returns the blocks with the others, which precede the data.
+/// Writes the first extents into the header. Returns the blocks with the remaining extents, which precede the data.
 pub(super) fn write_map(header: &mut Header, extents: &[Range<u64>], size: u64) -> io::Result<Vec<u8>> {
     header.set_entry_type(EntryType::GNUSparse);
     // An empty extent marks the end of a file that ends with a hole.
@@ -38,7 +38,8 @@ pub(super) fn write_map(header: &mut Header, extents: &[Range<u64>], size: u64) 
     Ok(blocks)
 }
 
-/// Reads ranges of a file one after the other. What has been cut off the file meanwhile reads as zeros, so the archive stays readable.
+/// Reads ranges of a file in sequence. If the file was truncated in the meantime, the rest reads as zeros, so that the
+/// archive stays readable.
 pub(super) struct Extents<'a> {
     file: &'a File,
     current: Range<u64>,

@@ -1,4 +1,4 @@
-//! Tests the helper as the daemon sees it: requests and answers in frames, some of them cut off.
+//! Tests the helper from the daemon's side: framed requests and responses, some of them truncated.
 
 use std::io::{self, Read, Write};
 
@@ -14,7 +14,7 @@ fn request(root: &TempDir, operation: Operation, body: &[u8]) -> Vec<u8> {
     input
 }
 
-/// The body of each answer, or the message of its failure.
+/// Returns the body of each response, or its error message.
 fn answers(input: &[u8]) -> Vec<Result<Vec<u8>, String>> {
     let mut output = Vec::new();
     serve(input, &mut output).unwrap();
@@ -89,7 +89,7 @@ fn a_secret_in_the_root_is_rewritten_in_place_and_one_below_it_is_replaced() {
         answer(&secrets, Operation::WriteSecrets, &archive).unwrap();
     };
     write("the-first");
-    // An open file stays with its inode, as the mount of a single file does.
+    // An open file keeps its inode, as a single-file bind mount does.
     let opened = ["own", "d/shared"].map(|path| std::fs::File::open(secrets.path().join(path)).unwrap());
     write("second");
     assert_eq!(opened.map(|file| io::read_to_string(file).unwrap()), ["second\n", "the-first\n"]);

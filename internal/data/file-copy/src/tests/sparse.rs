@@ -1,12 +1,12 @@
-//! Tests that holes cost nothing. The files are so large that a test which reads their holes does not end.
+//! Tests that holes cost nothing. The files are so large that a test that read their holes would never finish.
 
 use super::*;
 
-/// Each file has 1 TiB. `many` has more extents than one header holds.
+/// Each file is 1 TiB. `many` has more extents than fit in one header.
 const FILES: &str = "truncate -s 1T empty many end; echo last >>end
     for n in $(seq 0 39); do echo $n | dd of=many bs=1G seek=$n conv=notrunc; done";
 
-/// The sizes, and the data at the offsets of [`FILES`].
+/// Returns the file sizes, and the data at the offsets that [`FILES`] writes to.
 fn samples(root: &TempDir) -> String {
     shell(
         root,
@@ -47,7 +47,7 @@ fn a_mirror_skips_holes_and_clears_data_that_has_become_a_hole() {
     let (source, staged, mut sender) = (tree(FILES), tree(""), mirror::Sender::default());
     sender.round_into(source.path(), staged.path(), mirror::Round::Live).unwrap();
     assert_eq!(samples(&staged), samples(&source));
-    // The second sender must read what the first has left.
+    // The second sender must read what the first one left.
     for (mut sender, kept) in [(sender, "30G"), (mirror::Sender::default(), "20G")] {
         shell(
             &source,
