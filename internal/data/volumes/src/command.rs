@@ -1,23 +1,23 @@
-//! Defines the commands that an operator gives for a volume.
+//! Defines the operator commands for a volume.
 
 use jaco_proto::v1;
 use jaco_types::{DeploymentName, Hostname};
 
 use crate::frozen_backup::FrozenBackup;
 
-/// An operator's command for one volume of this node.
+/// An operator command for one volume on this node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Command {
-    /// The volume's name in the engine.
+    /// The Docker volume name.
     pub volume: String,
-    /// What to do with it.
+    /// The operation to perform.
     pub verb: Verb,
-    /// The operator, whose rights were checked.
+    /// The operator's identity, which has already been authorized.
     pub identity: String,
 }
 
 impl Command {
-    /// All volumes that it works on.
+    /// Returns all volumes that the command operates on.
     pub fn volumes(&self) -> Vec<String> {
         let others = match &self.verb {
             Verb::FrozenBackup(backup) => backup.other_volumes(),
@@ -27,28 +27,29 @@ impl Command {
     }
 }
 
-/// What a command does.
+/// The operation that a command performs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Verb {
-    /// Answers with the volume's archive.
+    /// Responds with an archive of the volume.
     Backup,
-    /// Answers with its archive and those of further volumes, as of one moment, and stops no container.
+    /// Responds with archives of this and other volumes from the same point in time, without stopping any container.
     FrozenBackup(FrozenBackup),
-    /// Replaces its content by an archive.
+    /// Replaces the volume's content with an archive.
     Restore(Restore),
-    /// Moves it to this node, with its services and their other volumes.
+    /// Moves the volume to this node, along with its services and their other volumes.
     Move(Hostname),
-    /// Deletes it.
+    /// Deletes the volume.
     Remove,
-    /// Makes it as a copy of this volume of docker compose.
+    /// Creates the volume as a copy of this Docker Compose volume.
     CopyFromCompose(Box<v1::ComposeVolume>),
 }
 
-/// The choices of a restore.
+/// The options of a restore.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Restore {
-    /// The content that it replaces is not kept.
+    /// Whether to discard the replaced content instead of saving it.
     pub discards_content: bool,
-    /// The deployment that the restore is for. While none has this name, a missing volume is made for its first apply.
+    /// The deployment that the restore is for. If it does not exist yet, a missing volume is created for its first
+    /// apply.
     pub deployment: Option<DeploymentName>,
 }

@@ -1,6 +1,7 @@
-//! Commits a move. Unless the node stops or is removed, it returns only when it is certain whether that has happened.
+//! Commits a volume move. Unless the node stops or is removed, this returns only once the outcome is certain.
 //!
-//! After a failure the services start again on the old node. If the transaction could still arrive then, their writes would be lost.
+//! After a failure, the services restart on the source node. If the transaction could still be applied at that point,
+//! their writes would be lost.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use jaco_types::{Hostname, Node, NodeId, UserError};
 
 use crate::error::MoveError;
 
-/// Pause between two attempts to reach a leader.
+/// Delay between attempts to reach a leader.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A move as it was planned at its beginning.
+/// A move as it was planned when it started.
 pub(crate) struct Decision {
     volume: String,
     from: NodeId,
@@ -27,7 +28,7 @@ impl Decision {
         Ok(Decision { planned: VolumeMove::plan(view, volume, from, &to)?, volume: volume.to_owned(), from, to })
     }
 
-    /// Refuses the move unless it would be planned the same way now.
+    /// Rejects the move unless it would still be planned the same way.
     pub(crate) fn check(&self, view: &View) -> Result<(), UserError> {
         if Decision::new(view, &self.volume, self.from, &self.to.hostname)?.planned == self.planned {
             return Ok(());
@@ -45,7 +46,7 @@ pub(crate) async fn commit(store: &dyn Store, decision: &Decision, identity: &st
     }
 }
 
-/// Finds the transaction of a move in the store, or makes sure that it never gets there.
+/// Either finds the move's transaction in the cluster state, or ensures that it can never be applied.
 async fn settle(store: &dyn Store, planned: &VolumeMove, identity: &str) -> Result<(), UserError> {
     tracing::warn!(volumes = ?planned.volumes, "the services stay stopped until a leader tells whether their move was committed");
     loop {
@@ -60,7 +61,8 @@ async fn settle(store: &dyn Store, planned: &VolumeMove, identity: &str) -> Resu
         match update(store, Retry::default(), call_off).await {
             Ok(_) if is_committed => return Ok(()),
             Ok(_) => return Err(MoveError::CalledOff.into()),
-            // The ledger of the old volume makes the next daemon ask a leader before it starts a container there.
+            // The source volume's state file makes the next daemon check with a leader before it starts a container
+            // there.
             Err(UpdateError::Propose(ProposeError::Stopped | ProposeError::NodeRemoved)) => {
                 return Err(ProposeError::OutcomeUnknown.user_error());
             }

@@ -1,4 +1,5 @@
-//! Finds the volumes that docker compose has made on this node, so that an apply does not start empty beside them.
+//! Finds volumes that Docker Compose created on this node, so that an apply does not start with empty volumes next to
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +9,13 @@ use jaco_types::UserError;
 use crate::Volumes;
 
 impl Volumes {
-    /// The volumes that docker compose has made on this node for these projects or with these names, and those of other
-    /// projects that look like them.
+    /// Returns the Docker Compose volumes on this node that belong to these projects or have these names, and similar
+    /// volumes of other projects.
     pub async fn of_compose(
         &self,
         wanted: &v1::ComposeVolumesRequest,
     ) -> Result<v1::ComposeVolumesResponse, UserError> {
-        // One is enough to stop an apply, and each costs several calls of the engine while that waits.
+        // One match is enough to stop an apply, and each project costs several Docker API calls while the apply waits.
         const MAX_OTHER_PROJECTS: usize = 8;
         let mut volumes = Vec::new();
         for project in &wanted.projects {

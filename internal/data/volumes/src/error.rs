@@ -1,13 +1,13 @@
-//! Says why a command on a volume has failed, and gives each failure its code, advice and details.
+//! Defines the errors of volume commands, with their codes, advice and details.
 
 use jaco_types::{DeploymentName, Divergence, ErrorCode, UserError, size_text};
 
-/// The error for data or a call that has ended too early.
+/// Returns the error for a stream or call that ended prematurely.
 pub fn cut_off(text: impl Into<String>) -> UserError {
     UserError::new(ErrorCode::Unreachable, text)
 }
 
-/// Why data or a call has ended too early.
+/// A stream or call that ended prematurely.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CutOff {
     #[error("the caller has gone")]
@@ -16,10 +16,10 @@ pub(crate) enum CutOff {
     ClientSendsNothing,
     #[error("the client stopped taking data, so the backup is incomplete")]
     ClientTakesNothing,
-    /// The old node's messages have ended within a step of a move, or are out of order.
+    /// The source node's messages ended in the middle of a move step, or are out of order.
     #[error("the data was cut off, so nothing was changed")]
     Incomplete,
-    /// The new node has not confirmed a step of a move.
+    /// The destination node did not confirm a move step.
     #[error("it has ended the call")]
     Unconfirmed,
 }
@@ -30,12 +30,12 @@ impl From<CutOff> for UserError {
     }
 }
 
-/// Why the old node has not moved a volume.
+/// An error on the source node of a move.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
     #[error("the deployment has changed meanwhile, so nothing was moved; try again")]
     PlanChanged,
-    /// The commit got no answer, and another transaction has made sure that it never takes effect.
+    /// The commit received no response, and another transaction ensured that it can never take effect.
     #[error("the cluster lost its leader while the move was committed, so nothing was moved; try again")]
     CalledOff,
     #[error("nothing was moved, because of the new node: {}", .0.message)]
@@ -52,7 +52,8 @@ impl From<MoveError> for UserError {
     }
 }
 
-/// Why the new node refuses a move. The texts follow that of [`MoveError::NewNode`], so "it" is that node.
+/// The reason why the destination node rejects a move. These messages follow that of [`MoveError::NewNode`], so "it" is
+/// that node.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReceiveError {
     #[error("no service mounts {volume}")]
@@ -82,10 +83,10 @@ impl From<ReceiveError> for UserError {
     }
 }
 
-/// Why a restore has no volume to write to. `name` is that by which commands take a copy.
+/// An error in selecting the volume that a restore writes to. `name` identifies a copy as commands do.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TargetError {
-    /// The volume is named after its node, and the one of this node has data.
+    /// The volume is named after its node, and this node's volume already holds data.
     #[error(
         "on that node the volume is {name}, which has other data; name another node, or run \
          `jaco volume remove {name}`"
@@ -117,7 +118,7 @@ impl From<TargetError> for UserError {
     }
 }
 
-/// A command is for one deployment, and another has made the volume of that name.
+/// The volume that a command targets was created by a different deployment.
 #[derive(Debug, thiserror::Error)]
 #[error("on that node the volume {volume} belongs to deployment {owner}, so it stays as it is; {advice}")]
 pub(crate) struct OfOtherDeployment {
@@ -132,7 +133,7 @@ impl From<OfOtherDeployment> for UserError {
     }
 }
 
-/// Why volumes cannot be copied in a freeze.
+/// An error that prevents a backup with a freeze.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FreezeError {
     #[error("the limit of a freeze must be above 0, and at most {most_seconds}s: requests would fail after that")]

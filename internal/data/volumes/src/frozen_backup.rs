@@ -1,8 +1,8 @@
-//! Backs up volumes as of one moment while their services run (docs/adr/0028).
+//! Takes a point-in-time backup of volumes without stopping their services (docs/adr/0028).
 //!
-//! The archives are read from staged copies, so the freeze never waits for the client.
+//! The archives are read from staging copies, so the freeze never waits for the client.
 //!
-//! Invariant: no byte is sent unless the last round of every volume has ended within one freeze.
+//! Invariant: nothing is sent unless the final sync pass of every volume finished within a single freeze.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::node::Disk;
 use crate::output::Output;
 use crate::staging::Staging;
 
-/// The choices of a backup that freezes.
+/// The options of a backup with a freeze.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FrozenBackup {
     other_volumes: Vec<String>,
@@ -22,7 +22,7 @@ pub struct FrozenBackup {
 }
 
 impl FrozenBackup {
-    /// Errors: `validation_failed` for a limit of 0 or above 50 s, and `request_too_large` for more than 64 volumes.
+    /// Errors: `validation_failed` if the limit is 0 or above 50 s, and `request_too_large` for more than 64 volumes.
     pub fn new(other_volumes: Vec<String>, limit: Duration) -> Result<Self, UserError> {
         if limit.is_zero() || limit > LONGEST_FREEZE {
             return Err(FreezeError::LimitOutOfRange { most_seconds: LONGEST_FREEZE.as_secs() }.into());
@@ -33,12 +33,12 @@ impl FrozenBackup {
         Ok(FrozenBackup { other_volumes, limit })
     }
 
-    /// The volumes that are copied together with that of the command.
+    /// Returns the volumes that are copied together with the command's own volume.
     pub fn other_volumes(&self) -> &[String] {
         &self.other_volumes
     }
 
-    /// The longest time for which the containers may be frozen.
+    /// Returns the maximum duration of the freeze.
     pub fn limit(&self) -> Duration {
         self.limit
     }
@@ -58,7 +58,7 @@ pub(crate) async fn back_up(
             staging.catch_up(disk, &report).await
         };
         let settled = output.while_wanted(copy_live).await?;
-        // It is short, and goes on without the client, so that the node knows when the containers run again.
+        // The freeze is short and continues without the client, so that the node knows when the containers resume.
         let took = staging.freeze(settled, limit, async { Ok(()) }, &report).await?;
         report(&format!("sending the copy, after a freeze of {:.1} s", took.as_secs_f32()));
         output.while_wanted(send(&mut staging, output)).await

@@ -1,96 +1,104 @@
-//! Backs up, restores, moves and removes the volumes of this node.
+//! Backs up, restores, moves and removes the volumes on this node.
 //!
-//! A volume lies on the disk of one node, and nothing replicates it. The danger is therefore a container that starts on
-//! the wrong data, such as an empty volume or the one that a move has left, and takes writes there. The node's [`Disk`]
-//! and its [`Peers`] are behind traits, so the whole protocol of a move runs in one process.
+//! A volume is stored on one node's disk and is not replicated. The main risk is therefore a container that starts on
+//! the wrong data, such as an empty volume or the copy that a move left behind, and accepts writes there. The node's
+//! [`Disk`] and its [`Peers`] are behind traits, so tests can run the entire move protocol in one process.
 //!
-//! # Records, ledgers and holds
+//! # Records, state files and locks
 //!
-//! - The **record** ([`jaco_types::VolumeCopy`], in the store, from feature level 7) says which copy counts. A copy is
-//!   a volume on one node. It is *valid*, *older* or *diverged*, may be *written*, and names the replicas whose data it is. The
-//!   scheduler places a replica at its valid copy. The runtime checks the record again before each start, because a
-//!   move may have overtaken the scheduler's plan.
-//! - The **ledger** is a file that the runtime keeps for each volume. It says what is on this disk, also when the
-//!   node's view of the store is old.
-//!   It names the project files that were unpacked there, and has one of four phases:
+//! - The **record** ([`jaco_types::VolumeCopy`], in the cluster state from feature level 7) determines which copy is
+//!   authoritative. A copy is a volume on one node. It is *valid*, *outdated* or *diverged*, may be *written*, and
+//!   lists the replicas that it belongs to. The scheduler places a replica on the node with its valid copy. The runtime
+//!   checks the record again before each start, because a move may have overtaken the scheduler's plan.
+//! - The **state file** is a file that the runtime keeps for each volume. It describes what is on this disk, even if
+//!   the node's view of the cluster state is stale. It lists the project files that were unpacked there, and has one of
+//!   four phases:
 //!
 //!   ```text
-//!   New        no container has run on it, so its content may be replaced
-//!   InUse      it may hold data; no move overwrites it
-//!   Receiving  a move or a restore has not filled it yet; no container starts on it
-//!   Moved      it is the old or the new end of a move; a container starts only after a leader has
+//!   New        no container has run on the volume, so its content may be replaced
+//!   InUse      it may hold data; a move never overwrites it
+//!   Receiving  a move or restore has not filled it yet; no container starts on it
+//!   Moved      it is the source or destination of a move; a container starts only after a leader has
 //!              confirmed the records, and that start makes it InUse
 //!   ```
 //!
-//! - A **hold** ([`Hold`]) makes the runtime stop the containers on some volumes, and keep them stopped. It first waits
-//!   for the jobs on them. It is in memory only and ends when it is dropped, so no dead command keeps a service down.
+//! - A **lock** ([`Hold`]) makes the runtime stop the containers on some volumes and keep them stopped, after waiting
+//!   for the jobs on them. It exists only in memory and is released when dropped, so a dead command cannot keep a
+//!   service down.
 //!
-//! # A move
+//! # Moving a volume
 //!
-//! The API checks the operator's rights, and takes the [`Command`] to the old node, which leads the move.
+//! The API checks the operator's permissions and forwards the [`Command`] to the source node, which coordinates the
+//! move.
 //!
 //! ```text
-//!    old node (sender.rs, commit.rs)                new node (receiver.rs)
+//!    source (sender.rs, commit.rs)                  destination (receiver.rs)
 //! 1  plans the move
-//! 2  opens and measures    -- Start ------------>   refuses if a replica has its data there, if its ledger
-//!                                                   is InUse, or without room; pulls the images;
+//! 2  opens and measures    -- Start ------------>   rejects if a replica has its data there, if its state
+//!                                                   file is InUse, or if space is short; pulls the images;
 //!                          <- Ready -------------   empties its volume: Receiving
-//! 3  1 to 5 rounds while   -- Data, RoundEnd --->   writes the changes, and syncs
-//!    the services run      <- RoundOnDisk -------
-//! 4  checks the plan, and takes the hold
-//! 5  the last round        -- as in 3 ---------->   has an exact copy
-//! 6  its ledger: Moved     -- Data, LedgerEnd -->   stores the same ledger: Moved
+//! 3  1 to 5 sync passes    -- Data, RoundEnd --->   writes the changes, and syncs
+//!    while services run    <- RoundOnDisk -------
+//! 4  checks the plan, and takes the lock
+//! 5  the final pass        -- as in 3 ---------->   has an exact copy
+//! 6  state file: Moved     -- Data, LedgerEnd -->   stores the same state file: Moved
 //!                          <- LedgerOnDisk ------
-//! 7  checks the plan, commits, and drops the hold
+//! 7  checks the plan, commits, and releases the lock
 //! 8  ends the call         ---------------------->  closes its volume
 //! ```
 //!
-//! The scheduler's [`jaco_scheduler::intent::VolumeMove`] is the plan of step 1: the services on the volume, their
-//! other volumes, and so on. Each volume has a call of its own, and all of them finish a step before the next begins.
-//! `jaco_file_copy` makes and applies the rounds, in a helper container, as the daemon may not read volumes. A round has
-//! only the blocks that differ from the round before, which keeps the stop from step 4 on short. In step 6 a ledger
-//! that is `New` stays so, as its volume has no data to protect.
+//! The plan in step 1 is the scheduler's [`jaco_scheduler::intent::VolumeMove`]: the services that use the volume,
+//! their other volumes, and so on. Each volume has its own call, and all calls finish a step before the next step
+//! starts. `jaco_file_copy` produces and applies the sync passes in a helper container, because the daemon has no
+//! permission to read volumes. A pass contains only the blocks that changed since the previous pass, which keeps the
+//! downtime from step 4 on short. In step 6, a state file that is `New` stays `New`, because its volume has no data to
+//! protect.
 //!
-//! The commit is one transaction of the scheduler. It makes the old records older and the new ones valid, and deletes
-//! the replicas on the old node. The scheduler then creates them again beside their data. The old volume stays on its
-//! disk until an operator removes it, or a move back replaces it.
+//! The commit is a single scheduler transaction. It marks the source records as outdated and the destination records as
+//! valid, and deletes the replicas on the source node. The scheduler then recreates them next to their data. The source
+//! volume stays on its disk until an operator removes it, or a move back replaces it.
 //!
 //! # Invariants
 //!
-//! - The old copy counts until the commit, and the new one from then on. Two valid copies would each get some writes.
-//! - The commit comes after the new node has everything on its disk. Otherwise a power cut there would lose data.
-//! - The hold lasts from before the last round until it is certain whether the commit has happened, or the daemon
-//!   ends. A write to the old copy in that time would be lost. So step 7 goes on when the client has gone, unlike the
-//!   steps before it.
-//! - One command at a time has a volume open. So no restore or removal comes between the steps on the old node, nor
-//!   on the new one while the call lasts.
-//! - The label of a volume says whose it is. Placeholders can give two deployments one name, and the record may then
-//!   name the wrong one. So a restore, a move and the end of a preview leave a volume with another label alone.
+//! - The source copy is authoritative until the commit, and the destination copy from then on. Two valid copies would
+//!   each receive some of the writes.
+//! - The commit happens only after the destination has synced everything to disk. Otherwise a power failure there would
+//!   lose data.
+//! - The lock is held from before the final pass until the outcome of the commit is certain, or the daemon exits. A
+//!   write to the source copy during that time would be lost. Unlike the earlier steps, step 7 therefore continues if
+//!   the client disconnects.
+//! - Only one command at a time has a volume open. No restore or removal can therefore run between the steps on the
+//!   source node, or on the destination node while the call lasts.
+//! - A volume's label identifies its owner. Placeholders can give two deployments the same volume name, and the record
+//!   may then name the wrong one. A restore, a move and a preview cleanup therefore never touch a volume with another
+//!   deployment's label.
 //!
-//! # When a move is cut off
+//! # Interrupted moves
 //!
-//! - Before step 7, by the client, the network or the death of either daemon: the old copy is still the valid one. The
-//!   hold ends, and the services go on with that copy. The new node's runtime empties a volume that is still
-//!   `Receiving`. One that has its ledger from step 6 stays until the next move or a removal.
-//! - In step 7, without an answer to the commit: the transaction may still arrive. The old node keeps the hold, and
-//!   proposes a second transaction that excludes the first. It returns when the store has one of the two. If its store
-//!   stops or the node is removed first, it returns without knowing, and the phase `Moved` guards the old copy.
-//! - In step 7, by a cut between the nodes: the new node closes its volume, and the commit may still arrive. A removal
-//!   or a restore there acts as if it had come just after the move. The old copy stays as the older one.
-//! - In step 6 or 7, by the death of the old daemon: the hold is gone, and the next daemon's view may lack the commit.
-//!   The phase `Moved` makes it ask a leader before it starts a container on the old copy.
+//! - Before step 7, because of the client, the network or a crash of either daemon: the source copy is still the valid
+//!   one. The lock is released, and the services continue with that copy. The destination's runtime empties a volume
+//!   that is still `Receiving`. A volume that received its state file in step 6 stays until the next move or a removal.
+//! - In step 7, with no response to the commit: the transaction may still be applied. The source node keeps the lock,
+//!   and proposes a second transaction that conflicts with the first. It returns once the cluster state contains one of
+//!   the two. If its store stops or the node is removed first, it returns without knowing the outcome, and the `Moved`
+//!   phase protects the source copy.
+//! - In step 7, because of a partition between the nodes: the destination closes its volume, and the commit may still
+//!   be applied. A removal or restore there behaves as if it had run just after the move. The source copy remains as an
+//!   outdated copy.
+//! - In step 6 or 7, because the source daemon crashed: the lock is gone, and the restarted daemon's view may lack the
+//!   commit. The `Moved` phase makes it check with a leader before it starts a container on the source copy.
 //!
-//! # The other commands, and the files
+//! # Other commands and module layout
 //!
-//! A backup reads under a hold, unless a `pre_backup` command has run. A restore takes a hold, and keeps the present
-//! content aside unless told not to. It replaces nothing before the whole archive has arrived, and the runtime finishes
-//! an exchange that a crash has cut off. A removal deletes the volume, and then its record. These three are in this
-//! file.
+//! A backup reads under a lock, unless a `pre_backup` command has run. A restore takes a lock, and saves the current
+//! content unless told to discard it. It replaces nothing until the entire archive has arrived, and the runtime
+//! finishes a swap that a crash interrupted. A removal deletes the volume and then its record. These three commands are
+//! in this file.
 //!
-//! `command.rs` defines the commands, `node.rs` the traits, `output.rs` the stream of answers, and `error.rs` the
-//! failures. `rounds.rs` decides how many rounds are made. `making.rs` finds the volume that a restore writes to.
-//! `staging.rs` and `frozen_backup.rs` copy volumes as of one moment without stopping a container. `previews.rs`
-//! deletes the data of ended previews, and `compose.rs` finds the volumes that docker compose has left.
+//! `command.rs` defines the commands, `node.rs` the traits, `output.rs` the response stream, and `error.rs` the errors.
+//! `sync_passes.rs` decides how many sync passes to run. `restore_target.rs` finds the volume that a restore writes to.
+//! `staging.rs` and `frozen_backup.rs` take point-in-time copies of volumes without stopping containers. `previews.rs`
+//! deletes the data of ended previews, and `compose.rs` finds volumes that Docker Compose left behind.
 
 mod command;
 mod commit;
@@ -130,43 +138,44 @@ pub use staging::Staging;
 
 use error::{CutOff, OfOtherDeployment, TargetError};
 
-/// A client that neither sends nor takes data for this long must not keep a service stopped.
+/// A client that neither sends nor reads data for this long must not keep a service stopped.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 
-/// The volumes of one node. Cheap to clone.
+/// The volume service of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct Volumes {
     node: NodeId,
     store: Arc<dyn Store>,
     disk: Arc<dyn Disk>,
     peers: Arc<dyn Peers>,
-    /// Each task ends when its answers are dropped; one that commits a move, when that is decided or the store has stopped.
+    /// Each task ends when its response stream is dropped. A task that is committing a move ends once the outcome is
+    /// known or the store has stopped.
     tasks: TaskTracker,
-    /// The volumes that a restore has open, or waits for.
+    /// The volumes that a restore has open or is waiting for.
     restoring: Arc<Mutex<BTreeMap<String, Weak<()>>>>,
 }
 
 /// A volume that is open for a restore.
 pub struct RestoreTarget {
-    /// Its name in this node's engine.
+    /// The Docker volume name on this node.
     pub name: String,
-    /// The volume itself.
+    /// The open volume.
     pub volume: Box<dyn OpenVolume>,
     _claim: Arc<()>,
 }
 
 impl Volumes {
-    /// Connects the parts.
+    /// Creates the service.
     pub fn new(node: NodeId, store: Arc<dyn Store>, disk: Arc<dyn Disk>, peers: Arc<dyn Peers>) -> Self {
         Volumes { node, store, disk, peers, tasks: TaskTracker::new(), restoring: Arc::default() }
     }
 
-    /// The cluster's volumes on this node.
+    /// Returns the cluster's volumes on this node.
     pub async fn list(&self) -> Result<Vec<v1::Volume>, UserError> {
         self.disk.list().await
     }
 
-    /// Starts a command. `archive` is read by a restore only. The last answer is `done` or an error.
+    /// Starts a command. Only a restore reads `archive`. The last response is `done` or an error.
     pub fn start(&self, command: Command, archive: Pieces<'static>) -> Answers<v1::VolumeEvent> {
         let (output, events) = Output::new();
         let volumes = self.clone();
@@ -177,7 +186,7 @@ impl Volumes {
         events
     }
 
-    /// Starts the new node's side of a move.
+    /// Starts the destination node's side of a move.
     pub fn receive(
         &self,
         messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
@@ -192,14 +201,15 @@ impl Volumes {
         confirmations
     }
 
-    /// The node's disk, for work that is no command on one volume.
+    /// Returns the node's disk, for operations other than single-volume commands.
     pub fn disk(&self) -> &dyn Disk {
         &*self.disk
     }
 
-    /// Opens the volume that a restore writes to, and makes it if the node lacks it.
+    /// Opens the volume that a restore writes to, creating it if it does not exist on this node.
     ///
-    /// It waits for a backup of the volume, and tells `report` so. It does not wait for another restore, whose result it would replace.
+    /// Waits for a running backup of the volume, and reports that through `report`. Fails if another restore is
+    /// running, because this one would overwrite its result.
     pub async fn open_for_restore(
         &self,
         name: &str,
@@ -237,7 +247,7 @@ impl Volumes {
         Ok(claim)
     }
 
-    /// The deployment that has made a volume here, if that is not the `meant` one.
+    /// Returns the deployment that created a volume on this node, if it is not the `expected` one.
     async fn other_owner(&self, volume: &str, meant: &DeploymentName) -> Result<Option<String>, UserError> {
         Ok(self.disk.deployment_of(volume).await?.filter(|owner| owner.as_str() != meant.as_str()))
     }
@@ -277,7 +287,8 @@ impl Volumes {
             Verb::Move(to) => {
                 let copied = output.while_wanted(sender::copy(self, name, to, output)).await?;
                 output.progress("committing the move", 0);
-                // `copied` has the hold, which must last until the commit is decided. So this goes on without the client.
+                // `copied` owns the lock, which must be held until the commit's outcome is known, so this continues
+                // without the client.
                 let committed = commit::commit(&*self.store, &copied.decision, &command.identity).await;
                 copied.end().await;
                 committed

@@ -1,4 +1,4 @@
-//! Finds the volume that a restore writes to on a node, and the spec by which it is made if the node lacks it. Pure.
+//! Finds the volume that a restore writes to on a node, and the spec to create it from if it is missing. Does no I/O.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -13,16 +13,16 @@ use jaco_types::{
 
 use crate::error::TargetError;
 
-/// What a restore writes to.
+/// The volume that a restore writes to.
 pub(crate) struct Target<'v> {
-    /// The volume's name in this node's engine.
+    /// The Docker volume name on this node.
     pub(crate) volume: String,
-    /// `None` when no restore makes it.
+    /// `None` if a restore cannot create the volume.
     pub(crate) spec: Option<Cow<'v, DeploymentSpec>>,
 }
 
-/// `named` and `deployment` are those that the operator or the plan of a restore has named. It refuses a restore that would
-/// take the place of data that the operator has not named.
+/// Resolves the target for the volume `named` and the `deployment` that the operator or the restore plan specified.
+/// Rejects a restore that would replace data that the operator did not specify.
 pub(crate) fn target<'v>(
     view: &'v View,
     named: &str,
@@ -50,7 +50,7 @@ pub(crate) fn target<'v>(
     if let Some(spec) = meant_spec(view, named, node, deployment)?.or_else(|| VolumeMove::owner(view, named)) {
         return Ok(Target { spec: Some(with_name_filled(view, spec, named, &volume)), volume });
     }
-    // The client takes the volume for a new one if the node that has it did not answer the list.
+    // The client treats the volume as new if the node that has it did not respond to the list request.
     let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_superseded() && is_up(view, copy.node);
     let is_new_here = view.copy_on(named, node).is_none();
     if is_new_here && let Some(copy) = view.copies_of(named).find(is_unseen) {
@@ -64,8 +64,9 @@ fn is_up(view: &View, node: NodeId) -> bool {
     view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state != NodeState::Down)
 }
 
-/// Placeholders can give two specs one name, and the spec decides a new volume's label. The named deployment goes first. An older
-/// node names none when it leads a restore. Then the record of the replaced copy decides: that of this node, or else a lost one.
+/// Selects the spec that determines a new volume's label, since placeholders can give two specs the same volume name.
+/// The specified deployment takes priority. An older coordinating node specifies none. The record of the replaced copy
+/// then decides: this node's record, or else that of a lost copy.
 fn meant_spec<'v>(
     view: &'v View,
     volume: &str,
@@ -97,7 +98,8 @@ fn meant_spec<'v>(
     Ok(specs.first().copied())
 }
 
-/// A name with placeholders stands for many volumes. Only one that has a record is made, under the name that it has on this node.
+/// A name with placeholders stands for many volumes. Only one that has a record is created, under the name that it has
+/// on this node.
 fn with_name_filled<'v>(view: &View, spec: &'v DeploymentSpec, named: &str, here: &str) -> Cow<'v, DeploymentSpec> {
     let is_pattern = |key: &&VolumeName| Placeholder::is_in(&spec.engine_volume(key)) && spec.is_volume_of(key, named);
     let mut filled = Cow::Borrowed(spec);
@@ -109,7 +111,7 @@ fn with_name_filled<'v>(view: &View, spec: &'v DeploymentSpec, named: &str, here
 }
 
 fn before_first_apply(view: &View, volume: &str, deployment: &DeploymentName) -> Option<DeploymentSpec> {
-    // Without a record no replica would go to the volume.
+    // Without a record, no replica would be scheduled on the volume's node.
     if view.version::<Deployment>(deployment.as_str()).is_some() || !view.records_volumes() {
         return None;
     }

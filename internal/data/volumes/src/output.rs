@@ -1,4 +1,4 @@
-//! Sends the answers of a call, and notices when they are not wanted any more.
+//! Sends the responses to a streaming call, and detects when the caller disconnects.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
@@ -9,35 +9,35 @@ use crate::SILENCE_LIMIT;
 use crate::error::CutOff;
 use crate::node::{Answers, Pieces};
 
-/// Answers that wait for the caller.
+/// The number of responses that can be queued for the caller.
 const QUEUED: usize = 4;
 
-/// The sending end of a call's answers.
+/// The sending end of a response stream.
 pub struct Output<T>(mpsc::Sender<Result<T, UserError>>);
 
 impl<T: Send + 'static> Output<T> {
-    /// Also returns the caller's end.
+    /// Creates the sender, and the stream for the caller.
     pub fn new() -> (Self, Answers<T>) {
         let (sender, mut receiver) = mpsc::channel(QUEUED);
         (Output(sender), stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
     }
 
-    /// A caller that has gone is noticed by [`Output::while_wanted`].
+    /// Sends a response. Use [`Output::while_wanted`] to detect that the caller has disconnected.
     pub async fn send(&self, answer: T) {
         self.end(Ok(answer)).await;
     }
 
-    /// Sends an answer only if that needs no wait: a caller that does not read must not hold up the work.
+    /// Sends a response only if that does not block, so that a slow caller cannot stall the work.
     pub fn offer(&self, answer: T) {
         drop(self.0.try_send(Ok(answer)));
     }
 
-    /// Sends the last answer, or the error.
+    /// Sends the last response or an error.
     pub async fn end(&self, last: Result<T, UserError>) {
         drop(self.0.send(last).await);
     }
 
-    /// Does the work, and abandons it when the caller goes.
+    /// Runs `work`, and cancels it if the caller disconnects.
     pub async fn while_wanted<R>(&self, work: impl Future<Output = Result<R, UserError>>) -> Result<R, UserError> {
         tokio::select! {
             biased;
@@ -48,7 +48,7 @@ impl<T: Send + 'static> Output<T> {
 }
 
 impl Output<v1::VolumeEvent> {
-    /// Sends an event of a backup, unless the client has stopped taking them.
+    /// Sends a backup event, and times out if the client has stopped reading.
     pub(crate) async fn send_in_time(&self, event: v1::volume_event::Event) -> Result<(), UserError> {
         let sent = tokio::time::timeout(SILENCE_LIMIT, self.send(event.into())).await;
         sent.map_err(|_| CutOff::ClientTakesNothing.into())

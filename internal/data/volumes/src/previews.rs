@@ -1,4 +1,4 @@
-//! Deletes the data that ended previews have left on this node, and no data that was here before them.
+//! Deletes the data that ended previews left on this node, but never data that predates them.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,8 @@ use jaco_types::{Actor, ErrorCode, Preview, UserError, VolumeCopy};
 use crate::Volumes;
 
 impl Volumes {
-    /// Looks for earlier data under the name of each preview that has begun without an answer of this node, and notes if there is none.
+    /// Checks for preexisting data under the name of each preview that started without a response from this node, and
+    /// records if there is none.
     pub async fn look_for_data_before_previews(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let is_unchecked = |preview: &&Preview| !preview.has_ended && !preview.began_empty_on.contains(&self.node);
@@ -28,7 +29,8 @@ impl Volumes {
         Ok(())
     }
 
-    /// Deletes the data of each ended preview whose containers here are gone. A failure keeps no other preview waiting.
+    /// Deletes the data of each ended preview whose containers on this node are gone. One failure does not delay the
+    /// other previews.
     pub async fn clear_ended_previews(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let mut result = Ok(());
@@ -53,7 +55,7 @@ impl Volumes {
 
     async fn clear(&self, ended: &Preview) -> Result<(), UserError> {
         let on_disk = self.disk.list().await?;
-        // After that wait another deployment may mount a volume, or a new preview may have this name.
+        // During that wait, another deployment may have mounted a volume, or a new preview may have taken this name.
         let view = self.store.view();
         let Some(preview) = view.preview(&ended.name).filter(|preview| self.must_clear(&view, preview)) else {
             return Ok(());
@@ -75,12 +77,13 @@ impl Volumes {
 
     async fn remove_of(&self, preview: &Preview, volume: &str) -> Result<(), UserError> {
         if let Some(owner) = self.other_owner(volume, &preview.name).await? {
-            // The record goes all the same, or the preview would never be cleared. The runtime writes a new one, by the label.
+            // Delete the record anyway, or the preview would never be cleared. The runtime writes a new record from the
+            // label.
             tracing::warn!(volume, preview = %preview.name, %owner, "the volume is another deployment's, and stays");
         } else {
             match self.disk.remove(volume).await {
                 Ok(()) => tracing::info!(volume, preview = %preview.name, "the volume of an ended preview was deleted"),
-                // The scheduler has recorded it, and no container has started on it.
+                // The scheduler recorded the volume, but no container ever started on it.
                 Err(error) if error.code == ErrorCode::VolumeNotFound => {}
                 Err(error) => return Err(error),
             }
@@ -94,7 +97,7 @@ impl Volumes {
     }
 }
 
-/// Content that a restore has put aside does not count: it goes by itself after a week.
+/// Ignores content that a restore saved, which is deleted automatically after a week.
 fn volumes_under_name<'a>(on_disk: &'a [v1::Volume], preview: &'a Preview) -> impl Iterator<Item = &'a String> {
     let present = on_disk.iter().filter(|volume| volume.replaced_at_ms == 0);
     present.filter(|volume| volume.deployment == preview.name.as_str()).map(|volume| &volume.engine_name)

@@ -1,4 +1,5 @@
-//! Takes a volume on the new node of a move: the rounds, and then the ledger. Each is confirmed once it is on the disk.
+//! Receives a volume on the destination node of a move: first the sync passes, then the state file. Each is confirmed
+//! once it is on disk.
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
@@ -21,7 +22,7 @@ fn confirmation(step: Step) -> v1::ReceiveVolumeResponse {
     v1::ReceiveVolumeResponse { step: step.into() }
 }
 
-/// Returns when the old node has ended the call, which it does once the move is decided.
+/// Returns when the source node ends the call, which it does once the move's outcome is known.
 pub(crate) async fn receive(
     volumes: &Volumes,
     mut messages: Messages,
@@ -36,13 +37,14 @@ pub(crate) async fn receive(
     let Some(spec) = VolumeMove::owner(&view, &engine_name).cloned() else {
         return Err(ReceiveError::NotMounted { volume: engine_name }.into());
     };
-    // The sender may have planned its move just before another one committed. The ledger does not tell a move's new end from its old one.
+    // The sender may have planned its move just before another move committed. The state file does not distinguish a
+    // move's destination from its source.
     let is_data_of_replicas = |copy: &VolumeCopy| copy.is_written && !copy.writers.is_empty();
     if view.copy_on(&engine_name, volumes.node).is_some_and(is_data_of_replicas) {
         return Err(ReceiveError::HasValidCopy { volume: engine_name }.into());
     }
     drop(view);
-    // An older copy makes way for the move, but not for one that cannot fit.
+    // A move replaces an outdated copy, but only if the new data will fit.
     if let Ok(mut older) = volumes.disk.open(&engine_name).await {
         let room = older.measure().await?;
         check_room(needed_bytes, room.free_bytes.saturating_add(room.used_bytes))?;
@@ -66,7 +68,7 @@ pub(crate) async fn receive(
     drop(pieces);
     volume.take_over(&ledger).await?;
     output.send(confirmation(Step::LedgerOnDisk)).await;
-    // The volume stays open: a removal or a restore would change what the commit makes valid.
+    // Keep the volume open, because a removal or restore would change the data that the commit makes valid.
     messages.next().await;
     Ok(())
 }
@@ -79,7 +81,7 @@ fn check_room(used_bytes: u64, free_bytes: u64) -> Result<(), ReceiveError> {
     Ok(())
 }
 
-/// The data up to its end, which is stored in `end`.
+/// Streams the data up to the next end message, which is stored in `end`.
 fn until_end<'a>(messages: &'a mut Messages, end: &'a mut Option<Message>) -> Pieces<'a> {
     let next = |(messages, end): (&'a mut Messages, &'a mut Option<Message>)| async move {
         match messages.next().await.and_then(|request| request.message) {

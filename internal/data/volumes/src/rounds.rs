@@ -1,12 +1,12 @@
-//! Decides how often a volume is copied while its services run. Pure.
+//! Decides how many sync passes to run while a volume's services are running. Does no I/O.
 
 use std::time::Duration;
 
 const MOST: usize = 5;
-/// After a round of this length, so little has changed that the next one is short too.
+/// After a pass this short, so little has changed that the next pass will be short too.
 pub(crate) const SHORT_ROUND: Duration = Duration::from_millis(500);
 
-/// The lengths of the rounds so far.
+/// The durations of the passes so far.
 #[derive(Default)]
 pub(crate) struct LiveRounds(Vec<Duration>);
 
@@ -15,7 +15,8 @@ impl LiveRounds {
         self.0.push(took);
     }
 
-    /// They end when one is short, or not much shorter than the one before, and after [`MOST`] at the latest.
+    /// Whether to run another pass. Stops when a pass is short or not much shorter than the previous one, and after at
+    /// most [`MOST`] passes.
     pub(crate) fn need_another(&self) -> bool {
         match self.0[..] {
             [] => true,

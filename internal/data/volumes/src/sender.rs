@@ -1,4 +1,5 @@
-//! Copies the volumes of a move from their old node: in rounds while the services run, and once more when they have stopped.
+//! Sends the volumes of a move from the source node: in sync passes while the services run, and once more after they
+//! have stopped.
 
 use std::time::Duration;
 
@@ -18,14 +19,15 @@ use crate::node::{Answers, Hold, OpenVolume, Pieces};
 use crate::output::Output;
 use crate::rounds::LiveRounds;
 
-/// The ledger travels in pieces of this size.
+/// The chunk size for sending the state file.
 const LEDGER_PIECE: usize = 256 * 1024;
-/// Messages that wait for the network.
+/// The number of messages that can be queued for the network.
 const QUEUED: usize = 4;
-/// How long a decided move waits for the new node to close its volumes. Its result does not depend on that.
+/// How long a finished move waits for the destination node to close its volumes. The result does not depend on this.
 const CLOSING_LIMIT: Duration = Duration::from_secs(5);
 
-/// A move whose data is on the new node. Until this is dropped, no container runs on the old volumes and no other command has them.
+/// A move whose data is on the destination node. Until this is dropped, no container runs on the source volumes and no
+/// other command can open them.
 pub(crate) struct Copied {
     pub(crate) decision: Decision,
     hold: Hold,
@@ -33,10 +35,11 @@ pub(crate) struct Copied {
 }
 
 impl Copied {
-    /// Ends the hold and the calls. It waits for the new node, so that the operator's next command finds the volumes free there.
+    /// Releases the lock and ends the calls. Waits for the destination node, so that the operator's next command finds
+    /// the volumes free there.
     pub(crate) async fn end(self) {
         drop(self.hold);
-        // Dropping the rest of a transfer ends its messages.
+        // Dropping the rest of a transfer closes its message stream.
         let answers = Vec::from_iter(self.transfers.into_iter().map(|transfer| transfer.receiver.answers));
         let closed = stream::iter(answers).flatten().count();
         if tokio::time::timeout(CLOSING_LIMIT, closed).await.is_err() {
@@ -45,13 +48,13 @@ impl Copied {
     }
 }
 
-/// One volume on its way.
+/// The transfer of one volume.
 struct Transfer {
     volume: Box<dyn OpenVolume>,
     receiver: Receiver,
 }
 
-/// The call to the new node.
+/// The call to the destination node.
 struct Receiver {
     messages: mpsc::Sender<Message>,
     answers: Answers<v1::ReceiveVolumeResponse>,
@@ -81,7 +84,7 @@ pub(crate) async fn copy(
     while rounds.need_another() {
         rounds.note(send_round(&mut transfers, Round::Live, output).await?);
     }
-    // The services must not be stopped in vain.
+    // Check the plan first, to avoid stopping the services needlessly.
     decision.check(&volumes.store.view())?;
     let hold = volumes.hold(&names, output).await?;
     send_round(&mut transfers, Round::Last, output).await?;
@@ -93,7 +96,7 @@ pub(crate) async fn copy(
     Ok(Copied { decision, hold, transfers })
 }
 
-/// Opens the volumes on both nodes. The new node has checked its room for all of them before the first byte is sent.
+/// Opens the volumes on both nodes. The destination checks its disk space for all of them before any data is sent.
 async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Transfer>, UserError> {
     let mut opened = Vec::new();
     let mut needed_bytes = 0;
@@ -118,8 +121,8 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
     Ok(transfers)
 }
 
-/// Whether a volume has never had data on either node, such as one that a new revision adds. Its replica makes it on the new node.
-/// An anonymous volume that no container mounts does not hold up the move either.
+/// Whether a volume has never had data on either node, such as one that a new revision adds. Its replica creates it on
+/// the destination node. An anonymous volume that no container mounts does not block the move either.
 fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
     let view = volumes.store.view();
     let is_needed = |copy: &VolumeCopy| {
@@ -130,7 +133,7 @@ fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
     view.records_volumes() && !has_needed_copy(volumes.node) && !has_needed_copy(to.id)
 }
 
-/// Sends the changes of all volumes, and returns how long that took.
+/// Sends the changes of all volumes, and returns the elapsed time.
 async fn send_round(
     transfers: &mut [Transfer],
     round: Round,
@@ -151,9 +154,9 @@ async fn send_round(
 }
 
 impl Receiver {
-    /// Sends data with its end, and returns when the new node has confirmed this step.
+    /// Sends data followed by its end message, and waits for the destination node to confirm the step.
     async fn send(&mut self, mut pieces: Pieces<'_>, end: Message, step: Step) -> Result<(), UserError> {
-        // When a message cannot be sent, the answers tell why.
+        // If a message cannot be sent, the response stream reports the cause.
         let sending = async {
             while let Some(piece) = pieces.try_next().await? {
                 drop(self.messages.send(Message::Data(piece.into())).await);

@@ -1,5 +1,5 @@
-//! Copies volumes to the node's own disk as of one moment: in rounds while their services run, and the last one in a freeze
-//! (docs/adr/0028).
+//! Creates point-in-time staging copies of volumes on the node's own disk. Sync passes run while the services do, and
+//! the final pass runs during a freeze (docs/adr/0028).
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::error::FreezeError;
 use crate::node::{Disk, Settled, Staged};
 use crate::rounds::{LiveRounds, SHORT_ROUND};
 
-/// How often the rounds begin anew because a job has changed the volumes. Jobs may follow each other without end.
+/// How many times the sync passes restart because a job changed the volumes. Jobs may run back to back indefinitely.
 const MOST_CATCH_UPS: usize = 2;
 
 type Report<'a> = &'a (dyn Fn(&str) + Sync);
 
-/// The staged copies of some volumes. They are of use only after [`Staging::freeze`] has succeeded.
+/// The staging copies of a set of volumes. They are usable only after [`Staging::freeze`] has succeeded.
 #[derive(Default)]
 pub struct Staging {
     names: Vec<String>,
@@ -25,12 +25,12 @@ pub struct Staging {
 }
 
 impl Staging {
-    /// Each has two helper containers.
+    /// The maximum number of volumes. Each needs two helper containers.
     pub const MOST_VOLUMES: usize = 64;
 
-    /// Opens the volumes and runs `pre_backup`. Returns the room that each of them takes.
+    /// Opens the volumes and runs `pre_backup`. Returns the disk usage of each volume.
     ///
-    /// Errors: `disk_full` if the node has no room for the copies.
+    /// Errors: `disk_full` if the node lacks the disk space for the copies.
     pub async fn begin(
         &mut self,
         disk: &dyn Disk,
@@ -51,7 +51,7 @@ impl Staging {
         Ok(rooms.iter().map(|room| room.used_bytes).collect())
     }
 
-    /// Brings the copies as close to their volumes as is possible while the services run.
+    /// Syncs the copies as closely as possible while the services are running.
     pub async fn catch_up(&mut self, disk: &dyn Disk, report: Report<'_>) -> Result<Box<dyn Settled>, UserError> {
         let mut catch_ups = 0;
         loop {
@@ -71,7 +71,7 @@ impl Staging {
         }
     }
 
-    /// Makes the last round in a freeze, which goes on until `afterwards` has ended. Returns the length of both.
+    /// Runs the final pass in a freeze that lasts until `afterwards` completes. Returns the duration of both.
     pub async fn freeze(
         &mut self,
         settled: Box<dyn Settled>,
@@ -92,7 +92,7 @@ impl Staging {
         Ok(took)
     }
 
-    /// The copies, in the order of the names.
+    /// Returns the copies, in the same order as the volume names.
     pub fn copies(&mut self) -> &mut [Box<dyn Staged>] {
         &mut self.copies
     }
@@ -100,15 +100,15 @@ impl Staging {
     /// Deletes the copies.
     pub async fn discard(self) {
         for copy in self.copies {
-            // The backup is whole without this, and the node tries again by itself.
+            // The backup is complete regardless, and the node retries a failed cleanup on its own.
             drop(copy.discard().await);
         }
     }
 
-    /// Leaves the copies for the next backup, as far as the node has ample room.
+    /// Keeps the copies for the next backup, if the node has ample disk space.
     pub async fn cache(self) {
         for copy in self.copies {
-            // The node deletes a copy for which this has failed.
+            // If this fails, the node deletes the copy.
             drop(copy.cache().await);
         }
     }
@@ -122,7 +122,7 @@ impl Staging {
     }
 }
 
-/// A full disk would make the other services of the node fail.
+/// Checks the free disk space, because a full disk would break the node's other services.
 fn check_room(rooms: &[Room]) -> Result<(), FreezeError> {
     let needed_bytes = Room::needed_for(rooms.iter().map(|room| room.used_bytes).sum());
     let free_bytes = rooms.iter().map(|room| room.free_bytes).min().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Tests the commands between two nodes in one process, with a cut after every message.
+//! Tests volume commands between two in-process nodes, with the connection interrupted after each message in turn.
 
 mod frozen;
 mod labels;
@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use self::rig::{Commit, NAMES, NEW, OLD, Rig};
 use super::*;
 
-/// More than a move has, in either direction.
+/// More messages than a move exchanges in either direction.
 const MOST_MESSAGES: u64 = 200;
 
 fn a_move() -> Verb {
@@ -75,7 +75,7 @@ async fn a_commit_without_an_answer_keeps_the_services_stopped_until_it_is_decid
     }
 }
 
-/// A removal or a restore there would change what the commit makes valid.
+/// A removal or restore on the destination would change the data that the commit makes valid.
 #[tokio::test(start_paused = true)]
 async fn no_other_command_gets_the_new_copy_until_its_move_is_decided() {
     for (commit, node) in [(Commit::ArrivesAfter(8), NEW), (Commit::ArrivesAfter(600), OLD)] {
@@ -201,7 +201,7 @@ fn a_refusal_of_the_new_node_keeps_its_code_and_details() {
     assert_eq!(UserError::from(error::MoveError::NewNode(no_room.into())), expected);
 }
 
-/// Its sender has planned it just before another move committed.
+/// The sender planned this move just before another move committed.
 #[tokio::test(start_paused = true)]
 async fn a_move_does_not_clear_the_valid_copy_of_its_new_node() {
     use v1::receive_volume_request::{Message, Start};

@@ -1,4 +1,4 @@
-//! Writes the arguments and the configuration of `docker build`. Pure.
+//! Generates the arguments and configuration for `docker build`. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,26 +9,26 @@ use serde_json::json;
 
 use crate::job::{Job, Login};
 
-/// What the node adds to a job.
+/// The node-specific parameters of a build.
 pub(crate) struct Names<'a> {
-    /// A folder, a URL, or `-` for an archive on standard input.
+    /// A directory, a URL, or `-` for an archive on standard input.
     pub(crate) context: &'a str,
-    /// The Dockerfile's path in the context; for a folder, its path on the node.
+    /// The Dockerfile's path in the context, or its path on the node if the context is a directory.
     pub(crate) dockerfile: &'a str,
-    /// The tag of the result.
+    /// The tag for the built image.
     pub(crate) tag: &'a str,
-    /// A text that only the builds of this deployment know.
+    /// A secret cache namespace that only this deployment's builds know.
     pub(crate) namespace: &'a str,
-    /// The folders of the additional directories, by their names.
+    /// The directories of the additional contexts, by name.
     pub(crate) folders: &'a BTreeMap<String, String>,
 }
 
-/// The file of the build's secret with this index, in the builder's working directory.
+/// Returns the file name of the build secret with this index, in the Docker CLI's working directory.
 pub(crate) fn secret_file(index: usize) -> String {
     format!("secret-{index}")
 }
 
-/// Every value is joined to its flag, so that none can be taken for a flag itself.
+/// Each value is joined to its flag with `=`, so that it cannot be mistaken for a flag.
 pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace, folders }: &Names<'_>) -> Vec<String> {
     let images = job.base_references.iter().map(|(name, image)| (name.clone(), format!("docker-image://{image}")));
     let contexts = images.chain((*folders).clone()).collect();
@@ -38,8 +38,8 @@ pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace, 
         format!("--tag={tag}"),
         format!("--file={dockerfile}"),
         format!("--build-arg={}={namespace}", BuildSpec::CACHE_NAMESPACE),
-        // The names of hosts are in the cache key of each RUN, and the values of secrets are not. Without this name, a deployment with the
-        // same Dockerfile would get a layer that was made with the secret of another.
+        // Hostnames are part of each RUN cache key, but secret values are not. Without this host, a deployment with the
+        // same Dockerfile would reuse a layer that was built with another deployment's secret.
         format!("--add-host={namespace}.jaco.invalid:127.0.0.1"),
     ];
     arguments.extend(job.build.docker_flags(job.pull, &contexts, |index| format!("src={}", secret_file(index))));
@@ -47,16 +47,18 @@ pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace, 
     arguments
 }
 
-/// The source policy that keeps a build from these repositories. BuildKit applies it to every image that a build names, in whatever way.
+/// Returns the source policy that denies a build access to these repositories. BuildKit applies it to every image that
+/// a build references, in any way.
 pub(crate) fn source_policy(closed: &BTreeSet<String>) -> String {
     let names = closed.iter().flat_map(|repository| [format!("{repository}:*"), format!("{repository}@*")]);
     let rule = |name| json!({"action": "DENY", "selector": {"identifier": format!("docker-image://{name}")}});
     json!({ "rules": Vec::from_iter(names.map(rule)) }).to_string()
 }
 
-/// The `config.json` of the program in `folder`, where its plugin may lie too.
+/// Returns the `config.json` for the Docker CLI in `dir`, which may also contain its plugin.
 ///
-/// Docker knows one login for each host: that for the whole host, or else the only one.
+/// Docker supports one set of credentials per host. This uses the credentials for the entire host, or else the only
+/// ones for that host.
 pub(crate) fn configuration(folder: &Path, logins: &[Login]) -> String {
     let mut by_host: BTreeMap<&str, Vec<&Login>> = BTreeMap::new();
     for login in logins {

@@ -1,4 +1,4 @@
-//! Runs the builds of this node one at a time, each from its files to the image in the node's store, and remembers the results.
+//! Runs this node's builds one at a time, from receiving the files to storing the image, and keeps the results.
 
 #[cfg(test)]
 mod tests;
@@ -27,38 +27,39 @@ use crate::run::Run;
 use crate::transfer::{Messages, Transfer, Turn};
 use crate::tree;
 
-/// Maximum number of builds that run or wait on a node.
+/// The maximum number of running and queued builds on a node.
 const MAX_QUEUED: usize = 16;
-/// An apply comes for its results at once, and has at most one for each service.
+/// An apply collects its results immediately, and has at most one per service.
 const KEPT_RESULTS: usize = 1024;
 
-/// Longest that a node takes to tell whether it can build. Only the first time needs long: it starts the program thrice.
+/// Timeout for checking whether this node can build. Only the first check is slow, because it runs the Docker CLI three
+/// times.
 pub const STATUS_LIMIT: Duration = Duration::from_secs(20);
 
-/// What a [`Builder`] is made from.
+/// The configuration of a [`Builder`].
 pub struct Options {
     /// This node's name.
     pub hostname: Hostname,
-    /// A folder of its own on the disk.
+    /// A dedicated directory on disk.
     pub directory: PathBuf,
-    /// A folder of its own in memory, for secrets.
+    /// A dedicated in-memory directory for secrets.
     pub private: PathBuf,
-    /// The engine's socket.
+    /// The Docker daemon's socket.
     pub docker_socket: PathBuf,
-    /// The folders in which `docker` is looked for, as in `PATH`.
+    /// The directories to search for `docker`, in the format of `PATH`.
     pub search_path: OsString,
     /// Measures the machine's memory.
     pub memory: fn() -> Option<Memory>,
-    /// Longest that a build may take once it has its turn.
+    /// The build timeout, not counting time in the queue.
     pub time_limit: Duration,
-    /// Longest that a client may be silent while it sends a context.
+    /// How long a client may be idle while it sends a context.
     pub patience: Duration,
-    /// The room for the files of all contexts.
+    /// The disk quota for all cached contexts.
     pub quota_bytes: u64,
 }
 
 impl Options {
-    /// The options of a node, with the usual limits.
+    /// Creates a node's options with the default limits.
     pub fn new(hostname: Hostname, directory: PathBuf, private: PathBuf, docker_socket: PathBuf) -> Self {
         Options {
             hostname,
@@ -74,31 +75,31 @@ impl Options {
     }
 }
 
-/// The result of a build, until an apply of its deployment comes for it with the ticket.
+/// A build result, kept until an apply of its deployment claims it with the ticket.
 struct KeptResult {
     deployment: DeploymentName,
     ticket: String,
     image: v1::BuiltImageResponse,
 }
 
-/// Builds the images of this node.
+/// Builds images on this node.
 pub struct Builder {
     options: Options,
     places: Places,
     cache: Cache,
     engine_cache: EngineCache,
-    /// The search for the program takes longer than a small build. It is repeated after a build has failed.
+    /// The cached Docker CLI lookup, which takes longer than a small build. Reset after a failed build.
     found: Mutex<Option<Found>>,
     queue: Semaphore,
     turn: Arc<Semaphore>,
-    /// The oldest first.
+    /// Oldest first.
     results: Mutex<VecDeque<KeptResult>>,
 }
 
 impl Builder {
-    /// Removes the secrets that a crash has left behind.
+    /// Creates the builder, and removes any secrets that a crash left behind.
     pub fn new(options: Options) -> Self {
-        // Mostly there is no such folder.
+        // The directory usually does not exist.
         drop(std::fs::remove_dir_all(&options.private));
         Builder {
             places: Places {
@@ -116,7 +117,7 @@ impl Builder {
         }
     }
 
-    /// Whether this node can build, and how well it suits a deployment.
+    /// Reports whether this node can build, and how suitable it is for a deployment.
     pub async fn status(&self, deployment: &DeploymentName, needs: Needs) -> v1::BuilderStatusResponse {
         let (cache, deployment) = (self.cache.clone(), deployment.clone());
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
@@ -134,19 +135,20 @@ impl Builder {
         }
     }
 
-    /// The result of a build of this deployment; empty for a ticket that is not known.
+    /// Returns the result of one of this deployment's builds, or an empty result for an unknown ticket.
     pub fn result(&self, deployment: &DeploymentName, ticket: &str) -> v1::BuiltImageResponse {
         let results = self.results();
         let found = results.iter().find(|result| result.deployment == *deployment && result.ticket == ticket);
         found.map(|result| result.image.clone()).unwrap_or_default()
     }
 
-    /// Builds an image, has `store` take it over from the engine's tag, and returns its ticket.
+    /// Builds an image, calls `store` to import it from its Docker tag, and returns a ticket for the result.
     ///
-    /// Run it to its end, in a task of its own: it enforces its limits only while it is polled, and cleans up at the end. It stops by itself
-    /// when the receiver of `events` is dropped.
+    /// Run this to completion in its own task: it enforces its limits only while it is polled, and cleans up at the
+    /// end. It stops on its own when the receiver of `events` is dropped.
     ///
-    /// Errors: `build_failed`, `disk_full`; `request_too_large`, `project_file_invalid` and `digest_mismatch` for the context.
+    /// Errors: `build_failed`, `disk_full`; `request_too_large`, `project_file_invalid` and `digest_mismatch` for the
+    /// context.
     pub async fn build<Stored: Future<Output = Result<ImageInfo, String>>>(
         &self,
         job: Job,
@@ -185,21 +187,22 @@ impl Builder {
         Ok(self.remember(job.deployment, fingerprint, image))
     }
 
-    /// Removes what this node's builds have left in the engine's build cache, and returns the bytes.
+    /// Removes this node's builds from Docker's build cache, and returns the bytes freed.
     ///
     /// Errors: `docker_error`.
     pub async fn clean_up_cache(&self, cleanup: CacheCleanup) -> Result<u64, UserError> {
         Ok(self.engine_cache.clean_up(cleanup).await.map_err(CleanupError)?)
     }
 
-    /// The program for a build.
+    /// Returns the Docker CLI to use for a build.
     async fn docker(&self, needs: Needs) -> Result<Docker, Unable> {
-        // The engine is asked each time, as it may have been replaced by one that ignores the policy.
+        // Query the Docker daemon every time, because it may have been replaced with a version that ignores the source
+        // policy.
         let engine = match self.engine_cache.api_version().await {
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(Unable::SilentEngine),
             answer => answer.ok(),
         };
-        // Without an engine a new search tells what is missing.
+        // If the daemon is unavailable, a new lookup reports what is missing.
         let known = self.found().clone().filter(|found| engine.is_some() && found.is_current());
         let found = match known {
             Some(found) => found,
@@ -234,7 +237,7 @@ impl Builder {
         }
     }
 
-    /// Returns the fingerprint of what was built.
+    /// Runs the build and returns its fingerprint.
     async fn run(
         &self,
         turn: &Turn,
@@ -252,7 +255,8 @@ impl Builder {
         self.options.directory.join("tree")
     }
 
-    /// A Dockerfile can name any cache through a frontend of its own, so the name of a deployment's cache must not be guessable.
+    /// Returns the deployment's cache namespace. It must be unguessable, because a Dockerfile can reference any cache
+    /// through a custom frontend.
     fn namespace(&self, deployment: &DeploymentName) -> io::Result<String> {
         let file = self.options.directory.join("key");
         let key = match std::fs::read(&file).ok().and_then(|key| <[u8; 32]>::try_from(key).ok()) {
@@ -265,7 +269,8 @@ impl Builder {
         Ok(format!("{:.32}", hex::encode(Sha256::new().chain_update(key).chain_update(deployment.as_str()).finalize())))
     }
 
-    /// A tag that no other build can guess. It is noted on the disk, so that the next build removes it after a crash.
+    /// Returns a tag that no other build can guess. The tag is recorded on disk, so that the next build can remove it
+    /// after a crash.
     async fn new_tag(&self, docker: &Docker) -> io::Result<String> {
         self.remove_tags(docker).await;
         let notes = self.options.directory.join("tags");
@@ -284,7 +289,7 @@ impl Builder {
         }
     }
 
-    /// Keeps the result of a build for the apply of its deployment, and returns the ticket.
+    /// Stores a build result for its deployment's apply, and returns the ticket.
     pub fn remember(&self, deployment: DeploymentName, fingerprint: String, image: ImageInfo) -> String {
         let mut results = self.results();
         let ticket = random_id();

@@ -1,7 +1,8 @@
-//! Keeps the files of recent contexts on the node's disk, so that only changed ones travel. Everything here blocks.
+//! Caches the files of recent build contexts on disk, so that only changed files are uploaded. All code here is
+//! blocking.
 //!
-//! Each context of each deployment has a folder, which holds the files of its last listing under their digests. When the quota is reached,
-//! whole folders go, the longest unused first.
+//! Each context of each deployment has a directory that holds the files of its last listing, named by digest. When the
+//! quota is reached, entire directories are evicted, least recently used first.
 
 use std::collections::{HashSet, VecDeque};
 use std::fs::{self, File};
@@ -16,20 +17,21 @@ use sha2::{Digest, Sha256};
 
 use crate::error::ContextError;
 
-/// The file with what a folder counts against the quota. Its time is that of the folder's last use.
+/// The file that records a directory's size for the quota. Its modification time is the directory's last use.
 const SIZE: &str = "size";
 const PARTIAL: &str = "partial";
-/// A file takes whole blocks.
+/// File sizes are rounded up to whole blocks.
 const BLOCK_BYTES: u64 = 4096;
-/// A folder counts as this share of the quota at least, which limits the number of folders.
+/// Each directory counts as at least this fraction of the quota, which limits the number of directories.
 const MAX_FOLDERS: u64 = 256;
 
-/// The contexts of all deployments.
+/// The cached contexts of all deployments.
 #[derive(Clone)]
 pub(crate) struct Cache {
     root: PathBuf,
     quota_bytes: u64,
-    /// The folders whose files this process has read or written. They are not synced, so a power cut may have damaged any others.
+    /// The directories whose files this process has verified or written. Files are not synced, so a power failure may
+    /// have damaged any others.
     checked: Arc<Mutex<HashSet<PathBuf>>>,
 }
 
@@ -39,15 +41,15 @@ struct Folder {
     used_at: SystemTime,
 }
 
-/// A file that the node lacks.
+/// A file that is not in the cache.
 pub(crate) struct Wanted {
-    /// Its place in the listing.
+    /// The file's index in the listing.
     pub(crate) index: u32,
     pub(crate) bytes: u64,
     digest: [u8; 32],
 }
 
-/// The name of a file in its context's folder.
+/// Returns a file's name in its context directory.
 pub(crate) fn file_name(digest: &[u8; 32]) -> String {
     hex::encode(digest)
 }
@@ -57,13 +59,13 @@ impl Cache {
         Cache { root, quota_bytes, checked: Arc::default() }
     }
 
-    /// When a context of the deployment was last used.
+    /// Returns when any of the deployment's contexts was last used.
     pub(crate) fn last_use(&self, deployment: &DeploymentName) -> Option<SystemTime> {
         let is_its = |folder: &Folder| folder.path.file_stem().is_some_and(|stem| stem == deployment.as_str());
         self.folders().into_iter().filter(is_its).map(|folder| folder.used_at).max()
     }
 
-    /// Makes room for a context, and returns its folder and the files that it lacks. `context` only tells contexts apart.
+    /// Frees up space for a context, and returns its directory and the missing files. `context` is only a cache key.
     pub(crate) fn prepare(
         &self,
         deployment: &DeploymentName,
@@ -111,7 +113,7 @@ impl Cache {
         Ok(())
     }
 
-    /// A folder whose size was lost in a crash counts as old and too large.
+    /// A directory whose size file was lost in a crash counts as old and over the quota.
     fn folders(&self) -> Vec<Folder> {
         let read = |path: PathBuf| {
             let size = path.join(SIZE);
@@ -138,7 +140,7 @@ fn remove_unlisted(folder: &Path, listed: &HashSet<[u8; 32]>) -> io::Result<()> 
     Ok(())
 }
 
-/// Removes every file that is not named after its content.
+/// Removes every file whose name does not match its digest.
 fn remove_damaged(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -149,11 +151,11 @@ fn remove_damaged(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Cuts a stream of bytes into the wanted files. A file gets its name only when it has its digest.
+/// Splits a byte stream into the requested files. A file is renamed into place only once its digest is verified.
 pub(crate) struct Receiver {
     folder: PathBuf,
     wanted: VecDeque<Wanted>,
-    /// The file that has begun. Its `Wanted::bytes` are those that it still lacks.
+    /// The partly written file. Its `Wanted::bytes` is the number of bytes remaining.
     partial: Option<Hashing<File>>,
 }
 

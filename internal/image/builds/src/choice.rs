@@ -1,4 +1,4 @@
-//! Chooses the architecture of a service's image, and the node that builds it. Pure.
+//! Selects the architecture of a service's image, and the node that builds it. Does no I/O.
 
 use std::cmp::Reverse;
 
@@ -7,12 +7,13 @@ use jaco_types::{Node, Placement, ServiceSpec, UserError};
 
 use crate::error::BuildError;
 
-/// If any node of the right architecture has this label, only those nodes build.
+/// If any node with the required architecture has this label, only labeled nodes build.
 const LABEL: &str = "builder";
 
-/// The architecture of `platform`, or else that of most of the service's replicas, or else that of most of its nodes.
+/// Returns the architecture of `platform`, or else the most common one among the service's replicas, or else among its
+/// nodes.
 ///
-/// `replicas` counts those on a node. They come first because their data may not be able to move.
+/// `replicas` returns the number of replicas on a node. Replicas take priority because their data may not be movable.
 pub fn architecture_for(service: &ServiceSpec, nodes: &[&Node], replicas: impl Fn(&Node) -> usize) -> String {
     if let Some(platform) = &service.container.platform {
         return platform.split('/').nth(1).unwrap_or(platform).to_owned();
@@ -38,7 +39,7 @@ pub fn architecture_for(service: &ServiceSpec, nodes: &[&Node], replicas: impl F
     known.max_by_key(weight).cloned().unwrap_or_default()
 }
 
-/// The nodes that may build for this architecture.
+/// Returns the nodes that are eligible to build for this architecture.
 pub fn may_build<'a>(nodes: &[&'a Node], architecture: &str) -> Vec<&'a Node> {
     let mut fitting = nodes.to_vec();
     fitting.retain(|node| node.architecture == architecture && label(node) != Some("false"));
@@ -52,17 +53,17 @@ fn label(node: &Node) -> Option<&str> {
     node.labels.get(LABEL).map(String::as_str)
 }
 
-/// A node that may build, and its answer.
+/// An eligible build node and its status.
 pub struct Candidate<'a> {
     /// The node.
     pub node: &'a Node,
-    /// Whether it leads the cluster.
+    /// Whether the node is the leader.
     pub is_leader: bool,
-    /// Its answer, or why there is none.
+    /// The node's status response, or the reason why there is none.
     pub status: Result<v1::BuilderStatusResponse, String>,
 }
 
-/// What speaks for a node, the weightiest first.
+/// How suitable a node is. The fields are in order of priority.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_open: bool,
@@ -72,9 +73,10 @@ struct Rank {
     available_memory_bytes: u64,
 }
 
-/// The node that last built for the deployment, since it has the caches. Or else an idle follower with the most memory.
+/// Selects the node that last built for the deployment, because it has the caches, or else the idle follower with the
+/// most free memory.
 ///
-/// Errors: `build_failed` with the reason of each node.
+/// Errors: `build_failed`, with each node's reason.
 pub fn choose<'a>(candidates: &[Candidate<'a>], architecture: &str) -> Result<&'a Node, UserError> {
     let rank = |candidate: &Candidate<'a>| {
         let status = candidate.status.as_ref().ok().filter(|status| status.problem.is_empty())?;

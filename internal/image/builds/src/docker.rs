@@ -1,4 +1,4 @@
-//! Runs the `docker` program against this node's engine, with a configuration of its own.
+//! Runs the Docker CLI against this node's Docker daemon, with a private configuration.
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -20,33 +20,34 @@ use crate::engine_cache::ApiVersion;
 use crate::error::{BuildError, Unable};
 use crate::job::{Events, Job, Needs, report};
 
-/// From this version on, the program reaches BuildKit only through its plugin buildx.
+/// From this version on, the CLI can use BuildKit only through the buildx plugin.
 const FIRST_WITHOUT_BUILDKIT: u32 = 23;
-/// From this version on, the engine applies a source policy also when it reads the configuration of an image. Older ones ignore it.
+/// From this version on, Docker also applies a source policy when it reads an image configuration. Older versions
+/// ignore it.
 const FIRST_WITH_POLICY: (u32, ApiVersion) = (25, ApiVersion { major: 1, minor: 44 });
 const FIRST_WITH_NAMED_CONTEXTS: (u32, ApiVersion) = (23, ApiVersion { major: 1, minor: 42 });
 const POLICY_FILE: &str = "policy.json";
-/// The time for a command that builds nothing.
+/// Timeout for commands other than builds.
 const SHORT: Duration = Duration::from_secs(10);
-/// A longer line of output is split.
+/// Longer output lines are split.
 const MAX_LINE_BYTES: u64 = 1000;
-/// The lines of output that an error carries. It travels in a header, so their size has a limit too.
+/// The number of output lines included in an error. The error is sent in a header, so their total size is limited too.
 const LAST_LINES: usize = 40;
 const LAST_BYTES: usize = 2000;
-/// The program asks registries for tokens itself.
+/// Environment variables that the CLI inherits, because it requests registry tokens itself.
 const INHERITED: [&str; 8] =
     ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR"];
 
-/// Where the program is looked for, and what it is pointed at.
+/// The paths for finding and running the Docker CLI.
 #[derive(Clone)]
 pub(crate) struct Places {
     pub(crate) search_path: OsString,
     pub(crate) socket: PathBuf,
-    /// A folder in memory.
+    /// An in-memory directory.
     pub(crate) private: PathBuf,
 }
 
-/// What a search for the program has found out.
+/// The result of a Docker CLI lookup.
 #[derive(Clone)]
 pub(crate) struct Found {
     folder: PathBuf,
@@ -55,12 +56,12 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Whether the program is still the file that was examined.
+    /// Whether the executable is still the file that was inspected.
     pub(crate) fn is_current(&self) -> bool {
         FileIdentity::of_program_in(&self.folder).as_ref() == Some(&self.file)
     }
 
-    /// Fails if the program, or an engine with this version of the API, is too old for a build.
+    /// Fails if the CLI or the daemon's API version is too old for a build.
     pub(crate) fn check(&self, needs: Needs, engine: Option<ApiVersion>) -> Result<(), Unable> {
         let has = |(program, api)| self.major_version >= Some(program) && engine >= Some(api);
         if needs.source_policy && !has(FIRST_WITH_POLICY) {
@@ -87,7 +88,7 @@ impl FileIdentity {
     }
 }
 
-/// A program that can build. Its configuration, and the secrets in it, are removed when this is dropped.
+/// A Docker CLI that can build. Dropping this removes its configuration, including the secrets.
 pub(crate) struct Docker {
     folder: PathBuf,
     home: TempDir,
@@ -95,7 +96,7 @@ pub(crate) struct Docker {
 }
 
 impl Docker {
-    /// The first `docker` on the search path that supports BuildKit.
+    /// Finds the first `docker` on the search path that supports BuildKit.
     pub(crate) async fn find(places: &Places) -> Result<Found, Unable> {
         let mut problem = Unable::NoProgram;
         for folder in std::env::split_paths(&places.search_path) {
@@ -113,7 +114,7 @@ impl Docker {
         Err(problem)
     }
 
-    /// The program that a search has found.
+    /// Prepares the CLI that a lookup found.
     pub(crate) fn new(found: Found, places: &Places) -> Result<Docker, Unable> {
         Ok(Docker::in_folder(found.folder, places)?)
     }
@@ -130,20 +131,21 @@ impl Docker {
         self.ask(&["--version"]).await?.trim_start_matches("Docker version ").split('.').next()?.parse().ok()
     }
 
-    /// Removes a tag, and its image if that has no other name. Returns whether the engine has no such tag now.
+    /// Removes a tag, and its image if it has no other tag. Returns whether the tag is gone.
     pub(crate) async fn remove_tag(&self, tag: &str) -> bool {
         self.ask(&["image", "rm", tag]).await.is_some()
             || self.ask(&["image", "ls", "--quiet", tag]).await.is_some_and(|ids| ids.is_empty())
     }
 
-    /// The output of a command that succeeds in time.
+    /// Returns a command's output, or `None` if it fails or times out.
     async fn ask(&self, arguments: &[&str]) -> Option<String> {
         let output = self.command().args(arguments).stdin(Stdio::null()).output();
         let output = tokio::time::timeout(SHORT, output).await.ok()?.ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Writes the logins and secrets of a job to where its arguments name them. The engine keeps the contexts of each `namespace` apart.
+    /// Writes a job's credentials and secrets to the files that its arguments reference. Docker keeps the contexts of
+    /// each `namespace` separate.
     pub(crate) fn entrust(&self, job: &Job, namespace: &str) -> Result<(), BuildError> {
         let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content);
         write("config.json", configuration(&self.folder, &job.logins).as_bytes())?;
@@ -161,7 +163,8 @@ impl Docker {
         Ok(())
     }
 
-    /// Runs a build, and reports its output. Dropping the future kills the program, and the engine then stops the build.
+    /// Runs a build and streams its output. Dropping the future kills the CLI, and the Docker daemon then cancels the
+    /// build.
     pub(crate) async fn build(&self, arguments: &[String], input: Stdio, events: &Events) -> Result<(), BuildError> {
         let (mut process, output) = self.start(arguments, input)?;
         let mut output = BufReader::new(output);
@@ -205,17 +208,18 @@ impl Docker {
         command.env_clear().envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.env("PATH", &self.places.search_path).env("DOCKER_HOST", host);
         command.env("HOME", home).env("DOCKER_CONFIG", home).current_dir(home);
-        // An attestation has the time in it, so the same build would give another digest, and restart its service.
+        // An attestation includes a timestamp, so an identical build would get a new digest and restart its service.
         command.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").kill_on_drop(true);
-        // Buildx would run git in the context, whose `.git/config` can name any program.
+        // Buildx would run git in the context, whose `.git/config` can specify arbitrary commands.
         command.env("BUILDX_GIT_INFO", "0").env("GIT_DIR", "/dev/null");
         confine(&mut command);
         command
     }
 }
 
-/// Makes the program end with the daemon, whose unit kills no children, and keeps the daemon's capabilities from it.
-#[allow(unsafe_code)] // Only the child itself can ask for both, before it runs the program.
+/// Makes the child die with the daemon, whose systemd unit does not kill children, and drops the daemon's capabilities
+/// from it.
+#[allow(unsafe_code)] // Only the child itself can request both, before it calls exec.
 fn confine(command: &mut Command) {
     let prepare = || {
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -225,14 +229,14 @@ fn confine(command: &mut Command) {
     unsafe { command.pre_exec(prepare) };
 }
 
-/// A process that leads a group, in which its plugin runs too.
+/// The leader of a process group that also contains the buildx plugin.
 struct Group(Child);
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // A process that was waited for has no id any more, so this never hits a number that was given out again.
+        // A reaped process no longer has an ID, so this never signals a reused PID.
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            // It fails only if the group has ended.
+            // This fails only if the group has already exited.
             let _ = kill_process_group(leader, Signal::KILL);
         }
     }

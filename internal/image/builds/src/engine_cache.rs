@@ -1,8 +1,8 @@
-//! Keeps the part of the engine's build cache that JACO's builds have made within bounds.
+//! Limits the size and age of the entries that JACO's builds add to Docker's build cache.
 //!
-//! The cache is shared with everybody who builds on the machine, and its records have no owner. So the node notes when its builds ran, and
-//! takes the records that were made in those times for its own. The engine's client library does not read them from older engines, so this
-//! module makes its calls itself.
+//! The cache is shared with everyone who builds on the machine, and its records have no owner. The node therefore
+//! records when its builds ran, and treats the cache records created during those times as its own. The Docker client
+//! library cannot read the records from older daemons, so this module calls the API directly.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -20,30 +20,31 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
-/// A record stays this long after its last use.
+/// How long a record is kept after its last use.
 const UNUSED_FOR_MS: i64 = 7 * DAY_MS;
-/// The records may take a tenth of their disk, and at most this.
+/// The records may use a tenth of their disk, up to this limit.
 const MOST_BYTES: u64 = 10 << 30;
-/// On a disk with less than this share free, they may take nothing. Images go early from the same share on.
+/// With less than this percentage of the disk free, no records are kept. Images are cleaned up early at the same
+/// threshold.
 const SHORT_BELOW_PERCENT: u64 = 15;
-/// Engine 20.10 measures all volumes for its answer.
+/// Docker Engine 20.10 measures all volumes before it responds.
 const CALL_LIMIT: Duration = Duration::from_secs(180);
 const PING_LIMIT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 const REMOVED_AT_ONCE: usize = 200;
 
-/// Why the cache is cleaned up.
+/// The kind of build cache cleanup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CacheCleanup {
-    /// It is time: old records go, and those beyond the quota.
+    /// A periodic cleanup, which removes old records and those over the quota.
     Routine,
-    /// All records of JACO's builds go.
+    /// Removes all records of JACO's builds.
     Prune,
-    /// They are only measured.
+    /// A dry run, which only measures the records.
     Preview,
 }
 
-/// A version of the engine's API.
+/// A Docker Engine API version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ApiVersion {
     pub(crate) major: u32,
@@ -57,10 +58,10 @@ impl ApiVersion {
     }
 }
 
-/// The time of a build, in milliseconds since the Unix epoch.
+/// The time range of a build, in milliseconds since the Unix epoch.
 type Span = RangeInclusive<i64>;
 
-/// A record of the cache. Times are in milliseconds since the Unix epoch.
+/// A build cache record. Times are in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Record {
     id: String,
@@ -73,19 +74,19 @@ struct Record {
 struct LastCleanup {
     /// In milliseconds since the Unix epoch.
     began_at: i64,
-    /// It kept no record, as it was a prune or the disk was short of room.
+    /// Whether it kept no records, because it was a prune or disk space was low.
     had_no_quota: bool,
 }
 
 pub(crate) struct EngineCache {
     socket: PathBuf,
-    /// Has the spans of the builds whose records may still exist.
+    /// Stores the time ranges of builds whose records may still exist.
     file: PathBuf,
-    /// Held while the file changes.
+    /// Held while the file is being updated.
     writing: Mutex<()>,
     /// Held during a cleanup.
     last_cleanup: Mutex<LastCleanup>,
-    /// Where the engine keeps its cache, once a call has told that.
+    /// The directory where Docker stores its cache, once known.
     root: std::sync::OnceLock<PathBuf>,
 }
 
@@ -94,7 +95,7 @@ pub(crate) fn now_ms() -> i64 {
 }
 
 impl EngineCache {
-    /// Ends the span of a build that a crash has cut off.
+    /// Opens the cache, and closes the time range of any build that a crash interrupted.
     pub(crate) fn new(socket: PathBuf, file: PathBuf) -> Self {
         let cache = EngineCache {
             socket,
@@ -107,7 +108,7 @@ impl EngineCache {
         let spans = cache.spans();
         if spans.iter().any(|span| *span.end() > now) {
             let ended = Vec::from_iter(spans.iter().map(|span| *span.start()..=now.min(*span.end())));
-            // At worst the span keeps its latest end.
+            // At worst, the range keeps its latest possible end.
             drop(cache.write_spans(&ended));
         }
         cache
@@ -128,7 +129,8 @@ impl EngineCache {
         write_atomic(&self.file, &serde_json::to_vec(spans)?, 0o666, Durability::Unsynced)
     }
 
-    /// Notes the time of a build: before it with its latest end, so that a crash leaves a note too, and after it with the real one.
+    /// Records a build's time range. Called before the build with the latest possible end, in case of a crash, and
+    /// afterward with the actual end.
     pub(crate) async fn note_build(&self, build: Span) {
         let note = |spans: &mut Vec<Span>| {
             spans.retain(|span| span.start() != build.start());
@@ -139,7 +141,7 @@ impl EngineCache {
         }
     }
 
-    /// Removes records, and returns their bytes. A node that has never built asks its engine nothing.
+    /// Removes records and returns their total size. A node that has never built does not query Docker.
     pub(crate) async fn clean_up(&self, cleanup: CacheCleanup) -> io::Result<u64> {
         let mut last = self.last_cleanup.lock().await;
         let spans = self.spans();
@@ -169,19 +171,20 @@ impl EngineCache {
         Ok(freed)
     }
 
-    /// The newest version of the API that the engine knows. It tells that from memory, while `/version` starts programs.
+    /// Returns the newest API version that Docker supports. `/_ping` responds from memory, whereas `/version` spawns
+    /// processes.
     pub(crate) async fn api_version(&self) -> io::Result<ApiVersion> {
         let answer = tokio::time::timeout(PING_LIMIT, self.send(Method::GET, "/_ping")).await??;
         let version = answer.headers().get("api-version").and_then(|text| ApiVersion::parse(text.to_str().ok()?));
         version.ok_or_else(|| io::Error::other("the engine tells no version"))
     }
 
-    /// The folder of images and the build cache.
+    /// Returns the directory that contains Docker's images and build cache.
     pub(crate) async fn root(&self) -> io::Result<&Path> {
         if let Some(root) = self.root.get() {
             return Ok(root);
         }
-        // Without a version: the engine names its containerd only from API 1.46 on.
+        // Use the unversioned path, because Docker reports its containerd only from API 1.46 on.
         let info: serde_json::Value = serde_json::from_slice(&success(self.send(Method::GET, "/info").await?)?)?;
         let config = tokio::fs::read_to_string(EngineInfo::CONTAINERD_CONFIG).await.unwrap_or_default();
         Ok(self.root.get_or_init(|| EngineInfo::read(&info, &config).layer_root.into()))
@@ -208,7 +211,7 @@ impl EngineCache {
             let made_at = time(&created_at)?;
             let bytes = size.try_into().unwrap_or_default();
             let used_at = last_used_at.as_deref().and_then(time).unwrap_or(made_at);
-            // The id becomes a part of a pattern.
+            // The ID is inserted into a regular expression.
             if !id.bytes().all(|c| c.is_ascii_alphanumeric()) {
                 return None;
             }
@@ -217,16 +220,16 @@ impl EngineCache {
         Ok(usage.build_cache.into_iter().flatten().filter_map(record).collect())
     }
 
-    /// The engine keeps a record that a running build or another record needs.
+    /// Docker keeps any record that a running build or another record needs.
     async fn remove(&self, records: &[&Record]) -> io::Result<u64> {
-        // `{"id":["^(a|b)$"]}`: the engine takes one pattern.
+        // `{"id":["^(a|b)$"]}`: Docker accepts only one pattern.
         let ids = Vec::from_iter(records.iter().map(|record| record.id.as_str())).join("%7C");
         let path = format!("/build/prune?all=true&filters=%7B%22id%22%3A%5B%22%5E%28{ids}%29%24%22%5D%7D");
         let answer: serde_json::Value = serde_json::from_slice(&self.call(Method::POST, &path).await?)?;
         Ok(answer["SpaceReclaimed"].as_u64().unwrap_or_default())
     }
 
-    /// Engine 20.10 knows no API after 1.41, and engine 29 none before 1.44.
+    /// Docker Engine 20.10 supports no API version after 1.41, and Docker Engine 29 none before 1.44.
     async fn call(&self, method: Method, path: &str) -> io::Result<Bytes> {
         let mut answer = self.send(method.clone(), &format!("/v1.44{path}")).await?;
         if answer.status() == StatusCode::BAD_REQUEST {
@@ -243,7 +246,7 @@ impl EngineCache {
     }
 }
 
-/// The bytes that the records may take on the disk of this folder.
+/// Returns the bytes that the records may use on the disk that contains this directory.
 fn quota(engine_root: &Path) -> u64 {
     let Ok(disk) = rustix::fs::statvfs(engine_root) else { return MOST_BYTES };
     if disk.f_bavail < disk.f_blocks / 100 * SHORT_BELOW_PERCENT {
@@ -252,7 +255,8 @@ fn quota(engine_root: &Path) -> u64 {
     MOST_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
 }
 
-/// The records of JACO's builds that are too old or beyond the quota. The newest come first, as they keep their parents. Pure.
+/// Returns the records of JACO's builds that are too old or over the quota. The newest come first, because they keep
+/// their parents alive.
 fn unwanted<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> Vec<&'r Record> {
     let mut own =
         Vec::from_iter(records.iter().filter(|record| spans.iter().any(|span| span.contains(&record.made_at))));

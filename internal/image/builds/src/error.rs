@@ -1,4 +1,4 @@
-//! Says why a build has failed, and gives each failure its code and details.
+//! Defines the build errors, with their codes and details.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use jaco_types::{ErrorCode, UserError, size_text};
 
-/// Why a build has failed. In the texts "it" is the build.
+/// A build error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BuildError {
     #[error("no node that may build has the architecture {0:?}; a build runs in no emulator")]
     NoNodeOfArchitecture(String),
-    /// With the reasons of the first nodes, each after the node's name.
+    /// Contains the reasons of the first few nodes, each prefixed with the node's name.
     #[error("no node can build: {}", .0.join("; "))]
     NoAbleNode(Vec<String>),
     #[error(transparent)]
@@ -41,21 +41,21 @@ pub(crate) enum BuildError {
         .folder.display()
     )]
     OutOfDisk { reserve_bytes: u64, folder: PathBuf },
-    /// `docker build` has failed. `reason` is the line that says why, and `output` has its last lines.
+    /// `docker build` failed. `reason` is the line with the cause, and `output` contains the last lines of output.
     #[error("{reason}{}", advice(.reason))]
     Docker { reason: String, output: String },
     #[error("the node cannot store its image: {0}")]
     NotStored(String),
     #[error("the node has no room for the files of the build")]
     DiskFull,
-    /// A file or a program of the node has failed.
+    /// A file or process operation on the node failed.
     #[error("the node cannot prepare it: {0}")]
     Io(io::Error),
     #[error("a thread of the build has failed")]
     Thread(#[source] tokio::task::JoinError),
 }
 
-/// Why a node cannot build at all. In the texts "it" is the node.
+/// The reason why a node cannot build at all.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unable {
     #[error("it has no `docker` program; install docker-cli and docker-buildx there")]
@@ -73,12 +73,12 @@ pub(crate) enum Unable {
          upgrade it, or use `--build=local`"
     )]
     NoNamedContexts,
-    /// The program's configuration cannot be written.
+    /// The Docker CLI configuration cannot be written.
     #[error(transparent)]
     NoConfiguration(Box<BuildError>),
 }
 
-/// Why the files of a build are refused.
+/// The reason why a build context is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ContextError {
     #[error("the context's entry {path:?} {problem}")]
@@ -100,7 +100,7 @@ pub(crate) enum ContextError {
     Damaged(String),
 }
 
-/// What is wrong with an entry of a listing.
+/// The reason why a listing entry is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EntryProblem {
     #[error("has no valid digest")]
@@ -113,12 +113,12 @@ pub(crate) enum EntryProblem {
     NoParent,
 }
 
-/// The engine has failed to list or to remove the records of its build cache.
+/// Docker failed to list or remove build cache records.
 #[derive(Debug, thiserror::Error)]
 #[error("the build cache cannot be cleaned up: {0}")]
 pub(crate) struct CleanupError(pub(crate) io::Error);
 
-/// What to do about a failure whose cause is on the node. The builder's message does not tell that.
+/// Returns advice for a failure whose cause is on the node, because BuildKit's message gives none.
 fn advice(reason: &str) -> &'static str {
     let says = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
     if says(&["401 Unauthorized", "pull access denied", "no basic auth credentials", "failed to authorize"]) {
@@ -130,7 +130,7 @@ fn advice(reason: &str) -> &'static str {
     ""
 }
 
-/// Code that blocks on files returns `io::Error`, and carries a [`ContextError`] inside one.
+/// Blocking file code returns `io::Error`, which may wrap a [`ContextError`].
 impl From<io::Error> for BuildError {
     fn from(error: io::Error) -> Self {
         match error.downcast::<ContextError>() {

@@ -1,4 +1,4 @@
-//! Defines what a build is given, and how it reports.
+//! Defines the inputs of a build, and how it reports events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,30 +9,30 @@ use tokio::sync::mpsc;
 
 use crate::error::BuildError;
 
-/// A build whose rights were checked.
+/// An authorized build request.
 pub struct Job {
-    /// The deployment, which has caches of its own.
+    /// The deployment. Each deployment has its own caches.
     pub deployment: DeploymentName,
     /// What to build.
     pub build: BuildSpec,
-    /// The architecture that goes into the fingerprint.
+    /// The architecture, which is part of the fingerprint.
     pub architecture: String,
-    /// The images of other services that it needs, by their names in the Dockerfile.
+    /// The images of other services that the build uses, by their names in the Dockerfile.
     pub bases: BTreeMap<String, v1::BuiltImageResponse>,
-    /// The references by which the engine can pull those images, by the same names.
+    /// The references that Docker can pull those images from, by the same names.
     pub base_references: BTreeMap<String, String>,
-    /// The values of the build's secrets, by their ids.
+    /// The values of the build secrets, by ID.
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// The logins for base images.
+    /// The registry credentials for base images.
     pub logins: Vec<Login>,
-    /// The repositories whose images it must not read.
+    /// The repositories whose images the build must not read.
     pub closed_repositories: BTreeSet<String>,
-    /// Base images are looked up again, whatever the build says.
+    /// Whether to resolve base images again, regardless of the build's own setting.
     pub pull: bool,
 }
 
 impl Job {
-    /// What it needs of a node's Docker.
+    /// Returns the Docker features that the build requires.
     pub fn needs(&self) -> Needs {
         Needs {
             source_policy: !self.closed_repositories.is_empty(),
@@ -46,26 +46,26 @@ impl Job {
     }
 }
 
-/// The features of a build that older versions of Docker lack.
+/// Build features that older Docker versions lack.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Needs {
-    /// Some repositories are closed to it.
+    /// Whether the build needs a source policy that denies some repositories.
     pub source_policy: bool,
-    /// `--build-context`.
+    /// Whether the build needs `--build-context`.
     pub named_contexts: bool,
 }
 
-/// A login of the cluster.
+/// Registry credentials stored in the cluster.
 pub struct Login {
     /// `host[:port][/namespace…]`.
     pub registry: String,
-    /// The user.
+    /// The username.
     pub username: String,
     /// The password or token.
     pub password: SecretText,
 }
 
-/// Takes the events of a build to its client. The build stops when the receiver is dropped.
+/// Sends build events to the client. The build is aborted when the receiver is dropped.
 pub type Events = mpsc::Sender<Result<v1::BuildEvent, UserError>>;
 
 pub(crate) async fn report(events: &Events, event: v1::build_event::Event) -> Result<(), BuildError> {

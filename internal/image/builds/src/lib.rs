@@ -1,10 +1,16 @@
-//! Builds images on this node: receives the changed files of a context, and gives them to `docker build` as an archive.
+//! Builds images on this node: receives the changed files of a build context, and runs `docker build` on them.
+//!
+//! The context is normally passed as a directory, so that Docker reads only the files that changed since its last
+//! build. It is piped in as a tar archive only if its links or file modes, or the file system's coarse timestamps, rule
+//! that out (see `tree.rs`). In those cases an additional context is rejected. Docker fetches a URL context itself.
 //!
 //! Invariants:
-//! - a node runs one build at a time, and stops it when its client goes, its time is up, or memory or disk run short;
-//! - the client's paths never become paths of the node, and no text of a user passes through a shell;
-//! - secrets and logins are in files in memory, and only while their build runs;
-//! - a deployment gets neither the files, nor the cached steps, nor the results of another one.
+//! - A node runs one build at a time, and aborts it if its client disconnects, it times out, or memory or disk space
+//!   runs low.
+//! - A path from the client never refers to anything outside its context's directory, and no user input passes through
+//!   a shell.
+//! - Secrets and registry credentials are stored only in in-memory files, and only while their build runs.
+//! - A deployment cannot access another deployment's files, cached steps or build results.
 
 mod arguments;
 mod builder;

@@ -1,4 +1,4 @@
-//! Checks the listing of a context as it arrives. Pure.
+//! Validates the file listing of a build context as it arrives. Does no I/O.
 
 use std::path::Path;
 
@@ -7,19 +7,20 @@ use jaco_types::{ContextContent, ContextEntry, MAX_CONTEXT_BYTES, MAX_CONTEXT_EN
 
 use crate::error::{ContextError, EntryProblem};
 
-/// Maximum length of all paths and targets of links together, which the node holds in memory.
+/// The maximum total length of all paths and link targets, which the node holds in memory.
 const MAX_NAME_BYTES: usize = 32 << 20;
-/// As on Linux.
+/// The same limit as on Linux.
 const MAX_PATH_BYTES: usize = 4096;
 
-/// The entries so far. Each lies in a listed directory, so none is unpacked through a link, or outside of the context.
+/// The entries received so far. Each is in a listed directory, so none can be unpacked through a link or outside the
+/// context.
 #[derive(Default)]
 pub(crate) struct Listing {
     pub(crate) entries: Vec<ContextEntry>,
     pub(crate) used: Usage,
 }
 
-/// The amounts that count against the limits.
+/// The totals that count toward the limits.
 #[derive(Default, Clone, Copy)]
 pub(crate) struct Usage {
     bytes: u64,
@@ -46,7 +47,7 @@ impl Listing {
         Err(ContextError::TooLarge { limit, unit })
     }
 
-    /// The content of the entry with this path.
+    /// Returns the content of the entry with this path.
     pub(crate) fn find(&self, path: &str) -> Option<&ContextContent> {
         let place = self.entries.binary_search_by(|entry| Path::new(&entry.path).cmp(Path::new(path))).ok()?;
         self.entries.get(place).map(|entry| &entry.content)

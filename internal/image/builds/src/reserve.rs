@@ -1,23 +1,23 @@
-//! Tells when memory or disk run so short that a build must give way to the node's own work.
+//! Detects when memory or disk space runs so low that a build must be aborted to protect the node's workloads.
 
 use std::path::Path;
 use std::time::Duration;
 
 use crate::error::BuildError;
 
-/// A step can take about a gigabyte of memory in a second.
+/// A build step can allocate about a gigabyte of memory per second.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-/// The memory of the machine.
+/// The machine's memory.
 #[derive(Debug, Clone, Copy)]
 pub struct Memory {
-    /// All of it.
+    /// The total memory.
     pub total_bytes: u64,
-    /// What programs can still get.
+    /// The memory still available to processes.
     pub available_bytes: u64,
 }
 
-/// What a build must leave of a memory or a disk of this size.
+/// Returns how much a build must leave free, given the total memory or disk size.
 fn reserve(total_bytes: u64) -> u64 {
     (total_bytes / 20).clamp(128 << 20, 1 << 30)
 }
@@ -29,7 +29,8 @@ fn check_memory(memory: Memory) -> Result<(), BuildError> {
     Err(BuildError::OutOfMemory { reserve_bytes: reserve(memory.total_bytes) })
 }
 
-/// Refuses to write `bytes` to the disk of this folder if its reserve would not stay. A disk that cannot be asked refuses nothing.
+/// Fails if writing `bytes` to the disk that contains `dir` would cut into its reserve. Succeeds if the disk cannot be
+/// queried.
 pub(crate) fn check_disk(folder: &Path, bytes: u64) -> Result<(), BuildError> {
     let Ok((free_bytes, total_bytes)) = jaco_fs::disk_space(folder) else { return Ok(()) };
     let reserve_bytes = reserve(total_bytes);
@@ -39,7 +40,8 @@ pub(crate) fn check_disk(folder: &Path, bytes: u64) -> Result<(), BuildError> {
     Err(BuildError::OutOfDisk { reserve_bytes, folder: folder.to_owned() })
 }
 
-/// Returns when a reserve is touched. Nothing reports that on every kernel, so it polls.
+/// Completes when memory or disk space falls below its reserve. It polls, because no notification works on every
+/// kernel.
 pub(crate) async fn shortage(memory: fn() -> Option<Memory>, folders: [&Path; 2]) -> BuildError {
     let mut ticks = tokio::time::interval(INTERVAL);
     loop {

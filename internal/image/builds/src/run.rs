@@ -1,4 +1,4 @@
-//! Receives the contexts of one build, lays them out, and runs `docker build` on them.
+//! Receives the contexts of one build, materializes them as directories or an archive, and runs `docker build` on them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +19,7 @@ use crate::job::{Events, Job, report};
 use crate::transfer::{Transfer, Turn};
 use crate::{tarball, tree};
 
-/// A build that has its turn.
+/// A build that holds the node's build slot.
 pub(crate) struct Run<'a> {
     pub(crate) turn: &'a Turn,
     pub(crate) docker: &'a Docker,
@@ -27,24 +27,24 @@ pub(crate) struct Run<'a> {
     pub(crate) tag: &'a str,
     pub(crate) namespace: &'a str,
     pub(crate) cache: &'a Cache,
-    /// The folder in which contexts are laid out.
+    /// The directory in which contexts are materialized.
     pub(crate) root: PathBuf,
 }
 
-/// The additional directories, laid out.
+/// The materialized additional contexts.
 #[derive(Default)]
 struct Additional {
-    /// By their names.
+    /// The directories, by context name.
     folders: BTreeMap<String, String>,
     digests: Vec<String>,
 }
 
 impl Run<'_> {
-    /// Returns the fingerprint of what was built.
+    /// Runs the build and returns its fingerprint.
     pub(crate) async fn build(&self, mut transfer: Transfer<'_>) -> Result<String, BuildError> {
         let Run { turn, docker, job, tag, namespace, .. } = *self;
         let events = transfer.events;
-        // A crash may have left it.
+        // A crash may have left the directory behind.
         let root = self.root.clone();
         turn.blocking(move || tree::remove(&root)).await?;
         let named = match &job.build.dockerfile {
@@ -54,7 +54,8 @@ impl Run<'_> {
         let context = match &job.build.context {
             BuildContext::Directory(context) => context,
             BuildContext::Url(url) => {
-                // The empty folder brings the deployment's next build to this node, and so to the engine's cache.
+                // The empty cache directory directs the deployment's next build to this node, where Docker has its
+                // build cache.
                 let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
                 turn.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
                 let Additional { folders, digests } = &self.receive_additional(&mut transfer).await?;
@@ -97,10 +98,10 @@ impl Run<'_> {
         let mut additional = Additional::default();
         for (name, path) in self.job.build.additional_directories() {
             report(transfer.events, Event::AdditionalContext(name.clone())).await?;
-            // No path has a zero byte, so the same directory as a main context gets another folder.
+            // Paths cannot contain a NUL byte, so this key never collides with that of a main context.
             let key = format!("{name}\0{path}");
             let (listing, folder) = transfer.receive(self.turn, self.cache, (self.job, &key)).await?;
-            // Docker takes only the main context as an archive.
+            // Docker accepts only the main context as an archive.
             if !tree::suits(&listing.entries) {
                 return Err(ContextError::UnsuitableFiles(name.clone()).into());
             }
@@ -124,17 +125,17 @@ async fn build_from_archive(
 ) -> Result<(), BuildError> {
     let (reader, writer) = io::pipe()?;
     let feeding = turn.blocking(move || match tarball::write(&folder, &entries, writer) {
-        // The builder reports why it has stopped reading.
+        // On a broken pipe, Docker reports why it stopped reading.
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
         Ok(()) | Err(_) => Ok(()),
     });
-    // A failure of the builder must not hide the damaged file that has caused it.
+    // A Docker failure must not hide the damaged file that caused it.
     let building = async { Ok(docker.build(arguments, reader.into(), events).await) };
     tokio::try_join!(feeding, building)?.1
 }
 
-/// With the containerd store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If the cleanup removes their
-/// last image just then, the build fails at its very end. The second attempt unpacks them anew.
+/// With the containerd image store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If
+/// a cleanup removes their last image at that moment, the build fails at the very end. The retry unpacks them again.
 async fn again_if_layer_is_lost<Built: Future<Output = Result<(), BuildError>>>(
     build: impl Fn() -> Built,
 ) -> Result<(), BuildError> {

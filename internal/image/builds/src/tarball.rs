@@ -1,4 +1,4 @@
-//! Writes a context as a tar archive. It blocks.
+//! Writes a build context as a tar archive. This is blocking.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -11,10 +11,10 @@ use tar::{EntryType, Header};
 use crate::cache::file_name;
 use crate::error::ContextError;
 
-/// `folder` has the files under their digests.
+/// `dir` contains the files, named by digest.
 ///
-/// A file gets the time at which its content came to the node. With a fixed time, `make` in a cache mount and the ETag of a web server
-/// would miss a change.
+/// A file's modification time is when its content arrived on the node. With a fixed time, `make` in a cache mount and a
+/// web server's ETag would miss changes.
 pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(64 * 1024, output));
     let last_change = folder.metadata()?.mtime();
@@ -38,7 +38,7 @@ pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write)
             ContextContent::File { bytes, digest } => {
                 let file = File::open(folder.join(file_name(digest)))?;
                 let metadata = file.metadata()?;
-                // Otherwise the rest of the file would pass for further entries.
+                // Otherwise the rest of the file would be parsed as further entries.
                 if metadata.len() != *bytes {
                     return Err(damaged(path));
                 }

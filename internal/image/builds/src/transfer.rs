@@ -1,4 +1,4 @@
-//! Receives a context from the client: its listing, and then the files that the node lacks.
+//! Receives a build context from the client: first its listing, then the files that the node lacks.
 
 use std::io;
 use std::path::PathBuf;
@@ -21,11 +21,12 @@ use crate::reserve::check_disk;
 /// The client's messages after the first one.
 pub(crate) type Messages = BoxStream<'static, v1::BuildRequest>;
 
-/// The right to build on this node.
+/// The node's single build slot.
 pub(crate) struct Turn(pub(crate) Arc<OwnedSemaphorePermit>);
 
 impl Turn {
-    /// Runs blocking work. The turn lasts until that has ended, even if the build is stopped: the next one changes the same files.
+    /// Runs blocking work. The slot is held until the work finishes, even if the build is aborted, because the next
+    /// build modifies the same files.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -37,18 +38,18 @@ impl Turn {
     }
 }
 
-/// The connection to the client of a build.
+/// The connection to a build's client.
 pub(crate) struct Transfer<'a> {
     pub(crate) messages: Messages,
     pub(crate) events: &'a Events,
-    /// A client that sends nothing for so long must not keep others from building.
+    /// A client that is idle for this long must not block other builds.
     pub(crate) patience: Duration,
-    /// The contexts of a build share their limits, so that the cache has room for all of them.
+    /// All contexts of a build share the limits, so that they fit in the cache together.
     pub(crate) used: Usage,
 }
 
 impl Transfer<'_> {
-    /// Returns the listing, and the folder that has all its files.
+    /// Returns the listing, and the directory that contains all its files.
     pub(crate) async fn receive(
         &mut self,
         turn: &Turn,

@@ -1,4 +1,5 @@
-//! Lays a context out as a folder, from which the engine reads only what has changed since its last build. Everything here blocks.
+//! Materializes a build context as a directory, from which Docker reads only what changed since its last build. All
+//! code here is blocking.
 
 use std::collections::HashSet;
 use std::fs::{self, DirBuilder, File, Permissions};
@@ -11,9 +12,10 @@ use jaco_types::{ADDED_DOCKERFILE, ContextContent, ContextEntry};
 
 use crate::cache::file_name;
 
-/// Whether a context may be a folder. Any other goes to the engine as an archive.
+/// Whether a context can be materialized as a directory. Otherwise it is sent to Docker as an archive.
 ///
-/// The daemon can neither read a file that shuts out its owner, nor set the special bits. And no link may lead to the node's own files.
+/// `jacod` can neither read a file that denies access to its owner, nor set the special mode bits. In addition, no link
+/// may resolve to the node's own files.
 pub(crate) fn suits(entries: &[ContextEntry]) -> bool {
     let has_mode = |entry: &ContextEntry, needed: u32| entry.mode <= 0o777 && entry.mode & needed == needed;
     entries.iter().all(|entry| match &entry.content {
@@ -23,22 +25,23 @@ pub(crate) fn suits(entries: &[ContextEntry]) -> bool {
     })
 }
 
-/// The places of a context that is laid out.
+/// The paths of a materialized context.
 pub(crate) struct Tree {
     pub(crate) context: PathBuf,
     pub(crate) dockerfile: PathBuf,
 }
 
-/// Removes what [`lay_out`] has made.
+/// Removes what [`lay_out`] created.
 pub(crate) fn remove(root: &Path) -> io::Result<()> {
     if root.try_exists()? { fs::remove_dir_all(root) } else { Ok(()) }
 }
 
-/// Lays the entries out in a new folder below `root`, and returns that. `folder` has the files under their digests.
+/// Materializes the entries in a new directory under `root`, and returns that directory. `dir` contains the files,
+/// named by digest.
 ///
-/// `None` on a file system without nanoseconds, where the engine could miss a change.
+/// Returns `None` on a file system without nanosecond timestamps, where Docker could miss a change.
 pub(crate) fn lay_out_files(root: &Path, folder: &Path, entries: &[ContextEntry]) -> io::Result<Option<PathBuf>> {
-    // The engine finds its copy of a context by the folder's name.
+    // Docker identifies its cached copy of a context by the directory name.
     let context = root.join(folder.file_name().unwrap_or_default());
     DirBuilder::new().recursive(true).mode(0o700).create(&context)?;
     File::open(root)?.set_modified(UNIX_EPOCH + Duration::from_nanos(1))?;
@@ -60,7 +63,7 @@ pub(crate) fn lay_out_files(root: &Path, folder: &Path, entries: &[ContextEntry]
             }
             ContextContent::File { digest, .. } => {
                 let kept = folder.join(file_name(digest));
-                // Two links to one file would be hard links in the image too.
+                // Two hard links to one file would also be hard links in the image.
                 if linked.insert(digest) {
                     fs::hard_link(&kept, &place)?;
                 } else {
@@ -74,7 +77,7 @@ pub(crate) fn lay_out_files(root: &Path, folder: &Path, entries: &[ContextEntry]
     Ok(Some(context))
 }
 
-/// Does the same for a context in which `dockerfile` is the path of a file.
+/// Like [`lay_out_files`], for a context that contains the file `dockerfile`.
 pub(crate) fn lay_out(
     root: &Path,
     folder: &Path,
@@ -84,7 +87,8 @@ pub(crate) fn lay_out(
     let Some(context) = lay_out_files(root, folder, entries)? else { return Ok(None) };
     let apart = root.join("dockerfile");
     DirBuilder::new().mode(0o700).create(&apart)?;
-    // The client has applied `.dockerignore`. A list beside the Dockerfile keeps the builder from applying one again.
+    // The client has already applied `.dockerignore`. An empty ignore file next to the Dockerfile stops Docker from
+    // applying it again.
     let copy = apart.join(Path::new(dockerfile).file_name().unwrap_or_default());
     fs::copy(context.join(dockerfile), &copy)?;
     if dockerfile == ADDED_DOCKERFILE {
@@ -94,7 +98,8 @@ pub(crate) fn lay_out(
     Ok(Some(Tree { context, dockerfile: copy }))
 }
 
-/// The engine tells a change by size and time, and many files arrive within one tick of the clock. So the nanoseconds stand for the content.
+/// Encodes the digest in the nanoseconds, because Docker detects changes by size and timestamp, and many files arrive
+/// within one clock tick.
 fn time(seconds: i64, [a, b, c, d, ..]: &[u8; 32]) -> std::time::SystemTime {
     UNIX_EPOCH + Duration::new(seconds.unsigned_abs(), u32::from_le_bytes([*a, *b, *c, *d]) % 1_000_000_000)
 }

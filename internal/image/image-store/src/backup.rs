@@ -1,4 +1,4 @@
-//! Hands out the blobs of an image for a backup, and puts those of a backup into a data directory.
+//! Exports an image's blobs for a backup, and restores blobs from a backup into a data directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -18,17 +18,18 @@ use crate::error::ImageError;
 use crate::images::Images;
 use crate::needs::{Image, architectures};
 
-/// A part of an export.
+/// An item in an export stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Exported {
-    /// A blob begins.
+    /// The start of a blob.
     Blob(Digest),
-    /// Its next bytes.
+    /// The next chunk of the current blob.
     Data(Bytes),
 }
 
 impl Images {
-    /// All blobs of an image without an origin, from whichever nodes have them. The `known` ones come without their bytes.
+    /// Exports all blobs of an image that has no upstream registry, fetching them from other nodes as needed. Blobs in
+    /// `known` are sent without their data.
     pub fn export(
         self: &Arc<Self>,
         digest: Digest,
@@ -45,7 +46,8 @@ impl Images {
         stream::once(blobs).try_flatten().map(parts).try_flatten().boxed()
     }
 
-    /// Gives the same blobs a second name in a folder of the data directory: their SHA-256. That takes no room.
+    /// Hard-links an image's blobs into a directory under the data directory, named by SHA-256. This uses no extra disk
+    /// space.
     pub async fn link_into(self: &Arc<Self>, digest: Digest, folder: PathBuf) -> Result<(), ImageError> {
         let blobs = self.whole_tree(digest).await?;
         self.on_disk(move |disk| {
@@ -69,7 +71,8 @@ impl Images {
     }
 }
 
-/// Copies the files of a folder that are named after their SHA-256 into the image store of a data directory. It blocks.
+/// Copies the files in `dir` that are named after their SHA-256 into the image store of a data directory. This is
+/// blocking.
 pub fn restore_blobs(folder: &Path, data_dir: &Path) -> Result<(), ImageError> {
     let disk = Arc::new(Disk::open(data_dir, |_| 0));
     let mut buffer = vec![0; 1 << 20];

@@ -1,4 +1,4 @@
-//! Deletes the blobs that this node need not keep.
+//! Deletes the blobs that this node no longer needs to keep.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,44 +14,45 @@ use crate::error::{ImageError, KeepError};
 use crate::images::Images;
 use crate::needs::{Image, architectures, is_keeper, keepers, needed_images};
 
-/// A blob stays this long after its last use: a deployment that was deleted often comes back, and a keeper may still be copying.
+/// How long a blob is kept after its last use. A deleted deployment is often applied again, and another node may still
+/// be replicating the blob.
 const UNUSED_FOR: Duration = Duration::from_secs(3600);
-/// The same on a disk that is short of room.
+/// The same when disk space is low.
 const UNUSED_FOR_IF_SHORT: Duration = Duration::from_secs(600);
 
-/// Why a cleanup runs.
+/// The kind of cleanup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cleanup {
-    /// It is time: what was unused for a while goes.
+    /// A periodic cleanup, which deletes blobs that have been unused for a while.
     Routine,
-    /// `jaco image prune`: all that is not needed goes.
+    /// `jaco image prune`, which deletes everything that is not needed.
     Prune,
-    /// The same with `--dry-run`: nothing goes.
+    /// `jaco image prune --dry-run`, which deletes nothing.
     Preview,
 }
 
-/// Drops the error of a routine cleanup that can wait for its next pass: while there is no leader or no engine, or while an image
-/// arrives. Other parts report those.
+/// Ignores the error of a periodic cleanup that can wait for its next run: no leader, no Docker daemon, or an incoming
+/// image. Other components report those conditions.
 ///
 /// # Errors
-/// The same error, if it is `image_pull_failed` or `disk_full`.
+/// Returns the same error if it is `image_pull_failed` or `disk_full`.
 pub fn unless_cleanup_can_wait(error: UserError) -> Result<(), UserError> {
     if matches!(error.code, ErrorCode::ImagePullFailed | ErrorCode::DiskFull) { Err(error) } else { Ok(()) }
 }
 
-/// What a cleanup has deleted, or would.
+/// What a cleanup deleted, or would delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Freed {
-    /// Layers, configurations and manifests.
+    /// The number of layers, configurations and manifests.
     pub blobs: u64,
-    /// Their size.
+    /// Their total size.
     pub bytes: u64,
 }
 
 /// One pass over the disk.
 struct Sweep {
     kept: BTreeSet<Digest>,
-    /// Images that other nodes keep. A pull may be reading them here, so a prune does not hurry them.
+    /// Images that other nodes keep. A pull may be reading them on this node, so a prune does not delete them early.
     passing: BTreeSet<Digest>,
     architectures: BTreeSet<String>,
     now: SystemTime,
@@ -60,12 +61,12 @@ struct Sweep {
 }
 
 impl Images {
-    /// Whether the disk of the data directory is so full that cleanups should not wait.
+    /// Whether the data directory's disk is so full that cleanups should run early.
     pub fn is_short_of_room(&self) -> bool {
         self.disk.space().is_ok_and(|(free, size)| free < size / 100 * self.short_below_percent)
     }
 
-    /// The images that an apply is about to name.
+    /// Returns the images that are reserved for an apply that is about to reference them.
     pub fn promised(&self, view: &View) -> BTreeSet<Digest> {
         let named_since = |digest: Digest, index: u64| {
             let is_pushed = |push: &PushedImage| {
@@ -84,8 +85,8 @@ impl Images {
         memory.promises.keys().copied().collect()
     }
 
-    /// The needed images that other nodes keep, and have confirmed to have: a keeper may lack the room. An image without an origin is never
-    /// among them, as a node that has lost its vote may have its last copy.
+    /// Returns the needed images that other nodes keep and have confirmed that they have, since a node may lack the
+    /// disk space. Never includes an image without an upstream registry, because a former voter may have its last copy.
     async fn kept_elsewhere(&self, view: &View) -> BTreeSet<Digest> {
         let voters = self.cluster.voters();
         let mut answers = BTreeMap::new();
@@ -109,7 +110,7 @@ impl Images {
         confirmed
     }
 
-    /// Deletes the blobs that no kept revision needs on this node. It needs a leader.
+    /// Deletes the blobs that no retained revision needs on this node. Requires a leader.
     pub async fn clean_up(&self, cleanup: Cleanup) -> Result<Freed, UserError> {
         if cleanup == Cleanup::Routine {
             self.forget_records().await?;
@@ -120,7 +121,7 @@ impl Images {
         let Ok(_alone) = self.arriving.try_write() else {
             return Err(KeepError::ImageArriving.into());
         };
-        // The promises come first: one that ends meanwhile has its revision in the later view.
+        // Read the reservations first: if one ends in the meantime, its revision is in the later view.
         let mut kept = self.promised(&self.store.view());
         let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
         let passing = self.kept_elsewhere(&view).await;
@@ -128,7 +129,8 @@ impl Images {
         let unused_for = if self.is_short_of_room() { UNUSED_FOR_IF_SHORT } else { UNUSED_FOR };
         let sweep = Sweep { kept, passing, architectures: architectures(&view), now: self.now(), unused_for, cleanup };
         let freed = self.on_disk(move |disk| sweep.run(disk)).await;
-        // The next pass of the copies looks at the disk again, and so finds what was damaged or deleted by hand.
+        // Make the next replication pass recheck the disk, so that it finds blobs that were damaged or deleted
+        // manually.
         self.memory().whole.clear();
         self.memory().diff_ids.retain(|layer, _| self.disk.size(*layer).is_some());
         Ok(freed?)
@@ -149,7 +151,7 @@ impl Sweep {
         let mut deleted = BTreeSet::new();
         for blob in disk.list()? {
             if kept.contains(&blob.digest) {
-                // Its time without use begins when its last revision goes.
+                // The blob counts as unused only from the time its last revision is deleted.
                 disk.use_blob(blob.digest, self.now);
                 continue;
             }

@@ -9,31 +9,32 @@ use jaco_types::{Node, NodeId, UserError};
 use crate::digest::Digest;
 use crate::error::ImageError;
 
-/// The bytes of a blob. They end with an error unless they were all there.
+/// The data of a blob. The stream ends with an error if the blob is incomplete.
 pub type Pieces = BoxStream<'static, Result<Bytes, ImageError>>;
 
-/// What one node asks another for.
+/// A blob request from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum BlobRequest {
-    /// A blob that the node has, or is receiving.
+    /// A blob that the node has or is receiving.
     Present(Digest),
-    /// A blob that the node gets from the origin if it must. The size is absent for a manifest.
+    /// A blob that the node downloads from the upstream registry if necessary. The size is `None` for a manifest.
     FromOrigin { digest: Digest, size: Option<u64>, repository: Repository },
-    /// The manifest that an engine of this architecture has made of an image.
+    /// The substitute manifest that a Docker daemon of this architecture produced for an image.
     StandIn { image: Digest, architecture: String },
 }
 
-/// The other nodes, the voters and the logins.
+/// Access to the other nodes, the voter list and the registry credentials.
 pub trait Cluster: Send + Sync + 'static {
-    /// [`crate::Images::serve`] on that node. It returns when the node has begun to send.
+    /// Calls [`crate::Images::serve`] on a node. Returns once the node has started sending.
     fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<Pieces, UserError>>;
-    /// [`crate::Images::keep_for_apply`] on that node.
+    /// Calls [`crate::Images::keep_for_apply`] on a node.
     fn keep<'a>(&'a self, node: &'a Node, image: Digest) -> BoxFuture<'a, Result<(), UserError>>;
-    /// [`crate::Images::whole_images`] on that node.
+    /// Calls [`crate::Images::whole_images`] on a node.
     fn whole_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>>;
-    /// The nodes with a vote.
+    /// Returns the voters.
     fn voters(&self) -> Vec<NodeId>;
-    /// How to ask for a repository; `None` if only the engine should, because it has a mirror for it.
+    /// Returns how to reach a repository's registry, or `None` if only Docker should pull from it because Docker has a
+    /// mirror configured.
     fn origin<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Origin>>;
 }

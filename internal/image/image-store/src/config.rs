@@ -1,4 +1,4 @@
-//! Reads the configuration of an image, without its layers.
+//! Reads an image's configuration without downloading its layers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ struct Config {
 }
 
 impl Images {
-    /// The configuration for the architecture of a node. It comes from this disk, another node or the registry.
+    /// Returns the configuration for one of the nodes' architectures, from this disk, another node or the registry.
     pub async fn config(self: &Arc<Self>, image: &Image) -> Result<ImageConfig, ImageError> {
         let mut result = self.read_config(image).await;
         for architecture in architectures(&self.store.view()) {
@@ -42,7 +42,7 @@ impl Images {
         result
     }
 
-    /// The architecture of an image with a single manifest, if it states one. Only its configuration has it.
+    /// Returns the architecture of a single-manifest image, if it declares one. Only its configuration contains it.
     pub async fn architecture(self: &Arc<Self>, image: &Image) -> Result<Option<String>, ImageError> {
         let is_word =
             |text: &String| (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric());

@@ -1,4 +1,4 @@
-//! Brings whole images to the nodes that keep them.
+//! Replicates complete images to the nodes that are responsible for keeping them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,25 +18,25 @@ use crate::manifest::Manifest;
 use crate::needs::{Image, Needed, architectures, is_keeper, missed_images, needed_images};
 use crate::order::earlier;
 
-/// As many as an engine downloads at once.
+/// Matches Docker's number of concurrent downloads.
 const BLOBS_AT_ONCE: usize = 3;
-/// An image that no revision names yet is kept this long for its apply, which may have other images to build.
+/// How long an image that no revision references yet is reserved for its apply, which may have other images to build.
 const PROMISED: Duration = Duration::from_secs(3600);
-/// The pause after a copy has failed doubles between these two: an origin counts the requests.
+/// Bounds of the exponential backoff after a failed copy. Registries count requests toward their rate limits.
 const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
-/// The blobs of an image, as far as the manifests on this disk name them.
+/// The blobs of an image, as far as the manifests on this disk list them.
 #[derive(Default)]
 pub(crate) struct Tree {
     pub(crate) blobs: BTreeSet<Digest>,
-    /// Whether they are all here, for the image itself or for a stand-in. Attestations do not count: older engines need none, and a
-    /// copy of release 0.0.3 has none.
+    /// Whether all blobs are present, for the image itself or for a substitute manifest. Attestations are ignored:
+    /// older Docker versions need none, and copies made by release 0.0.3 have none.
     pub(crate) is_whole: bool,
 }
 
 impl Tree {
-    /// Reads from the disk, and blocks. A file that cannot be read is an error, as it may name further blobs.
+    /// Reads the tree from disk, blocking. An unreadable file is an error, because it may reference more blobs.
     pub(crate) fn read(disk: &Disk, image: Digest, architectures: &BTreeSet<String>) -> io::Result<Tree> {
         let mut tree = Tree::default();
         let stand_ins =
@@ -57,7 +57,7 @@ impl Tree {
     }
 }
 
-/// Returns whether all manifests were there.
+/// Returns whether all manifests were present.
 fn add_blobs(
     disk: &Disk,
     top: Digest,
@@ -82,7 +82,7 @@ fn add_blobs(
 }
 
 impl Images {
-    /// Those of the needed images of which this node has a whole copy.
+    /// Returns the needed images of which this node has a complete copy.
     pub async fn whole_images(&self) -> Result<Vec<Digest>, ImageError> {
         let view = self.store.view();
         let images = needed_images(&view).into_keys();
@@ -95,7 +95,7 @@ impl Images {
         .await
     }
 
-    /// Returns once a majority of the voters has an image that exists only in the cluster.
+    /// Replicates an image that exists only in the cluster, and returns once a quorum has it.
     pub async fn replicate(self: &Arc<Self>, image: Digest) -> Result<(), UserError> {
         let view = self.store.view();
         let voters = self.cluster.voters();
@@ -122,7 +122,7 @@ impl Images {
         Ok(())
     }
 
-    /// Gets a whole image from the other nodes, and keeps it for the revision that is about to name it.
+    /// Fetches a complete image from the other nodes, and reserves it for the revision that is about to reference it.
     pub async fn keep_for_apply(self: &Arc<Self>, digest: Digest) -> Result<(), ImageError> {
         let _arriving = self.arriving.read().await;
         self.fetch_tree(&Image { digest, repository: None }).await?;
@@ -135,8 +135,8 @@ impl Images {
         self.memory().promises.insert(image, promise);
     }
 
-    /// Gets the images that this node must keep and lacks. That is an error only for an image of an active revision, and not if
-    /// just its origin fails: the engines may well reach one that this daemon does not.
+    /// Fetches the images that this node must keep but lacks. A failure is returned only for an image of an active
+    /// revision, and not if only the upstream registry failed, because Docker may reach a registry that `jacod` cannot.
     pub async fn make_copies(self: &Arc<Self>) -> Result<(), UserError> {
         let view = self.store.view();
         let voters = self.cluster.voters();
@@ -172,13 +172,13 @@ impl Images {
         result
     }
 
-    /// Gets a whole copy of an image, or of its stand-ins.
+    /// Fetches a complete copy of an image, or of its substitute manifests.
     pub async fn make_copy(self: &Arc<Self>, needed: &Needed) -> Result<(), ImageError> {
-        // An origin is not asked for the images of old revisions: they were fetched in their time.
+        // Do not query the registry for images of old revisions, which were fetched while they were active.
         let repository = if needed.is_active { needed.image.repository.clone() } else { None };
         let image = Image { digest: needed.image.digest, repository };
         let Err(error) = self.fetch_tree(&image).await else {
-            // Without an origin, attestations that no peer has can never be fetched.
+            // Without an upstream registry, attestations that no peer has can never be fetched.
             return self
                 .fetch_attestations(&image)
                 .await
@@ -193,7 +193,7 @@ impl Images {
         result
     }
 
-    /// A failure has the copy tried again, with backoff.
+    /// A failure causes the copy to be retried with backoff.
     async fn fetch_attestations(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
         let (index, _) = self.manifest(image.digest, image.repository.as_ref()).await?;
         for digest in index.attestations_for(&architectures(&self.store.view())) {
@@ -202,7 +202,7 @@ impl Images {
         Ok(())
     }
 
-    /// Gets all blobs of an image that the nodes' architectures use.
+    /// Fetches all blobs of an image for the nodes' architectures.
     pub(crate) async fn fetch_tree(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
         let architectures = architectures(&self.store.view());
         let mut unread = vec![image.digest];

@@ -1,4 +1,4 @@
-//! Names a blob by its SHA-256.
+//! Defines the SHA-256 digest that identifies a blob.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -8,13 +8,13 @@ use jaco_fs::Hashing;
 
 use crate::error::ImageError;
 
-/// The name of a blob. It is written `sha256:` and 64 hex digits in lower case, so it is safe in a path or a URL.
+/// A blob's digest. It is formatted as `sha256:` and 64 lowercase hex digits, so it is safe in a path or URL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Deserialize)]
 #[serde(try_from = "String")]
 pub struct Digest(pub(crate) [u8; 32]);
 
 impl Digest {
-    /// The digest of these bytes.
+    /// Returns the digest of these bytes.
     pub fn of(bytes: &[u8]) -> Self {
         let mut hashing = Hashing::new(io::sink());
         // Writing to a sink cannot fail.
@@ -50,7 +50,7 @@ impl TryFrom<String> for Digest {
     }
 }
 
-/// A precision shortens it: `{:.19}` is the form that users see.
+/// A precision truncates the digest. `{:.19}` is the form that users see.
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&format!("sha256:{}", self.hex()))

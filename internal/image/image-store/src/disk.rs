@@ -1,7 +1,8 @@
-//! Stores blobs as files. Every call blocks.
+//! Stores blobs as files. All calls are blocking.
 //!
-//! `sha256/<hex>` is a blob, and the time of its last change is that of its last use. `partial/` has the blobs that are being written.
-//! `stand-ins/<hex>-<architecture>` has the digest of the manifest that an engine has made of the image `<hex>`.
+//! `sha256/<hex>` is a blob, and its modification time is its last use. `partial/` contains blobs that are being
+//! written. `stand-ins/<hex>-<architecture>` contains the digest of the substitute manifest that Docker produced for
+//! the image `<hex>`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -21,19 +22,19 @@ use crate::manifest::MAX_MANIFEST_BYTES;
 const BLOBS: &str = "sha256";
 const PARTIAL: &str = "partial";
 const STAND_INS: &str = "stand-ins";
-/// A blob is synced after this many bytes. A sync of raft's log on the same disk would else wait for a whole layer.
+/// A blob is synced every this many bytes. Otherwise a Raft log sync on the same disk would wait for an entire layer.
 const SYNC_BYTES: u64 = 32 << 20;
 
-/// The folder `images` of a data directory. It is made at the first write.
+/// The `images` directory under a data directory. It is created on the first write.
 #[derive(Debug)]
 pub(crate) struct Disk {
     data_dir: PathBuf,
     blobs: ContentStore,
-    /// The bytes that must stay free on a disk of this size.
+    /// Returns the bytes that must stay free on a disk of the given size.
     reserve: fn(u64) -> u64,
 }
 
-/// A blob that is being written. Its file goes when it is dropped.
+/// A blob that is being written. Dropping it deletes the file.
 pub(crate) struct Writer {
     disk: Arc<Disk>,
     file: Hashing<AtomicFile>,
@@ -41,11 +42,11 @@ pub(crate) struct Writer {
 }
 
 impl Disk {
-    /// Deletes the partial blobs that a crash has left.
+    /// Opens the store, and deletes any partial blobs that a crash left behind.
     pub(crate) fn open(data_dir: &Path, reserve: fn(u64) -> u64) -> Self {
         let blobs = ContentStore(data_dir.join("images").join(BLOBS));
         let disk = Disk { data_dir: data_dir.to_owned(), blobs, reserve };
-        // Usually there is no such folder, and a disk that fails shows at the first write.
+        // The directory usually does not exist, and the first write reveals a failing disk.
         let _ = fs::remove_dir_all(disk.folder(PARTIAL));
         disk
     }
@@ -54,7 +55,7 @@ impl Disk {
         self.data_dir.join("images").join(name)
     }
 
-    /// Images may have secrets in them, so only the daemon reads the folders.
+    /// Images may contain secrets, so only the daemon can read these directories.
     fn made_folder(&self, name: &str) -> io::Result<PathBuf> {
         let folder = self.folder(name);
         if !folder.is_dir() {
@@ -69,7 +70,7 @@ impl Disk {
         self.blobs.path(&digest.hex())
     }
 
-    /// The free bytes of the disk, and its size.
+    /// Returns the disk's free and total bytes.
     pub(crate) fn space(&self) -> io::Result<(u64, u64)> {
         jaco_fs::disk_space(&self.data_dir)
     }
@@ -82,26 +83,26 @@ impl Disk {
         Ok(())
     }
 
-    /// The size of a blob, if it is here.
+    /// Returns the size of a blob, if it is present.
     pub(crate) fn size(&self, digest: Digest) -> Option<u64> {
         fs::metadata(self.path(digest)).ok().map(|file| file.len())
     }
 
-    /// Opens a blob, and notes the use.
+    /// Opens a blob and updates its last-use time.
     pub(crate) fn use_blob(&self, digest: Digest, now: SystemTime) -> Option<(File, u64)> {
         let file = File::open(self.path(digest)).ok()?;
-        // At worst the blob goes early, and only if nothing needs it.
+        // At worst the blob is deleted early, and only if nothing needs it.
         let _ = self.blobs.touch(&digest.hex(), now);
         let size = file.metadata().ok()?.len();
         Some((file, size))
     }
 
-    /// A blob that fits the limit of a manifest. A damaged one is deleted.
+    /// Reads a blob that is within the manifest size limit. Deletes the blob if it is damaged.
     pub(crate) fn read_small(&self, digest: Digest) -> Option<Vec<u8>> {
         self.try_read_small(digest).ok().flatten()
     }
 
-    /// The same, for a caller that must not take a failure for absence.
+    /// Like [`Disk::read_small`], for callers that must distinguish an error from a missing blob.
     pub(crate) fn try_read_small(&self, digest: Digest) -> io::Result<Option<Vec<u8>>> {
         let path = self.path(digest);
         if if_present(path.metadata())?.is_none_or(|file| file.len() > MAX_MANIFEST_BYTES) {
@@ -124,7 +125,7 @@ impl Disk {
         self.blobs.remove(&digest.hex())
     }
 
-    /// Begins a blob that is expected to have this size.
+    /// Starts writing a blob of the expected size.
     pub(crate) fn writer(self: &Arc<Self>, expected_bytes: u64) -> Result<Writer, ImageError> {
         self.check_room(expected_bytes)?;
         let file = AtomicFile::unique_in(&self.made_folder(PARTIAL)?, ".tmp")?;
@@ -135,7 +136,7 @@ impl Disk {
         self.blobs.list(|name| Digest::from_hex(name.to_str()?))?.collect()
     }
 
-    /// `None` for an architecture that is no plain word: another node has sent it.
+    /// Returns `None` unless the architecture is alphanumeric, because it may come from another node.
     fn stand_in_name(image: Digest, architecture: &str) -> Option<String> {
         architecture.chars().all(|c| c.is_ascii_alphanumeric()).then(|| format!("{}-{architecture}", image.hex()))
     }
@@ -158,7 +159,7 @@ impl Disk {
         Ok(file.commit_with(manifest.to_string().as_bytes(), &path, Durability::Full)?)
     }
 
-    /// Forgets the stand-ins whose manifests are among these deleted blobs.
+    /// Removes the substitute entries whose manifests are among these deleted blobs.
     pub(crate) fn forget_stand_ins(&self, deleted: &BTreeSet<Digest>) -> io::Result<()> {
         for entry in if_present(fs::read_dir(self.folder(STAND_INS)))?.into_iter().flatten() {
             let path = entry?.path();
@@ -175,18 +176,18 @@ impl Writer {
         self.file.bytes
     }
 
-    /// The digest of the bytes so far.
+    /// Returns the digest of the bytes written so far.
     pub(crate) fn digest(&self) -> Digest {
         Digest(self.file.digest())
     }
 
-    /// The file, for readers that follow the writer.
+    /// Returns a handle for readers that tail the file while it is written.
     pub(crate) fn share(&self) -> io::Result<File> {
         self.file.inner.as_file().try_clone()
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
-        // Others fill the disk too, and the size of an upload is not known before.
+        // Other processes also fill the disk, and an upload's size is not known in advance.
         self.disk.check_room(bytes.len() as u64)?;
         self.file.write_all(bytes)?;
         if self.written() - self.synced >= SYNC_BYTES {
@@ -196,7 +197,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Stores the blob, if it has this digest.
+    /// Stores the blob if it matches this digest.
     pub(crate) fn finish(self, digest: Digest, now: SystemTime) -> Result<(), ImageError> {
         if self.digest() != digest {
             return Err(ImageError::Mismatch(format!("{digest:.19}")));
@@ -207,7 +208,7 @@ impl Writer {
     }
 }
 
-/// Runs work that blocks.
+/// Runs blocking work on a separate thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {

@@ -1,46 +1,46 @@
-//! Says why an image or a blob cannot be had.
+//! Defines the errors of fetching and storing images and blobs.
 
 use std::io;
 
 use jaco_registry_client::OriginError;
 use jaco_types::{ErrorCode, Hostname, UserError};
 
-/// Why an image or one of its blobs cannot be had. The texts are for users.
+/// An error in fetching or storing an image or one of its blobs. The messages are shown to users.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ImageError {
-    /// No node that answers has the blob, and no origin was asked.
+    /// No responding node has the blob, and no upstream registry was queried.
     #[error("no reachable node has it; start the nodes that are down, or run `jaco apply --build`")]
     Missing,
-    /// No node has the blob, and the origin did not give it.
+    /// No node has the blob, and the upstream registry did not provide it.
     #[error(transparent)]
     Origin(#[from] OriginError),
-    /// The bytes are not those that were asked for.
+    /// The received data does not match the request.
     #[error("the bytes that came for {0} have another digest or size")]
     Mismatch(String),
     /// The source stopped sending.
     #[error("the download broke off: {0}")]
     BrokenOff(String),
-    /// The blob would take the last room of the disk.
+    /// The blob would use up the disk's reserved space.
     #[error("the node's disk has no room for it; free some space below its data_dir, or run `jaco image prune`")]
     NoRoom,
-    /// A layer is larger than any that an engine should unpack.
+    /// A layer is larger than Docker should unpack.
     #[error("a layer unpacks to more than {}; keep such data in a volume", jaco_types::size_text(*.0))]
     TooLarge(u64),
-    /// The disk or a socket of this node failed.
+    /// A disk or socket operation on this node failed.
     #[error("the node's image store fails: {0}")]
     Io(String),
-    /// A manifest or a digest has the wrong form.
+    /// A manifest or digest is malformed.
     #[error("{0}")]
     Invalid(String),
 }
 
 impl ImageError {
-    /// Whether the origin has asked not to be called for a while.
+    /// Whether the upstream registry is rate limiting requests.
     pub fn is_rate_limited(&self) -> bool {
         matches!(self, ImageError::Origin(OriginError::RateLimited { .. }))
     }
 
-    /// Whether the fault is this node's, so that another source would not help.
+    /// Whether the error is local to this node, so that another source would not help.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self, ImageError::NoRoom | ImageError::Io(_))
     }
@@ -71,13 +71,13 @@ impl From<ImageError> for UserError {
     }
 }
 
-/// Why the nodes' copies of images cannot be made or cleaned up now.
+/// An error that currently prevents images from being replicated or cleaned up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeepError {
-    /// No majority has the image. `refusals` has the answer of each voter that lacks it.
+    /// No quorum has the image. `rejections` contains the error from each voter that lacks it.
     #[error("image {digest:.19} must be on {needed} of the voters before it is used{}", listed(.refusals))]
     TooFewCopies { digest: String, needed: usize, refusals: Vec<(Hostname, UserError)> },
-    /// A cleanup would delete the blobs that have arrived so far, since nothing names them yet.
+    /// A cleanup would delete the blobs received so far, because nothing references them yet.
     #[error("an image is arriving on this node; try again when the apply has ended")]
     ImageArriving,
 }

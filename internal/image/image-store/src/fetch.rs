@@ -1,4 +1,4 @@
-//! Gets a blob from the nearest place that has it: this disk, another node, or the origin.
+//! Fetches a blob from the nearest source: this disk, another node, or the upstream registry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,25 +18,27 @@ use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
 use crate::needs::ranked;
 use crate::transfer::{Progress, Transfer, collect, read_stored, write_all};
 
-/// The time in which a node says whether it has a blob.
+/// Timeout for a node to report whether it has a blob.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// The time in which a node gets the origin to send. That includes the waits which an origin may ask for.
+/// Timeout for a node to start downloading from the upstream registry, including any delays that the registry requests.
 const ORIGIN_LIMIT: Duration = Duration::from_secs(90);
 const ASKED_AT_ONCE: usize = 4;
-/// This many nodes try the origin before this one does. A blob that none of them gets is hardly in reach of the others.
+/// The number of nodes that try the upstream registry before this one does. If none of them can fetch a blob, the
+/// others are unlikely to.
 const ASKED_FOR_ORIGIN: usize = 2;
 
-/// A blob to get.
+/// A blob to fetch.
 #[derive(Debug, Clone)]
 pub(crate) struct Wanted {
     pub(crate) digest: Digest,
-    /// `None` for a manifest. Origins have another address for those, and nobody knows the size of the first.
+    /// `None` for a manifest. Registries serve manifests at a different path, and the size of the top-level manifest is
+    /// unknown.
     pub(crate) size: Option<u64>,
     pub(crate) repository: Option<Repository>,
 }
 
 impl Images {
-    /// Answers another node.
+    /// Serves a request from another node.
     pub async fn serve(self: &Arc<Self>, request: BlobRequest) -> Result<Pieces, ImageError> {
         let digest = match request {
             BlobRequest::FromOrigin { digest, size, repository } => {
@@ -47,7 +49,7 @@ impl Images {
                 self.disk.stand_in(image, &architecture).ok_or(ImageError::Missing)?
             }
         };
-        // A transfer without a source may be waiting for the node that asks.
+        // A transfer that has no source yet may be waiting for the requesting node.
         let transfer = self.memory().transfers.get(&digest).filter(|transfer| transfer.has_source()).cloned();
         match transfer {
             Some(transfer) => transfer.follow(0).await,
@@ -59,7 +61,7 @@ impl Images {
         Some(read_stored(Arc::clone(&self.disk), digest, self.disk.use_blob(digest, self.now())?, offset))
     }
 
-    /// The bytes of a blob from `offset` on, as they arrive.
+    /// Streams a blob from `offset` on, as it arrives.
     pub(crate) async fn read(self: &Arc<Self>, wanted: &Wanted, offset: u64) -> Result<Pieces, ImageError> {
         match self.transfer(wanted) {
             Some(transfer) => transfer.follow(offset).await,
@@ -67,7 +69,7 @@ impl Images {
         }
     }
 
-    /// Returns when the blob is on this disk.
+    /// Waits until the blob is on this disk.
     pub(crate) async fn fetch(self: &Arc<Self>, wanted: &Wanted) -> Result<(), ImageError> {
         match self.transfer(wanted) {
             Some(transfer) => transfer.end().await,
@@ -75,7 +77,7 @@ impl Images {
         }
     }
 
-    /// A manifest, and its bytes.
+    /// Returns a parsed manifest and its raw bytes.
     pub(crate) async fn manifest(
         self: &Arc<Self>,
         digest: Digest,
@@ -92,7 +94,8 @@ impl Images {
         Ok((Manifest::parse(&bytes)?, bytes.into()))
     }
 
-    /// The manifest that an engine of this architecture has made of an image, if a node has one.
+    /// Returns the substitute manifest that a Docker daemon of this architecture produced for an image, if any node has
+    /// one.
     pub(crate) async fn stand_in(self: &Arc<Self>, image: Digest, architecture: &str) -> Result<Digest, ImageError> {
         if let Some(manifest) = self.disk.stand_in(image, architecture) {
             return Ok(manifest);
@@ -116,8 +119,8 @@ impl Images {
         .await
     }
 
-    /// Joins or begins the transfer of a blob; `None` if it is here. A transfer goes on when its readers have gone: an engine that gives
-    /// up will ask again.
+    /// Joins or starts the transfer of a blob, or returns `None` if the blob is present. A transfer continues after its
+    /// readers disconnect, because Docker retries after it gives up.
     fn transfer(self: &Arc<Self>, wanted: &Wanted) -> Option<Transfer> {
         let mut memory = self.memory();
         if let Some(transfer) = memory.transfers.get(&wanted.digest) {
@@ -137,7 +140,7 @@ impl Images {
         Some(Transfer(transfer))
     }
 
-    /// Returns the last progress: that the blob is stored.
+    /// Tries each source in turn, and returns the final progress value once the blob is stored.
     async fn try_sources(&self, wanted: &Wanted, progress: &watch::Sender<Progress>) -> Result<Progress, ImageError> {
         let mut failed = Vec::new();
         let mut failure = ImageError::Missing;
@@ -164,7 +167,7 @@ impl Images {
         self.receive(wanted, pieces, progress).await
     }
 
-    /// A node that has the blob, or else one that gets it from the origin for all.
+    /// Finds a node that has the blob, or else one that downloads it from the upstream registry on behalf of all nodes.
     async fn next_node(&self, wanted: &Wanted, failed: &[NodeId]) -> Option<(NodeId, Pieces)> {
         let Wanted { digest, size, repository } = wanted.clone();
         if let Some(found) = self.first_to_send(&BlobRequest::Present(digest), failed).await {
@@ -186,7 +189,7 @@ impl Images {
 
     async fn first_to_send(&self, request: &BlobRequest, failed: &[NodeId]) -> Option<(NodeId, Pieces)> {
         let view = self.store.view();
-        // Each node has another order, so that they do not all read from the same one.
+        // Each node uses a different order, so that they do not all read from the same peer.
         let mut nodes = ranked(&view, self.node, &self.node.to_string());
         nodes.retain(|node| node.id != self.node && !failed.contains(&node.id));
         let asked = Vec::from_iter(nodes.into_iter().map(|node| self.ask(node, request.clone(), ANSWER_LIMIT).boxed()));

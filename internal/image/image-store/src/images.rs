@@ -18,29 +18,29 @@ use crate::disk::{Disk, blocking};
 use crate::error::ImageError;
 use crate::transfer::Transfer;
 
-/// The parts and settings of an image store.
+/// The dependencies and settings of an image store.
 pub struct Options {
     /// The node's data directory.
     pub data_dir: PathBuf,
-    /// The bytes that no image may take, for a disk of this size.
+    /// Returns the bytes that images must leave free on a disk of the given size.
     pub reserve: fn(u64) -> u64,
-    /// Cleanups do not wait when less than this share of the disk is free.
+    /// Cleanups run early when less than this percentage of the disk is free.
     pub short_below_percent: u64,
-    /// The engine's folder with the authorities of registries.
+    /// Docker's directory of registry CA certificates.
     pub certs_d: PathBuf,
     /// The proxies for registry requests.
     pub proxies: jaco_http_client::Proxies,
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// The store of the cluster.
+    /// The cluster state.
     pub store: Arc<dyn Store>,
-    /// Time.
+    /// The clock.
     pub clock: Arc<dyn Clock>,
-    /// The rest of the daemon.
+    /// Access to the rest of the daemon.
     pub cluster: Arc<dyn Cluster>,
 }
 
-/// The images of the cluster, as one node reaches them.
+/// One node's image store, which can also fetch images from other nodes and registries.
 pub struct Images {
     pub(crate) disk: Arc<Disk>,
     pub(crate) short_below_percent: u64,
@@ -49,44 +49,45 @@ pub struct Images {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) origins: OriginClient,
-    /// Read while an image arrives, whose first blobs belong to no manifest on the disk yet. Written while blobs are deleted.
+    /// Read-locked while an image is being received, because no manifest on disk references its first blobs yet.
+    /// Write-locked while blobs are deleted.
     pub(crate) arriving: Arc<RwLock<()>>,
     memory: Mutex<Memory>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-/// What a restart may forget.
+/// In-memory state that need not survive a restart.
 #[derive(Default)]
 pub(crate) struct Memory {
     pub(crate) transfers: BTreeMap<Digest, Transfer>,
     pub(crate) promises: BTreeMap<Digest, Promise>,
-    /// The images that were found whole, with the architectures of that time.
+    /// The images that were found to be complete, with the cluster's architectures at the time.
     pub(crate) whole: BTreeMap<Digest, BTreeSet<String>>,
     pub(crate) pauses: BTreeMap<Digest, Pause>,
-    /// The diff ids that this node has computed, by the digests of their layers.
+    /// The diff IDs that this node has computed, by layer digest.
     pub(crate) diff_ids: BTreeMap<Digest, Digest>,
 }
 
-/// Keeps an image that an apply is about to name.
+/// Protects an image that an apply is about to reference from cleanup.
 #[derive(Clone, Copy)]
 pub(crate) struct Promise {
-    /// The log index when it was given. It ends when a later revision names the image.
+    /// The log index at which the image was reserved. The reservation ends when a later revision references the image.
     pub(crate) index: u64,
-    /// On the monotonic clock.
+    /// The expiry time, on the monotonic clock.
     pub(crate) until: Duration,
 }
 
-/// The time until the next attempt to make a copy.
+/// The delay before the next attempt to replicate an image.
 #[derive(Clone, Copy)]
 pub(crate) struct Pause {
     pub(crate) length: Duration,
-    /// On the monotonic clock.
+    /// The time of the next attempt, on the monotonic clock.
     pub(crate) until: Duration,
 }
 
 impl Images {
-    /// Opens the store. It makes no folder and opens no port before it is used.
+    /// Opens the store. It creates no directory and opens no port until it is used.
     pub fn new(options: Options) -> Arc<Self> {
         Arc::new(Images {
             disk: Arc::new(Disk::open(&options.data_dir, options.reserve)),
@@ -103,19 +104,19 @@ impl Images {
         })
     }
 
-    /// Ends all downloads and registries.
+    /// Stops all downloads and loopback registries.
     pub async fn stop(&self) {
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
     }
 
-    /// The bytes that are free on the disk of the data directory.
+    /// Returns the free bytes on the data directory's disk.
     pub fn free_bytes(&self) -> Option<u64> {
         self.disk.space().ok().map(|(free, _)| free)
     }
 
-    /// The bytes of all blobs.
+    /// Returns the total size of all blobs.
     pub async fn stored_bytes(&self) -> Result<u64, ImageError> {
         self.on_disk(|disk| Ok(disk.list()?.iter().map(|blob| blob.size).sum())).await
     }
@@ -124,7 +125,7 @@ impl Images {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The time by which images age, in milliseconds since the Unix epoch.
+    /// Returns the current time for image expiry, in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> u64 {
         self.clock.now_ms()
     }

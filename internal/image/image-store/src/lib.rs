@@ -1,14 +1,16 @@
-//! Keeps images on the disks of the nodes, and hands them to the engine.
+//! Stores images on the nodes' disks, and serves them to Docker.
 //!
-//! An image is a tree of blobs: an index, manifests, configurations and layers, each named by its digest. A blob comes from this node's
-//! disk, else from a node that has it, else from the image's registry, its *origin*. One node asks the origin for a blob, and the others
-//! read along while it downloads. The engine pulls from a [`Registry`] on loopback, and pushes there what it has built.
+//! An image is a tree of blobs (an index, manifests, configurations and layers), each identified by its digest. A blob
+//! comes from this node's disk, or else from a node that has it, or else from the image's upstream registry. One node
+//! downloads a blob from the upstream registry, and the others stream it from that node as it arrives. Docker pulls
+//! from a [`Registry`] on loopback, and pushes the images that it builds there.
 //!
 //! Invariants:
-//! - a blob under its final name was hashed and synced by this node, and is hashed again whenever it is read whole;
-//! - a revision names an image without an origin only after a majority of the voters has it ([`Images::replicate`]);
-//! - no node deletes a blob of such an image while a view that the leader has confirmed names it, or while an apply is about to;
-//! - no blob takes the room that the store of the cluster needs.
+//! - A blob under its final name was hashed and synced by this node, and is hashed again whenever it is read in full.
+//! - A revision references an image that has no upstream registry only after a quorum has it ([`Images::replicate`]).
+//! - No node deletes a blob of such an image while a leader-confirmed view references it, or while an apply is about
+//!   to.
+//! - Blobs never use the disk space that the cluster state needs.
 
 mod backup;
 mod cleanup;

@@ -1,4 +1,4 @@
-//! Reads which blobs a manifest or an index names. Pure.
+//! Parses manifests and indexes to find the blobs that they reference. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use serde::Deserialize;
 use crate::digest::Digest;
 use crate::error::ImageError;
 
-/// The largest manifest that the OCI distribution specification asks registries to accept.
+/// The largest manifest that the OCI distribution specification requires registries to accept.
 pub(crate) const MAX_MANIFEST_BYTES: u64 = 4 << 20;
 
-/// A manifest or an index, in OCI's form or in Docker's. They have the same fields.
+/// A manifest or an index, in OCI or Docker format. Both formats have the same fields.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Manifest {
@@ -20,7 +20,7 @@ pub(crate) struct Manifest {
     manifests: Option<Vec<Descriptor>>,
 }
 
-/// Names a blob.
+/// A reference to a blob.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Descriptor {
     pub(crate) digest: Digest,
@@ -30,7 +30,7 @@ pub(crate) struct Descriptor {
     annotations: Option<BTreeMap<String, serde_json::Value>>,
 }
 
-/// A part of an index, and of an image's configuration.
+/// The platform fields of an index entry or an image configuration.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Platform {
@@ -40,17 +40,17 @@ pub(crate) struct Platform {
 
 impl Manifest {
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ImageError> {
-        // The parser's message may quote the text, which a stranger's registry has written.
+        // Omit the parser's message, which may quote text from an untrusted registry.
         let invalid = || ImageError::Invalid("its manifest is neither an OCI image nor one of Docker's".to_owned());
         let manifest: Manifest = serde_json::from_slice(bytes).map_err(|_| invalid())?;
-        // A document that is both could be another image for the engine than for this store.
+        // Docker and this store could interpret a document that is both a manifest and an index as different images.
         if manifest.config.is_some() == manifest.manifests.is_some() {
             return Err(invalid());
         }
         Ok(manifest)
     }
 
-    /// OCI's documents may leave their type out.
+    /// Returns the media type, which OCI documents may omit.
     pub(crate) fn media_type(&self) -> &str {
         match (&self.media_type, &self.manifests) {
             (Some(written), _) => written,
@@ -59,18 +59,19 @@ impl Manifest {
         }
     }
 
-    /// The configuration and the layers. Layers with addresses of their own are in no registry.
+    /// Returns the configuration and the layers, except foreign layers, which have their own URLs and are in no
+    /// registry.
     pub(crate) fn blobs(&self) -> impl Iterator<Item = &Descriptor> {
         let layers = self.layers.iter().flatten().filter(|layer| layer.urls.as_ref().is_none_or(Vec::is_empty));
         self.config.iter().chain(layers)
     }
 
-    /// The manifests of an index.
+    /// Returns the manifests in an index.
     pub(crate) fn children(&self) -> &[Descriptor] {
         self.manifests.as_deref().unwrap_or_default()
     }
 
-    /// The manifests of an index from which engines of these architectures choose.
+    /// Returns the manifests in an index that Docker could select on these architectures.
     pub(crate) fn children_for(&self, architectures: &BTreeSet<String>) -> Vec<&Descriptor> {
         let made_for = |architecture: &str| {
             let fits = |platform: &Platform| platform.os == "linux" && platform.architecture == architecture;
@@ -83,8 +84,8 @@ impl Manifest {
         architectures.iter().flat_map(of_node).collect()
     }
 
-    /// The attestation manifests of [`Manifest::children_for`]. From version 29.1 on, the engine pulls them with the image, and fails
-    /// without them.
+    /// Returns the attestation manifests for [`Manifest::children_for`]. From version 29.1 on, Docker pulls them with
+    /// the image and fails without them.
     pub(crate) fn attestations_for(&self, architectures: &BTreeSet<String>) -> Vec<Digest> {
         let images = Vec::from_iter(self.children_for(architectures).iter().map(|child| child.digest.to_string()));
         let attests_image = |child: &&Descriptor| {

@@ -1,4 +1,4 @@
-//! Decides which images the cluster needs, and which nodes keep them. Pure.
+//! Determines which images the cluster needs, and which nodes keep them. Does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,20 +11,21 @@ use jaco_types::{
 
 use crate::digest::Digest;
 
-/// An image with an origin is kept on this many nodes: one may die while the origin is away. More would cost each node its size again.
+/// The number of nodes that keep an image that has an upstream registry. One may fail while the registry is
+/// unavailable. More copies would cost more nodes the image's size.
 const COPIES_WITH_ORIGIN: usize = 2;
 
-/// An image by its digest.
+/// An image identified by its digest.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Image {
     /// The digest of its index or manifest.
     pub digest: Digest,
-    /// Its origin; `None` if it exists only in the cluster.
+    /// The upstream repository, or `None` if the image exists only in the cluster.
     pub repository: Option<Repository>,
 }
 
 impl Image {
-    /// The image of a service, if that names it by a digest and lets it be pulled.
+    /// Returns a service's image, if the service references it by digest and allows it to be pulled.
     pub fn of(service: &ServiceSpec) -> Option<Image> {
         let digest = service.container.pin()?.parse().ok()?;
         let repository = match service.image_source {
@@ -36,16 +37,16 @@ impl Image {
     }
 }
 
-/// An image that a kept revision names.
+/// An image that a retained revision references.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Needed {
     /// The image.
     pub image: Image,
-    /// Whether an active revision names it.
+    /// Whether an active revision references the image.
     pub is_active: bool,
 }
 
-/// The images of all kept revisions, and the pushed ones that wait for an apply.
+/// Returns the images of all retained revisions, and the pushed images that are waiting for an apply.
 pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
     let mut all = BTreeMap::new();
     for (revision, _, service) in view.kept_services() {
@@ -66,8 +67,8 @@ pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
     all
 }
 
-/// The nodes that answer, in an order that depends on the key alone. Two nodes have the same order in every view, so nodes that ask only
-/// those before them never wait for each other.
+/// Returns the responsive nodes in an order that depends only on `key`. Any two nodes have the same relative order in
+/// every view, so nodes that query only their predecessors never deadlock.
 pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node> {
     let answers = |node: &&Node| {
         node.id == own || view.get::<NodeStatus>(&node.id.to_string()).is_none_or(|status| !status.is_silent())
@@ -77,13 +78,15 @@ pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node
     nodes
 }
 
-/// Whether this node must have a whole copy. The only voter of a cluster may be the machine that is about to be replaced.
+/// Whether this node must keep a complete copy. With a single voter, all nodes keep cluster-only images, because that
+/// voter may be about to be replaced.
 pub(crate) fn is_keeper(view: &View, own: NodeId, voters: &[NodeId], image: &Image) -> bool {
     let Some(repository) = &image.repository else { return voters.contains(&own) || voters.len() < 2 };
     keepers(view, own, repository).any(|node| node.id == own)
 }
 
-/// The nodes that keep the images of an origin. Images of one repository have the same keepers, because they share layers.
+/// Returns the nodes that keep a repository's images. All images of a repository use the same nodes, because they share
+/// layers.
 pub(crate) fn keepers<'v>(
     view: &'v View,
     own: NodeId,
@@ -92,7 +95,8 @@ pub(crate) fn keepers<'v>(
     ranked(view, own, &repository.to_string()).into_iter().take(COPIES_WITH_ORIGIN)
 }
 
-/// The images that replicas have failed to pull. Their keepers may not reach the origin either, while another node does.
+/// Returns the images that replicas failed to pull. The nodes that keep them may be unable to reach the registry while
+/// another node can.
 pub(crate) fn missed_images(view: &View) -> BTreeSet<Digest> {
     let failed = view.list::<ReplicaObserved>().filter(|replica| replica.code == Some(ErrorCode::ImagePullFailed));
     let image = |replica: &ReplicaObserved| {
@@ -102,7 +106,7 @@ pub(crate) fn missed_images(view: &View) -> BTreeSet<Digest> {
     failed.filter_map(image).collect()
 }
 
-/// The architectures for which a copy has the layers.
+/// Returns the architectures whose layers a copy includes.
 pub(crate) fn architectures(view: &View) -> BTreeSet<String> {
     let of_nodes = view.list::<Node>().map(|node| node.architecture.as_str());
     of_nodes.chain([own_architecture()]).filter(|name| !name.is_empty()).map(str::to_owned).collect()

@@ -1,6 +1,7 @@
-//! Lets the large layers of an image arrive one after another.
+//! Downloads an image's large layers one at a time.
 //!
-//! An engine asks for three at once, but unpacks them in order. If they shared the link, it would have nothing to do until all three are here.
+//! Docker requests three layers at once, but unpacks them in order. If they shared the bandwidth, Docker would be idle
+//! until all three had arrived.
 
 use std::time::Duration;
 
@@ -8,25 +9,25 @@ use crate::digest::Digest;
 use crate::images::Images;
 use crate::manifest::Manifest;
 
-/// A smaller layer takes hardly longer than the request for it.
+/// A smaller layer takes barely longer to download than to request.
 const LARGE_BYTES: u64 = 16 << 20;
-/// The request for an earlier layer may come this much later. Without one, the engine has that layer.
+/// How long to wait for the request for an earlier layer. If none arrives, Docker already has that layer.
 const LATE_REQUEST: Duration = Duration::from_millis(100);
 
 impl Manifest {
-    /// The large layers, the lowest first.
+    /// Returns the large layers, lowest first.
     pub(crate) fn large_layers(&self) -> Vec<Digest> {
         self.blobs().filter(|blob| blob.size >= LARGE_BYTES).map(|blob| blob.digest).collect()
     }
 }
 
-/// The layers that a blob comes after.
+/// Returns the layers that must be downloaded before a blob.
 pub(crate) fn earlier(large_layers: &[Digest], blob: Digest) -> &[Digest] {
     &large_layers[..large_layers.iter().position(|layer| *layer == blob).unwrap_or(0)]
 }
 
 impl Images {
-    /// Returns when none of the `earlier` layers is on its way, or at once for a blob that is here.
+    /// Waits until none of the `earlier` layers is being transferred. Returns immediately if the blob is present.
     pub(crate) async fn await_earlier(&self, blob: Digest, earlier: &[Digest]) {
         let transfer = |layer| self.memory().transfers.get(&layer).cloned();
         for layer in earlier.iter().copied() {
@@ -37,7 +38,7 @@ impl Images {
                 tokio::time::sleep(LATE_REQUEST).await;
             }
             if let Some(transfer) = transfer(layer) {
-                // Those who have asked for that layer report its failure.
+                // Whoever requested that layer reports its failure.
                 drop(transfer.end().await);
             }
         }

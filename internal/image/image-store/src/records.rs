@@ -1,11 +1,11 @@
-//! Deletes the records about images that no kept revision needs.
+//! Deletes the records of images that no retained revision needs.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, LatePin, PushedImage, Stored, UserError};
 
 use crate::images::Images;
 
-/// Far below the store's limit for one transaction.
+/// Well below the size limit of a transaction.
 const AT_ONCE: usize = 1000;
 
 fn forget<'v, T: Stored + 'v>(transaction: &mut Transaction, view: &View, records: impl Iterator<Item = &'v T>) {
@@ -15,7 +15,7 @@ fn forget<'v, T: Stored + 'v>(transaction: &mut Transaction, view: &View, record
 }
 
 impl Images {
-    /// Every node does so in its routine cleanup. The first one wins.
+    /// Deletes obsolete records. Every node does this in its periodic cleanup, and the first one wins.
     pub(crate) async fn forget_records(&self) -> Result<(), UserError> {
         let view = self.store.view();
         let mut transaction = Transaction::new(Actor::Runtime);

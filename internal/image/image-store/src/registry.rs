@@ -1,7 +1,7 @@
-//! Opens a registry on loopback for one pull or one push of the engine.
+//! Runs a temporary registry on loopback for a single Docker pull or push.
 //!
-//! Each has a port and a password of its own, and closes when it is dropped. So an idle node has no open port, and other users of the
-//! machine read no image.
+//! Each registry has its own port and password, and closes when it is dropped. An idle node therefore has no open port,
+//! and other users of the machine cannot read images.
 
 mod pull;
 mod push;
@@ -31,23 +31,24 @@ use crate::manifest::{Manifest, Platform};
 use crate::needs::Image;
 use shared::{Answer, Refusal, Shared, random_word};
 
-/// An engine opens one connection for each layer that it moves, three to five by default.
+/// Docker opens one connection per layer transfer, three to five by default.
 const MOST_CONNECTIONS: usize = 64;
-/// A connection that sends no request for this long gives its place to another.
+/// A connection that sends no request for this long is closed to free up its slot.
 const HEADER_LIMIT: Duration = Duration::from_secs(10);
 const REPOSITORY: &str = "jaco";
 const TAG: &str = "pushed";
 
-/// Which manifest of an image the engine gets.
+/// Which manifest of an image Docker receives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// The one with the image's digest.
+    /// The manifest with the image's digest.
     Original,
-    /// One that an engine has made after it pulled the image by itself. It has the same content, and often another digest.
+    /// A manifest that Docker produced after pulling the image itself. It has the same content, but often a different
+    /// digest.
     StandIn,
 }
 
-/// A registry that is open.
+/// A running loopback registry.
 pub struct Registry {
     reference: String,
     shared: Arc<Shared>,
@@ -56,7 +57,7 @@ pub struct Registry {
 }
 
 impl Images {
-    /// Opens a registry from which the engine can pull the image. It fails if the image's manifest cannot be had.
+    /// Opens a registry that Docker can pull the image from. Fails if the image's manifest is unavailable.
     pub async fn offer(self: &Arc<Self>, image: &Image, form: Form) -> Result<Registry, ImageError> {
         let image = match form {
             Form::Original => image.clone(),
@@ -66,7 +67,7 @@ impl Images {
         Registry::open(self, &format!("@{}", image.digest), Some(image)).await
     }
 
-    /// Opens a registry to which the engine can push an image.
+    /// Opens a registry that Docker can push an image to.
     pub async fn accept(self: &Arc<Self>) -> Result<Registry, ImageError> {
         let arriving = Arc::clone(&self.arriving).read_owned().await;
         Ok(Registry { _arriving: Some(arriving), ..Registry::open(self, &format!(":{TAG}"), None).await? })
@@ -75,7 +76,7 @@ impl Images {
 
 impl Registry {
     async fn open(images: &Arc<Images>, version: &str, offered: Option<Image>) -> Result<Registry, ImageError> {
-        // Not `localhost`, which an engine may take for `::1`.
+        // Not `localhost`, which Docker may resolve to `::1`.
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let login = Login { username: "jaco".to_owned(), password: random_word()? };
@@ -87,17 +88,17 @@ impl Registry {
         Ok(Registry { reference, shared, _open: open.drop_guard(), _arriving: None })
     }
 
-    /// The name to pull, or to push to.
+    /// Returns the image reference to pull from or push to.
     pub fn reference(&self) -> &str {
         &self.reference
     }
 
-    /// The login that the engine needs.
+    /// Returns the credentials that Docker needs.
     pub fn login(&self) -> &Login {
         &self.shared.login
     }
 
-    /// The first failure of the store during a request. It says more than the engine's message.
+    /// Returns the first image store error during a request. It is more informative than Docker's message.
     pub fn failure(&self) -> Option<ImageError> {
         self.shared.state().failure.clone()
     }
@@ -107,7 +108,7 @@ impl Registry {
         digest.ok_or_else(|| ImageError::Invalid("the engine has pushed no manifest".to_owned()))
     }
 
-    /// The image that the engine has pushed. It is kept for the apply that will name it.
+    /// Returns the image that Docker pushed, and reserves it for the apply that will reference it.
     pub async fn into_image(self) -> Result<ImageInfo, ImageError> {
         let images = &self.shared.images;
         let digest = self.pushed_digest()?;
@@ -121,13 +122,14 @@ impl Registry {
             let bytes = images.on_disk(move |disk| disk.read_small(config.digest).ok_or(ImageError::Missing)).await?;
             architectures.insert(serde_json::from_slice::<Platform>(&bytes).unwrap_or_default().architecture);
         }
-        // Attestations call their architecture so.
+        // Attestations report their architecture as `unknown`.
         architectures.retain(|name| !["", "unknown"].contains(&name.as_str()));
         images.promise(digest);
         Ok(ImageInfo { digest: digest.to_string(), architectures })
     }
 
-    /// Records that the engine has pushed its copy of this image. The engine has checked the digest when it pulled.
+    /// Records the pushed manifest as the substitute for this image. Docker verified the digest when it pulled the
+    /// image.
     pub async fn into_stand_in(self, image: Digest) -> Result<(), ImageError> {
         let manifest = self.pushed_digest()?;
         self.shared.images.on_disk(move |disk| disk.set_stand_in(image, own_architecture(), manifest)).await
@@ -149,7 +151,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
                 return;
             }
         };
-        // Without it the last piece of a small answer waits for the engine's acknowledgement.
+        // Otherwise the last segment of a small response waits for Docker's TCP acknowledgment.
         let _ = stream.set_nodelay(true);
         let shared = Arc::clone(&shared);
         let service = service_fn(move |request| {
@@ -162,7 +164,7 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     }
 }
 
-/// The name of the repository does not matter: the password decides what a client reaches.
+/// Routes a request. The repository name is ignored, because the password determines what a client can access.
 async fn answer(shared: &Arc<Shared>, request: Request<Incoming>) -> Answer {
     shared.check_login(request.headers())?;
     let method = request.method().clone();

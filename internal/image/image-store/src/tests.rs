@@ -1,4 +1,4 @@
-//! Tests the image stores of a cluster in one process, with a registry on loopback as their origin.
+//! Tests a cluster's image stores in one process, with a mock upstream registry on loopback.
 
 mod copies;
 mod order;
@@ -25,7 +25,7 @@ use origin::MockOrigin;
 struct Links {
     nodes: Mutex<BTreeMap<NodeId, Weak<Images>>>,
     down: Mutex<BTreeSet<NodeId>>,
-    /// The nodes that send other bytes than they have.
+    /// The nodes that send corrupted data.
     lying: Mutex<BTreeSet<NodeId>>,
 }
 
@@ -124,7 +124,7 @@ impl Fixture {
         self.nodes.iter().filter(|node| !self.links.down.lock().unwrap().contains(&node.node)).collect()
     }
 
-    /// The living nodes with a whole copy, after each has had its pass.
+    /// Runs a replication pass on each live node, and returns the nodes that have a complete copy.
     async fn copies(&self, image: Digest) -> Vec<NodeId> {
         let mut copies = Vec::new();
         for node in self.living() {
@@ -141,7 +141,7 @@ impl Fixture {
     }
 }
 
-/// An image with a layer that all share, and one of its own.
+/// An image with one layer that all samples share, and one of its own.
 struct Sample {
     /// The configuration and the layers.
     blobs: [Bytes; 3],

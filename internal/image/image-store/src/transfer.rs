@@ -1,4 +1,5 @@
-//! Writes a blob while any number of readers follow, and reads stored blobs. Only the disk buffers: memory does not grow with a layer.
+//! Writes a blob while any number of readers tail it, and reads stored blobs. Data is buffered only on disk, so memory
+//! use does not grow with the layer size.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut, Write};
@@ -16,19 +17,21 @@ use crate::digest::Digest;
 use crate::disk::{Disk, Writer, blocking};
 use crate::error::ImageError;
 
-/// The allocator keeps blocks of over 64 KiB in pages of several MiB, for each size and each thread. A frame must fit around a piece.
+/// The allocator keeps blocks over 64 KiB in pages of several MiB, per size and thread. A chunk must stay below that
+/// even with its framing.
 const PIECE_BYTES: u64 = 60 << 10;
-/// The most that one change of threads writes.
+/// The batch size for one handoff to a blocking thread.
 const BATCH_BYTES: u64 = 256 << 10;
-/// A source that sends nothing for this long is given up. It is above the waits of the origin's client, which another node may be in.
+/// A source that sends nothing for this long is abandoned. This exceeds the registry client's waits, which another node
+/// may be in.
 const SILENCE: Duration = Duration::from_secs(300);
 
-/// How far a blob has come.
+/// The progress of a blob transfer.
 #[derive(Clone)]
 pub(crate) enum Progress {
-    /// No source sends it at the moment.
+    /// No source is currently sending.
     Looking,
-    /// Each source has a file of its own, as the bytes of the one before may have been wrong.
+    /// Each source writes to its own file, because the previous source's data may have been wrong.
     Writing {
         file: Arc<File>,
         written: u64,
@@ -40,7 +43,7 @@ pub(crate) enum Progress {
     Failed(ImageError),
 }
 
-/// A blob that is on its way to this node.
+/// A blob that this node is receiving.
 #[derive(Clone)]
 pub(crate) struct Transfer(pub(crate) watch::Receiver<Progress>);
 
@@ -54,7 +57,7 @@ impl Transfer {
         matches!(*self.0.borrow(), Progress::Writing { .. } | Progress::Stored { .. })
     }
 
-    /// Waits until the blob is on the disk.
+    /// Waits until the blob is on disk.
     pub(crate) async fn end(mut self) -> Result<(), ImageError> {
         match self.until(|progress| matches!(progress, Progress::Stored { .. } | Progress::Failed(_))).await {
             Progress::Failed(error) => Err(error),
@@ -62,7 +65,8 @@ impl Transfer {
         }
     }
 
-    /// Waits for a source, and returns its bytes from `offset` on, as they come. They end with an error if that source fails.
+    /// Waits for a source, and streams its data from `offset` on as it arrives. The stream ends with an error if that
+    /// source fails.
     pub(crate) async fn follow(mut self, offset: u64) -> Result<Pieces, ImageError> {
         let followed = match self.until(|progress| !matches!(progress, Progress::Looking)).await {
             Progress::Writing { file, .. } | Progress::Stored { file, .. } => file,
@@ -101,12 +105,13 @@ impl Transfer {
     }
 }
 
-/// Room for the next piece. It is never made in a thread that may block: the allocator would keep pages for each of those.
+/// Allocates the next chunk. Never call this on a blocking thread, because the allocator would keep pages for each of
+/// them.
 fn new_piece(offset: u64, end: u64) -> Vec<u8> {
     vec![0; end.saturating_sub(offset).min(PIECE_BYTES) as usize]
 }
 
-/// A piece of what has just been written. The kernel mostly has that in memory, which saves a change of threads.
+/// Reads a chunk that was just written. It is usually in the page cache, which avoids a handoff to a blocking thread.
 async fn read_recent(file: Arc<File>, offset: u64, end: u64) -> Result<Bytes, ImageError> {
     let mut piece = new_piece(offset, end);
     if preadv2(&file, &mut [IoSliceMut::new(&mut piece)], offset, ReadWriteFlags::NOWAIT) == Ok(piece.len()) {
@@ -115,7 +120,8 @@ async fn read_recent(file: Arc<File>, offset: u64, end: u64) -> Result<Bytes, Im
     blocking(move || Ok(file.read_exact_at(&mut piece, offset).map(|()| piece.into())?)).await
 }
 
-/// The bytes of a stored blob from `offset` on. A whole blob that turns out to be damaged is deleted, and its last piece held back.
+/// Streams a stored blob from `offset` on. If a full read finds the blob damaged, the blob is deleted and its last
+/// chunk is withheld.
 pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, u64), offset: u64) -> Pieces {
     let file = Arc::new(file);
     let hasher = (offset == 0).then(|| jaco_fs::Hashing::new(io::sink()));
@@ -124,7 +130,7 @@ pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, 
         let file = Arc::clone(&file);
         let mut piece = new_piece(offset, size);
         blocking(move || {
-            // An empty file is hashed too: a power cut may leave one.
+            // Hash an empty file too, because a power failure may leave one.
             if offset >= size && hasher.is_none() {
                 return Ok(None);
             }
@@ -143,7 +149,8 @@ pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, 
     pieces.boxed()
 }
 
-/// Appends the pieces to a blob, up to `most` bytes in all. `on_written` gets the blob's length after each write.
+/// Appends the chunks to a blob, up to `max_bytes` in total. Calls `on_written` with the blob's length after each
+/// write.
 pub(crate) async fn write_all(
     mut writer: Writer,
     pieces: Pieces,
@@ -153,7 +160,7 @@ pub(crate) async fn write_all(
     let mut pieces = pieces.fuse();
     let silent = |_| ImageError::BrokenOff(format!("nothing came for {} s", SILENCE.as_secs()));
     while let Some(first) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(silent)? {
-        // A network gives small pieces, and each write costs a change of threads.
+        // Batch the small network chunks, because each write costs a handoff to a blocking thread.
         let first = first?;
         let mut bytes = first.len() as u64;
         let mut batch = vec![first];
@@ -172,7 +179,7 @@ pub(crate) async fn write_all(
     Ok(writer)
 }
 
-/// All pieces of a blob of at most `most` bytes.
+/// Collects a blob of at most `max_bytes`.
 pub(crate) async fn collect(mut pieces: Pieces, most: u64) -> Result<Bytes, ImageError> {
     let mut bytes = BytesMut::new();
     while let Some(piece) = pieces.next().await {

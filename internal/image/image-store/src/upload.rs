@@ -1,8 +1,8 @@
-//! Receives an image from an operator's machine, without the layers that the cluster has.
+//! Receives an image from an operator's machine, skipping the layers that the cluster already has.
 //!
-//! The sender knows a layer by its *diff id*, the digest of its plain archive; the store has it compressed, under another digest. A
-//! configuration only claims its diff ids, so this node unpacks each layer itself before it takes it for one. Otherwise one bad image
-//! would spoil that layer for every later push.
+//! The sender identifies a layer by its *diff ID*, the digest of its uncompressed archive. The store has it compressed,
+//! under a different digest. The diff IDs in a configuration are unverified claims, so this node decompresses each
+//! layer before it accepts a match. Otherwise one bad image would poison that layer for every later push.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -29,14 +29,14 @@ use crate::manifest::Descriptor;
 use crate::needs::needed_images;
 use crate::transfer::write_all;
 
-/// An engine stacks at most 127 layers.
+/// Docker supports at most 127 layers.
 const MAX_LAYERS: usize = 127;
 const MAX_UNPACKED_BYTES: u64 = 32 << 30;
-/// The time to read what the cluster's images consist of. The layers of those that take longer are sent again.
+/// Timeout for reading the layer lists of the cluster's images. Layers of images that take longer are uploaded again.
 const SEARCH_LIMIT: Duration = Duration::from_secs(10);
 const SEARCHED_AT_ONCE: usize = 8;
 
-/// The part of an image's configuration that says what it consists of.
+/// The part of an image configuration that describes its platform and layers.
 #[derive(Deserialize)]
 struct Configuration {
     architecture: String,
@@ -66,19 +66,21 @@ impl Configuration {
     }
 }
 
-/// An image that is being received. No cleanup runs meanwhile; the layers of one that is dropped go with a later cleanup.
+/// An image that is being received. No cleanup runs in the meantime. If the upload is dropped, a later cleanup deletes
+/// its layers.
 pub struct Upload {
     images: Arc<Images>,
     text: Bytes,
     configuration: Configuration,
-    /// The digests and sizes of the layers that are here, by their diff ids.
+    /// The digests and sizes of the layers that are present, by diff ID.
     layers: BTreeMap<Digest, (Digest, u64)>,
     pub(crate) max_unpacked_bytes: u64,
     _arriving: OwnedRwLockReadGuard<()>,
 }
 
 impl Images {
-    /// Begins an image with this configuration. It takes layers only from the images in `known`, the sender's view.
+    /// Starts uploading an image with this configuration. Layers are reused only from the images in `known`, the
+    /// sender's view.
     pub async fn begin_upload(self: &Arc<Self>, text: Bytes, known: &View) -> Result<Upload, ImageError> {
         let configuration = Configuration::parse(&text)?;
         let arriving = Arc::clone(&self.arriving).read_owned().await;
@@ -93,8 +95,8 @@ impl Images {
         Ok(Upload { images, text, configuration, layers, max_unpacked_bytes: MAX_UNPACKED_BYTES, _arriving: arriving })
     }
 
-    /// The layers of the known images, with the diff ids that they claim. Those of an image with the same configuration come first, so
-    /// that the same image gets the same digest again.
+    /// Returns the layers of the known images, with their claimed diff IDs. Layers of an image with the same
+    /// configuration come first, so that the same image gets the same digest again.
     async fn claimed_layers(self: &Arc<Self>, known: &View, own: Digest) -> Vec<(Digest, Descriptor)> {
         let searches = Vec::from_iter(needed_images(known).into_keys().map(|image| self.parts_of(image).boxed()));
         let found =
@@ -104,7 +106,7 @@ impl Images {
         found.into_iter().flat_map(|(_, layers)| layers).collect()
     }
 
-    /// For each manifest of an image that a node has: the digest of its configuration, and its layers.
+    /// Returns the configuration digest and the layers of each of an image's manifests that some node has.
     async fn parts_of(self: &Arc<Self>, image: Digest) -> Vec<(Digest, Vec<(Digest, Descriptor)>)> {
         let Ok((top, _)) = self.manifest(image, None).await else { return Vec::new() };
         let children = top.children_for(&crate::needs::architectures(&self.store.view()));
@@ -147,13 +149,13 @@ impl Images {
 }
 
 impl Upload {
-    /// The diff ids of the layers that are still missing, each once.
+    /// Returns the diff IDs of the layers that are still missing, without duplicates.
     pub fn wanted(&self) -> Vec<Digest> {
         let diff_ids = self.configuration.rootfs.diff_ids.iter().copied();
         Vec::from_iter(BTreeSet::from_iter(diff_ids.filter(|diff_id| !self.layers.contains_key(diff_id))))
     }
 
-    /// Stores a layer that is compressed with gzip, if it has this diff id.
+    /// Stores a gzip-compressed layer if it matches this diff ID.
     pub async fn receive(&mut self, diff_id: Digest, pieces: Pieces) -> Result<(), ImageError> {
         let most = self.max_unpacked_bytes;
         let now = self.images.now();
@@ -173,7 +175,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Stores the image on this node, and keeps it for the record or the revision that is about to name it.
+    /// Stores the image on this node, and reserves it for the record or revision that is about to reference it.
     pub async fn finish(self) -> Result<ImageInfo, ImageError> {
         let descriptor = |kind: &str, (digest, size): (Digest, u64)| json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest.to_string(), "size": size});
         let layer = |diff_id| self.layers.get(diff_id).map(|layer| descriptor("layer.v1.tar+gzip", *layer));
@@ -192,7 +194,7 @@ impl Upload {
     }
 }
 
-/// The digest of what a file unpacks to, if that is at most `most` bytes. It blocks.
+/// Returns the digest of a file's decompressed content, which may be at most `max_bytes`. This is blocking.
 fn unpacked_digest(mut file: File, most: u64) -> Result<Digest, ImageError> {
     file.rewind()?;
     let unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file)).take(most.saturating_add(1));

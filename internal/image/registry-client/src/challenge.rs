@@ -1,4 +1,4 @@
-//! Reads `WWW-Authenticate` (RFC 9110, 11.6.1), with which a registry says how to log in.
+//! Parses `WWW-Authenticate` (RFC 9110, 11.6.1), in which a registry specifies how to authenticate.
 
 use http::HeaderMap;
 use http::header::WWW_AUTHENTICATE;
@@ -11,15 +11,15 @@ pub(crate) enum Challenge {
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct TokenServer {
-    /// Its URL.
+    /// The token server's URL.
     pub(crate) realm: String,
     pub(crate) service: String,
-    /// Scopes, with spaces between them.
+    /// Space-separated scopes.
     pub(crate) scope: String,
 }
 
 impl Challenge {
-    /// The best of the challenges. Bearer is preferred, as it also works without a login.
+    /// Returns the best challenge. Bearer is preferred because it also works without credentials.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Challenge> {
         let fields = headers.get_all(WWW_AUTHENTICATE).iter().map(|field| String::from_utf8_lossy(field.as_bytes()));
         let mut scheme = String::new();
@@ -51,7 +51,7 @@ impl Challenge {
     }
 }
 
-/// Splits at the commas outside of quotes, and takes the quotes away.
+/// Splits at commas outside quotes, and removes the quotes.
 fn elements(field: &str) -> Vec<String> {
     let mut all = Vec::new();
     let mut element = String::new();

@@ -1,4 +1,4 @@
-//! Offers the two calls of the OCI distribution specification that a pull needs.
+//! Implements the two OCI distribution API calls that a pull needs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,18 +22,21 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
                               application/vnd.docker.distribution.manifest.list.v2+json, \
                               application/vnd.docker.distribution.manifest.v2+json";
 
-/// The client for all registries. A daemon needs just one, as it remembers tokens, pauses and unreachable registries.
+/// A client for all registries. A daemon should use only one, because it caches tokens, rate limits and unreachable
+/// registries.
 pub struct OriginClient {
     requests: Arc<Requests>,
 }
 
 impl OriginClient {
-    /// Trusts the system's roots and `<certs_d>/<host[:port]>/*.crt`. It reads neither before the first connection.
+    /// Creates a client that trusts the system CAs and `<certs_d>/<host[:port]>/*.crt`. Neither is read until the first
+    /// connection.
     pub fn new(certs_d: PathBuf, proxies: Proxies) -> Self {
         OriginClient { requests: Arc::new(Requests::new(certs_d, proxies)) }
     }
 
-    /// A manifest or an index, in the format of OCI or Docker, as the registry sends it. It has at most 4 MiB.
+    /// Downloads a manifest or index in OCI or Docker format, exactly as the registry sends it. The size limit is 4
+    /// MiB.
     pub async fn manifest(&self, origin: &Origin, digest_or_tag: &str) -> Result<Bytes, OriginError> {
         let kind = if is_digest(digest_or_tag) {
             "manifest"
@@ -52,7 +55,8 @@ impl OriginClient {
         self.requests.retry(origin, attempt).await
     }
 
-    /// Begins the download of a layer or a configuration. A broken download is resumed five times; a minute without bytes ends it.
+    /// Starts downloading a layer or configuration. An interrupted download is resumed up to five times, and times out
+    /// after a minute without data.
     pub async fn blob(&self, origin: &Origin, digest: &str) -> Result<Download, OriginError> {
         if !is_digest(digest) {
             return Err(invalid(origin, digest, "digest"));

@@ -1,4 +1,4 @@
-//! Streams a blob, and resumes it where a connection broke. Each byte is passed on once, and in order.
+//! Streams a blob, and resumes the download if the connection breaks. Each byte is delivered exactly once and in order.
 
 use std::io;
 use std::sync::Arc;
@@ -18,11 +18,13 @@ use crate::transport::Answer;
 
 const MAX_RESUMES: u64 = 5;
 
-/// A blob on its way from the origin. Dropping it closes the connection.
+/// A blob download from a registry. Dropping it closes the connection.
 pub struct Download {
-    /// Its bytes, if the registry has announced them. The stream then has exactly so many, or fails. Otherwise the caller must set a limit.
+    /// The size, if the registry announced it. The stream then has exactly this length or fails. Otherwise the caller
+    /// must enforce a limit.
     pub size: Option<u64>,
-    /// Its content, which is read only as fast as it is taken. An error wraps an [`OriginError`], and ends the stream.
+    /// The content, which is downloaded only as fast as it is consumed. An error wraps a [`OriginError`] and ends the
+    /// stream.
     pub bytes: BoxStream<'static, io::Result<Bytes>>,
 }
 
@@ -43,9 +45,9 @@ struct Transfer {
     blob: Resource,
     answer: Answer,
     size: Option<u64>,
-    /// Bytes that the caller has got.
+    /// The number of bytes delivered to the caller.
     delivered: u64,
-    /// The place of the answer's next byte in the blob. It is behind `delivered` if the server ignores `Range`.
+    /// The offset in the blob of the response's next byte. It is behind `delivered` if the server ignores `Range`.
     position: u64,
     resumes: u64,
 }
@@ -77,7 +79,7 @@ impl Transfer {
         }
     }
 
-    /// Asks the registry again, and not the server that it redirected to: a signed URL soon ends.
+    /// Resumes through the registry rather than the server that it redirected to, because a signed URL expires quickly.
     async fn resume(&mut self, reason: &str) -> Result<(), OriginError> {
         let headers = HeaderMap::from_iter(format!("bytes={}-", self.delivered).parse().map(|range| (RANGE, range)));
         let mut last_error = self.failed(reason);
@@ -101,7 +103,7 @@ impl Transfer {
         let place = place_of(&answer).filter(|(start, _)| *start <= self.delivered);
         let (start, size) = place.ok_or_else(|| self.failed("the registry resumes at another place"))?;
         self.size = self.size.or(size);
-        // A part may end before the blob does, and only the size tells that.
+        // A partial response may end before the blob does, and only the size reveals that.
         if self.size.is_none() && answer.status == StatusCode::PARTIAL_CONTENT {
             return Err(self.failed("the registry resumes without naming the size"));
         }
@@ -118,7 +120,7 @@ impl Transfer {
     }
 }
 
-/// The place of an answer's first byte in the blob, and the size of the whole blob if the answer names it.
+/// Returns the offset in the blob of a response's first byte, and the blob's total size if the response includes it.
 fn place_of(answer: &Answer) -> Option<(u64, Option<u64>)> {
     if answer.status == StatusCode::OK {
         return Some((0, answer.size));

@@ -1,24 +1,26 @@
-//! Says why a download failed, in one line for users.
+//! Defines the download errors, each with a one-line message for users.
 
 use std::time::Duration;
 
-/// Why a manifest or blob cannot be had from its origin.
+/// An error in downloading a manifest or blob from a registry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OriginError {
-    /// The daemon gets no answer from the registry, its token server or its storage. The engine may, through a proxy or a mirror.
+    /// `jacod` gets no response from the registry, its token server or its storage. Docker may, through a proxy or a
+    /// mirror.
     #[error("the registry {registry} cannot be reached: {reason}")]
     Unreachable {
         /// `host[:port]`.
         registry: String,
-        /// What failed.
+        /// The cause.
         reason: String,
     },
-    /// The registry wants a login, or another one. Many registries also answer so for a repository that does not exist.
+    /// The registry requires credentials, or rejects the given ones. Many registries also respond this way for a
+    /// repository that does not exist.
     #[error("{registry} {reason}; check the image's name, or run `jaco registry login {registry}`")]
     LoginRefused {
         /// `host[:port]`.
         registry: String,
-        /// What was refused, with the registry's own words.
+        /// What was rejected, including the registry's own message.
         reason: String,
     },
     /// The repository, tag or digest does not exist.
@@ -26,17 +28,17 @@ pub enum OriginError {
     NotFound {
         /// `host/path`.
         repository: String,
-        /// What was asked for, such as `tag 1.2`.
+        /// What was requested, such as `tag 1.2`.
         reference: String,
     },
-    /// The registry asks for a longer pause than a request waits.
+    /// The registry requests a longer delay than a request waits.
     #[error("{registry} asks for a pause: {reason}; try again in {}", humantime::format_duration(*.retry_after))]
     RateLimited {
         /// `host[:port]`.
         registry: String,
-        /// The registry's answer.
+        /// The registry's response.
         reason: String,
-        /// The rest of the pause, in whole seconds.
+        /// The remaining delay, in whole seconds.
         retry_after: Duration,
     },
     /// Any other failure.
@@ -44,13 +46,13 @@ pub enum OriginError {
     Other {
         /// `host[:port]`.
         registry: String,
-        /// What failed.
+        /// The cause.
         reason: String,
     },
 }
 
 impl OriginError {
-    /// Whether the engine should try the pull itself.
+    /// Whether Docker should try the pull itself.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, OriginError::Unreachable { .. })
     }

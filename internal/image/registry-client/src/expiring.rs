@@ -1,4 +1,5 @@
-//! Remembers values for a while. Users name registries and repositories, so the number of entries has a limit.
+//! Caches values for a limited time. The number of entries is bounded, because users choose the registries and
+//! repositories.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A map whose entries end. When it is full, a new entry displaces the one that ends first.
+/// A map whose entries expire. When it is full, a new entry evicts the one that expires first.
 pub(crate) struct Expiring<K, V> {
     entries: Mutex<HashMap<K, (V, Instant)>>,
     capacity: usize,
@@ -18,12 +19,12 @@ impl<K: Clone + Eq + Hash, V: Clone> Expiring<K, V> {
         Expiring { entries: Mutex::default(), capacity }
     }
 
-    /// The value, and the time that it has left.
+    /// Returns the value and its remaining lifetime.
     pub(crate) fn get(&self, key: &K) -> Option<(V, Duration)> {
         self.living().get(key).map(|(value, end)| (value.clone(), end.duration_since(Instant::now())))
     }
 
-    /// Keeps the entry that the key has, or adds `value`; either then lives for at least `life`.
+    /// Returns the key's existing value, or inserts `value`. Either way, the entry then lives for at least `ttl`.
     pub(crate) fn keep(&self, key: K, value: V, life: Duration) -> V {
         let mut entries = self.living();
         if entries.len() >= self.capacity

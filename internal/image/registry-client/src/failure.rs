@@ -1,4 +1,4 @@
-//! Decides what a failed request means, and whether another attempt may help.
+//! Classifies failed requests, and decides whether a retry may help.
 
 use std::cmp::Reverse;
 use std::io;
@@ -13,20 +13,20 @@ use crate::origin::Origin;
 use crate::transport::{Answer, SendError};
 
 const MAX_ERROR_BYTES: usize = 16 * 1024;
-/// The status is known by then, and the body only adds words to it.
+/// The status is already known by then, and the body only adds detail.
 const ERROR_BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The outcome of one attempt that failed.
+/// The outcome of a failed attempt.
 #[derive(Clone)]
 pub(crate) enum Failure {
-    /// No connection could be made, so nothing was sent.
+    /// The connection could not be established, so nothing was sent.
     NoConnection(String),
-    /// The server asks for a pause.
+    /// The server asks the client to retry later.
     Busy {
         reason: String,
         pause: Option<Duration>,
     },
-    /// Another attempt may succeed.
+    /// A retry may succeed.
     Passing(OriginError),
     Final(OriginError),
 }
@@ -58,7 +58,8 @@ impl Failure {
         }
     }
 
-    /// For a status that means the same from the registry, its token server and its storage. `answer` describes the answer.
+    /// Classifies a status that means the same from the registry, its token server and its storage. `response`
+    /// describes the response.
     pub(crate) fn of_status(origin: &Origin, status: StatusCode, headers: &HeaderMap, answer: String) -> Self {
         let registry = origin.registry();
         let reason = answer;
@@ -70,7 +71,7 @@ impl Failure {
         }
     }
 
-    /// For an answer of the registry or its token server, to a request with this `Authorization`.
+    /// Classifies a response from the registry or its token server. `sent` is the request's `Authorization` header.
     pub(crate) async fn of_answer(origin: &Origin, mut answer: Answer, sent: Option<&HeaderValue>) -> Self {
         let message = if answer.is_redirected {
             None
@@ -98,7 +99,8 @@ pub(crate) fn status_text(status: StatusCode) -> String {
     format!("{} {}", status.as_u16(), status.canonical_reason().unwrap_or_default()).trim_end().to_owned()
 }
 
-/// What an error must not repeat, longest first: masking a secret that is part of another would leave the rest of the other.
+/// Returns the secrets to redact from an error, longest first. Redacting a secret that is part of another would expose
+/// the rest of the other.
 fn secrets(origin: &Origin, sent: Option<&HeaderValue>) -> Vec<String> {
     let mut secrets = Vec::from_iter(origin.login.iter().flat_map(|login| [login.encoded(), login.password.clone()]));
     secrets.extend(sent.and_then(|value| Some(value.to_str().ok()?.split_once(' ')?.1.to_owned())));
@@ -107,12 +109,12 @@ fn secrets(origin: &Origin, sent: Option<&HeaderValue>) -> Vec<String> {
     secrets
 }
 
-/// The message in the JSON of an error. Other bodies are pages of proxies, which often repeat the request.
+/// Extracts the message from a JSON error body. Other bodies are proxy error pages, which often echo the request.
 fn message(body: &[u8], secrets: &[String]) -> Option<String> {
     let json: Value = serde_json::from_slice(body).ok()?;
     let text = ["/errors/0/message", "/details", "/message"].iter().find_map(|path| json.pointer(path)?.as_str())?;
     let text = secrets.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "***"));
-    // The query of a URL may be a signature.
+    // A URL's query string may contain a signature.
     let words: Vec<&str> = text.split_whitespace().filter_map(|word| word.split('?').next()).collect();
     Some(printable(&words.join(" "))).filter(|text| !text.is_empty())
 }

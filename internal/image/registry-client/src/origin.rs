@@ -1,4 +1,4 @@
-//! Describes where an image comes from, and how to get in there.
+//! Describes an image's upstream repository and the credentials for it.
 
 use std::fmt;
 
@@ -7,17 +7,17 @@ use base64::prelude::BASE64_STANDARD;
 
 use crate::repository::Repository;
 
-/// The user and the password for a registry. `Debug` hides the password.
+/// Registry credentials. `Debug` hides the password.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Login {
-    /// The user.
+    /// The username.
     pub username: String,
-    /// The password or access token; any characters.
+    /// The password or access token, which may contain any characters.
     pub password: String,
 }
 
 impl Login {
-    /// The credentials of the Basic scheme (RFC 7617).
+    /// Encodes the credentials for the Basic scheme (RFC 7617).
     pub(crate) fn encoded(&self) -> String {
         BASE64_STANDARD.encode(format!("{}:{}", self.username, self.password))
     }
@@ -29,14 +29,14 @@ impl fmt::Debug for Login {
     }
 }
 
-/// A repository, with what is needed to download from it.
+/// An upstream repository and the settings for downloading from it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Origin {
     /// The repository.
     pub repository: Repository,
-    /// The cluster's login for it.
+    /// The cluster's credentials for the repository.
     pub login: Option<Login>,
-    /// The engine lists the registry as insecure: plain HTTP is tried when HTTPS fails.
+    /// Whether Docker lists the registry as insecure, so that plain HTTP is tried if HTTPS fails.
     pub is_insecure: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Follows redirects. `Authorization` stays with the scheme, host and port that it was meant for.
+//! Follows redirects. `Authorization` is sent only to the scheme, host and port that it was meant for.
 
 use http::header::{AUTHORIZATION, LOCATION};
 use http::{HeaderMap, StatusCode};
@@ -10,7 +10,8 @@ use crate::transport::{Answer, Transport};
 
 const MAX_REDIRECTS: usize = 10;
 
-/// The answer of the server at `start`, whatever its status, or the successful answer of a server that it redirects to.
+/// Returns the response from the server at `start`, whatever its status, or a successful response from a server that it
+/// redirects to.
 pub(crate) async fn follow(
     transport: &Transport,
     origin: &Origin,
@@ -22,7 +23,7 @@ pub(crate) async fn follow(
     for redirects in 0..=MAX_REDIRECTS {
         let sent = transport.get(origin.repository.registry(), &url, headers.clone()).await;
         let mut answer = sent.map_err(|error| match Failure::of_send(origin, error) {
-            // The first server did answer, so its scheme is the right one.
+            // The first server responded, so its scheme is correct.
             Failure::NoConnection(reason) if redirects > 0 => Failure::unreachable(origin, reason),
             failure => failure,
         })?;
@@ -43,7 +44,8 @@ pub(crate) async fn follow(
     Err(Failure::other(origin, format!("there are more than {MAX_REDIRECTS} redirects")))
 }
 
-/// The URL that a server names, if this origin may use it. `subject` says in an error where it was named.
+/// Resolves a URL from a server, and checks that it is allowed for this registry. `subject` describes the URL's source
+/// in errors.
 pub(crate) fn resolve(origin: &Origin, base: &Url, reference: &str, subject: &str) -> Result<Url, Failure> {
     let named = if reference.is_empty() { None } else { base.join(reference).ok() };
     match named {
@@ -57,12 +59,12 @@ pub(crate) fn resolve(origin: &Origin, base: &Url, reference: &str, subject: &st
     }
 }
 
-/// Leaves the body out: object stores repeat the signature of the URL in it.
+/// Omits the body, because object stores echo the URL's signature in it.
 fn failure_elsewhere(origin: &Origin, url: &Url, answer: &Answer) -> Failure {
     let host = &url[Position::BeforeHost..Position::AfterPort];
     let reason = format!("it redirects to {host}, which answers {}", status_text(answer.status));
     if answer.status == StatusCode::UNAUTHORIZED {
-        // An answer to its challenge would give the login to a token server of its choice.
+        // Responding to its challenge would send the credentials to a token server of its choice.
         return Failure::unreachable(origin, reason);
     }
     Failure::of_status(origin, answer.status, &answer.headers, reason)

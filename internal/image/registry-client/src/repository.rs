@@ -1,4 +1,4 @@
-//! Reads the names of images by the engine's rules. A name that passes is safe in a URL and in a path.
+//! Parses image names by Docker's rules. A valid name is safe in a URL and in a path.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -10,7 +10,8 @@ const DOCKER_HUB_API: &str = "registry-1.docker.io";
 const MAX_NAME_BYTES: usize = 255;
 const MAX_TAG_BYTES: usize = 128;
 
-/// The name of an image in full, without tag and digest. It is shown as `host/path`, which [`Repository::of`] reads back.
+/// A fully qualified image name without tag or digest. It is displayed as `host/path`, which [`Repository::of`] can
+/// parse.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Repository {
     registry: String,
@@ -18,7 +19,8 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// The repository of an image as a compose file names it. `None` for an invalid name, and for the id of an image.
+    /// Parses the repository from an image reference in a compose file. Returns `None` for an invalid name or an image
+    /// ID.
     pub fn of(image: &str) -> Option<Repository> {
         if is_hex(image.strip_prefix("sha256:").unwrap_or(image), 64) {
             return None;
@@ -31,7 +33,8 @@ impl Repository {
             Some((name, tag)) if !tag.contains('/') => is_tag(tag).then_some(name)?,
             _ => name,
         };
-        // This must be the rule by which `RegistryCredential` chooses the login. Otherwise a password could go to another host.
+        // This must match the rule by which `RegistryCredential` selects credentials, or a password could be sent to
+        // another host.
         let names_host =
             |first: &str| first == "localhost" || first.contains(|c: char| ".:".contains(c) || c.is_uppercase());
         let (registry, path) = match name.split_once('/') {
@@ -46,7 +49,7 @@ impl Repository {
         is_valid.then(|| Repository { registry: registry.to_owned(), path })
     }
 
-    /// `host[:port]`; `docker.io` for Docker Hub.
+    /// Returns `host[:port]`, or `docker.io` for Docker Hub.
     pub fn registry(&self) -> &str {
         &self.registry
     }
@@ -55,7 +58,7 @@ impl Repository {
         &self.path
     }
 
-    /// The URL of a resource such as `manifests/latest`.
+    /// Returns the URL of a resource such as `manifests/latest`.
     pub(crate) fn url(&self, scheme: &str, resource: &str) -> Result<Url, url::ParseError> {
         let host = if self.registry == DOCKER_HUB { DOCKER_HUB_API } else { &self.registry };
         Url::parse(&format!("{scheme}://{host}/v2/{}/{resource}", self.path))
@@ -86,7 +89,7 @@ fn is_registry(text: &str) -> bool {
     is_host && port.bytes().all(|byte| byte.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 
-/// Lower-case letters and digits, with `.`, `_`, `__` or dashes between them.
+/// Whether the text is lowercase letters and digits, separated by `.`, `_`, `__` or dashes.
 fn is_component(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let is_separator = |between: &str| matches!(between, "." | "_" | "__") || between.bytes().all(|byte| byte == b'-');

@@ -1,4 +1,4 @@
-//! Gets a resource from a registry: chooses the scheme, logs in, tries again, and keeps the pauses that the registry asks for.
+//! Requests a resource from a registry: selects the scheme, authenticates, retries, and honors rate limits.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,31 +19,32 @@ use crate::token::{Grant, GrantSlot, LONGEST_LIFE};
 use crate::transport::{Answer, Transport};
 
 const ATTEMPTS: u32 = 3;
-/// The time that one request spends, at most, in pauses that the registry asks for.
+/// The maximum total time that one request waits for rate limits.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The pause after the last of several 429 that name none.
+/// The delay after the last of several 429 responses without `Retry-After`.
 const DEFAULT_PAUSE: Duration = Duration::from_secs(60);
 const UNREACHABLE_LIFE: Duration = Duration::from_secs(30);
-/// How long HTTPS is not tried again at an insecure registry. A filtered port 443 would cost each request 5 s.
+/// How long to skip HTTPS for an insecure registry. A filtered port 443 would cost each request 5 s.
 const PLAIN_LIFE: Duration = Duration::from_mins(5);
 const MAX_ENTRIES: usize = 256;
 
-/// A manifest or blob of a repository.
+/// A manifest or blob in a repository.
 pub(crate) struct Resource {
-    /// Below the repository, such as `manifests/latest`.
+    /// The path under the repository, such as `manifests/latest`.
     pub(crate) path: String,
-    /// For users, such as `tag latest`.
+    /// The name for messages, such as `tag latest`.
     pub(crate) name: String,
 }
 
 pub(crate) struct Requests {
     transport: Transport,
     grants: Expiring<Origin, Arc<GrantSlot>>,
-    /// By registry and `is_insecure`.
+    /// Keyed by registry and `is_insecure`.
     unreachable: Expiring<(String, bool), OriginError>,
-    /// The registry's answers, by registry and login: limits are counted for each account, and a login is the way out of the anonymous one.
+    /// Rate limit responses, keyed by registry and credentials. Limits apply per account, and logging in lifts the
+    /// anonymous limit.
     pauses: Expiring<(String, Option<Login>), String>,
-    /// Insecure registries that have answered by plain HTTP.
+    /// Insecure registries that responded over plain HTTP.
     plain: Expiring<String, ()>,
 }
 
@@ -58,12 +59,12 @@ impl Requests {
         }
     }
 
-    /// Fails if the registry was unreachable a short while ago.
+    /// Fails if the registry was recently unreachable.
     pub(crate) fn check_reachable(&self, origin: &Origin) -> Result<(), OriginError> {
         self.unreachable.get(&(origin.registry(), origin.is_insecure)).map_or(Ok(()), |(error, _)| Err(error))
     }
 
-    /// Repeats `attempt` while that may help.
+    /// Retries `attempt` as long as that may help.
     pub(crate) async fn retry<T, F>(&self, origin: &Origin, attempt: impl Fn() -> F) -> Result<T, OriginError>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -100,7 +101,7 @@ impl Requests {
         Err(error)
     }
 
-    /// Waits for the end of the registry's pause, which other requests may put off meanwhile.
+    /// Waits until the registry's rate limit ends. Other requests may extend it in the meantime.
     async fn keep_pause(&self, origin: &Origin, patience: &mut Duration) -> Result<(), OriginError> {
         while let Some((reason, rest)) = self.pauses.get(&(origin.registry(), origin.login.clone())) {
             *patience = patience.checked_sub(rest).ok_or_else(|| rate_limited(origin, reason, rest))?;
@@ -109,7 +110,7 @@ impl Requests {
         Ok(())
     }
 
-    /// One attempt to get a successful answer.
+    /// Makes one attempt to get a successful response.
     pub(crate) async fn get(
         &self,
         origin: &Origin,
@@ -131,9 +132,9 @@ impl Requests {
         let mut outcome = self.get_by("http", origin, resource, headers).await;
         match &mut outcome {
             Ok(_) => self.plain.keep(registry, (), PLAIN_LIFE),
-            // The failure of HTTPS says more, for example that the certificate is not trusted.
+            // The HTTPS error is more informative, for example that the certificate is not trusted.
             Err(Failure::NoConnection(plain)) => *plain = reason,
-            // A port that speaks only HTTPS may also hang up or stay silent, just like a plain one that is in trouble.
+            // An HTTPS-only port may also hang up or not respond, just like a failing plain HTTP port.
             Err(
                 Failure::Passing(OriginError::Unreachable { reason: plain, .. })
                 | Failure::Final(OriginError::Unreachable { reason: plain, .. }),
@@ -167,14 +168,14 @@ impl Requests {
                     authorization = Some(slot.renew(seen, renewal).await?);
                     answer = send(authorization.clone()).await?;
                 }
-                // The same password would be refused again.
+                // The same password would be rejected again.
                 (Some(Challenge::Basic), Some(basic)) if authorization.as_ref() == Some(&basic.value) => {
                     let refusal = Failure::of_answer(origin, answer, None).await;
                     slot.refuse(refusal.clone()).await;
                     return Err(refusal);
                 }
                 (Some(Challenge::Basic), Some(basic)) => {
-                    // One request tries the password, and the others wait for the answer.
+                    // One request tries the password, and the others wait for the result.
                     let mut tried = None;
                     let attempt = async {
                         match send(Some(basic.value.clone())).await {
@@ -205,7 +206,8 @@ impl Requests {
                 repository: origin.repository.to_string(),
                 reference: resource.name.clone(),
             })),
-            // So answers a port that speaks only HTTPS. The engine accepts any certificate of an insecure registry, so it may get in.
+            // This is how an HTTPS-only port responds. Docker accepts any certificate from an insecure registry, so it
+            // may still succeed.
             StatusCode::BAD_REQUEST if scheme == "http" => {
                 Err(Failure::NoConnection("it refuses plain HTTP".to_owned()))
             }

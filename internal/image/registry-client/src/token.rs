@@ -1,6 +1,7 @@
-//! Answers the challenge of a registry, with the login or with a token, and keeps that answer for further requests.
+//! Responds to a registry's authentication challenge with credentials or a token, and caches the result for later
+//! requests.
 //!
-//! The protocol is at <https://distribution.github.io/distribution/spec/auth/token/>.
+//! The protocol is described at <https://distribution.github.io/distribution/spec/auth/token/>.
 
 use std::time::Duration;
 
@@ -19,15 +20,15 @@ use crate::redirect::{follow, resolve};
 use crate::transport::Transport;
 
 const MAX_ANSWER_BYTES: usize = 128 * 1024;
-/// The protocol's default, and also its minimum.
+/// The protocol's default token lifetime, which is also its minimum.
 const SHORTEST_LIFE: Duration = Duration::from_secs(60);
 pub(crate) const LONGEST_LIFE: Duration = Duration::from_hours(1);
-/// A token must not end on its way to the registry.
+/// Ensures that a token does not expire on its way to the registry.
 const MARGIN: Duration = Duration::from_secs(10);
-/// How long a refused login is not sent again. The downloads of one pull do not all begin in the same moment.
+/// How long rejected credentials are not sent again. The downloads of one pull do not all start at the same moment.
 const REFUSAL_LIFE: Duration = Duration::from_secs(5);
 
-/// A value for `Authorization`.
+/// An `Authorization` header value and its expiry.
 #[derive(Clone)]
 pub(crate) struct Grant {
     pub(crate) value: HeaderValue,
@@ -45,7 +46,7 @@ impl Grant {
         Grant::new(&format!("Basic {}", login.encoded()), LONGEST_LIFE)
     }
 
-    /// Asks the token server that the registry at `base` has named.
+    /// Requests a token from the token server that the registry at `base` specified.
     pub(crate) async fn bearer(
         transport: &Transport,
         origin: &Origin,
@@ -63,7 +64,7 @@ impl Grant {
         let basic = origin.login.as_ref().and_then(Grant::basic);
         let headers = HeaderMap::from_iter(basic.map(|basic| (AUTHORIZATION, basic.value)));
         let mut answer = follow(transport, origin, &url, headers).await.map_err(|failure| match failure {
-            // The registry did answer, so its scheme is the right one.
+            // The registry responded, so its scheme is correct.
             Failure::NoConnection(reason) => Failure::unreachable(origin, format!("its token server {reason}")),
             failure => failure,
         })?;
@@ -73,7 +74,7 @@ impl Grant {
         let body = answer.read(MAX_ANSWER_BYTES).await.map_err(|error| Failure::of_body(origin, &error))?;
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = ["token", "access_token"].iter().find_map(|key| json[key].as_str().filter(|text| !text.is_empty()));
-        // `issued_at` is not used: the clocks may differ, and a token that has ended is replaced after the registry's 401.
+        // Ignore `issued_at`: the clocks may differ, and an expired token is replaced after the registry's 401.
         let life = Duration::from_secs(json["expires_in"].as_u64().unwrap_or_default());
         token
             .and_then(|token| Grant::new(&format!("Bearer {token}"), life))
@@ -81,7 +82,7 @@ impl Grant {
     }
 }
 
-/// The grant for one repository and login.
+/// The cached grant for one repository and set of credentials.
 #[derive(Default)]
 pub(crate) struct GrantSlot(Mutex<Renewals>);
 
@@ -89,7 +90,7 @@ pub(crate) struct GrantSlot(Mutex<Renewals>);
 struct Renewals {
     count: u64,
     last: Option<Result<Grant, Failure>>,
-    /// Set if `last` is a refusal of the login.
+    /// Set if `last` is a rejection of the credentials.
     refused_until: Option<Instant>,
 }
 
@@ -102,20 +103,20 @@ impl Renewals {
 }
 
 impl GrantSlot {
-    /// The value for `Authorization`, if one is valid, and the number of renewals so far.
+    /// Returns the `Authorization` value, if one is valid, and the number of renewals so far.
     pub(crate) async fn current(&self) -> (Option<HeaderValue>, u64) {
         let renewals = self.0.lock().await;
         let valid = renewals.last.iter().flatten().find(|grant| grant.end > Instant::now());
         (valid.map(|grant| grant.value.clone()), renewals.count)
     }
 
-    /// Replaces a password that the registry takes no longer by its refusal.
+    /// Replaces a password that the registry no longer accepts with its rejection.
     pub(crate) async fn refuse(&self, refusal: Failure) {
         self.0.lock().await.record(Err(refusal));
     }
 
-    /// Runs `renewal`, unless another request has done so since the caller saw the count `seen`. Failures are shared too, and a
-    /// refusal is kept for a while: a wrong password that is sent once for each layer can lock the account.
+    /// Runs `renewal`, unless another request has renewed since the caller saw the count `seen`. Failures are shared
+    /// too, and a rejection is cached briefly, because sending a wrong password once per layer can lock the account.
     pub(crate) async fn renew(
         &self,
         seen: u64,

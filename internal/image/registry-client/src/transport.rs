@@ -1,4 +1,4 @@
-//! Sends one request on a connection of its own. The answer owns the connection, so no task outlives a download.
+//! Sends each request on its own connection. The response owns the connection, so no task outlives a download.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,18 +10,19 @@ use url::Url;
 
 pub(crate) type Answer = jaco_http_client::Response;
 
-/// Time for name lookup, connection and handshake together. One dead name server alone costs 5 s.
+/// Timeout for the DNS lookup, connection and handshake together. One dead name server alone costs 5 s.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time for the head of an answer, for a small body, and for the next bytes of a blob. A registry that is a cache asks its own origin first.
+/// Timeout for the response headers, for a small body, and for each chunk of a blob. A pull-through cache queries its
+/// own upstream first.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a request got no answer. The text names the host, and no other part of the URL.
+/// The reason why a request received no response. The message includes the host, but no other part of the URL.
 pub(crate) enum SendError {
     /// Nothing was sent.
     NoConnection(String),
-    /// The connection ended.
+    /// The connection was closed.
     Broken(String),
-    /// The server took too long.
+    /// The request timed out.
     Silent(String),
 }
 
@@ -35,7 +36,7 @@ impl Transport {
         Transport { certs_d, client: Client::new(proxies) }
     }
 
-    /// Sends a GET. As in the engine, the roots of `registry` also count for its token server and its storage.
+    /// Sends a GET request. As in Docker, the CAs of `registry` also apply to its token server and its storage.
     pub(crate) async fn get(&self, registry: &str, url: &Url, headers: HeaderMap) -> Result<Answer, SendError> {
         let host = host_and_port(url);
         let opened = within(OPEN_TIMEOUT, Box::pin(self.open(registry, url))).await;
@@ -48,7 +49,7 @@ impl Transport {
         })
     }
 
-    /// Reads the registry's folder each time, so that a new root counts at once.
+    /// Reads the registry's certificate directory every time, so that a new CA takes effect immediately.
     async fn open(&self, registry: &str, url: &Url) -> io::Result<Connection> {
         let folder = self.certs_d.join(registry);
         let roots = if url.scheme() == "http" { String::new() } else { read_roots(&folder).await };
@@ -60,7 +61,7 @@ impl Transport {
     }
 }
 
-/// Skips what the daemon may not read: the system's roots may be enough, and otherwise the handshake fails.
+/// Skips unreadable files: the system CAs may be sufficient, and otherwise the handshake fails.
 async fn read_roots(folder: &Path) -> String {
     let mut roots = Vec::new();
     if let Ok(mut entries) = tokio::fs::read_dir(folder).await {

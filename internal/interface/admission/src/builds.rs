@@ -1,6 +1,7 @@
-//! Gives the built services of an apply their images: that of the active revision if the inputs are the same, or that of a ticket.
+//! Assigns images to the built services of an apply: the active revision's image if the build inputs are unchanged, or
+//! the image of a build ticket.
 //!
-//! No digest comes from the client, so it can only ever name an image that was built for its own deployment.
+//! The client never supplies a digest, so it can only refer to images that were built for its own deployment.
 
 mod order;
 
@@ -29,7 +30,7 @@ pub fn check_level(view: &View) -> Result<(), UserError> {
     ))
 }
 
-/// The architecture for which a service is built.
+/// Returns the architecture to build a service for.
 pub fn architecture(view: &View, deployment: &DeploymentName, name: &ServiceName, service: &ServiceSpec) -> String {
     let name = service.job.as_ref().and_then(|job| job.copy_of.as_ref()).unwrap_or(name);
     let is_its = |replica: &&ReplicaDesired| replica.deployment == *deployment && replica.service == *name;
@@ -45,7 +46,8 @@ pub(crate) fn tickets(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> BTre
     built.filter_map(|(name, _)| Some((name.to_string(), request.builds.get(name.as_str())?.ticket.clone()?))).collect()
 }
 
-/// Takes the builds out of the spec, and puts their images in. A dry run returns the builds that the apply still needs, in their order.
+/// Replaces the builds in the spec with their images. A dry run returns the builds that the apply still needs, in build
+/// order.
 pub(crate) fn put_built_images(
     view: &View,
     spec: &mut DeploymentSpec,
@@ -62,7 +64,7 @@ pub(crate) fn put_built_images(
         let Some(service) = spec.services.get_mut(name) else { continue };
         let before = active.and_then(|active| active.services.get(name));
         if build.is_optional && !request.build {
-            // An image of `--build` stays like any pin, until a newer one is asked for.
+            // An image from `--build` is kept like any pinned digest, until a newer one is requested.
             let stays = !request.pull && service.pull_policy != PullPolicy::Always;
             let same = before.filter(|before| stays && before.container.image == service.container.image);
             if let Some(image) = same.and_then(built_image) {
@@ -130,7 +132,7 @@ pub fn find_image(
     services.filter_map(built_image).find(fits)
 }
 
-/// A build gives its image the service's tag, so under compose the other services with that tag run it too.
+/// In Compose, a build tags its image with the service's `image`, so other services with that tag run it too.
 fn share_built_images(spec: &mut DeploymentSpec, without_build: &[ServiceName]) {
     let built =
         spec.services.values().filter_map(|service| Some((service.container.image.clone(), built_image(service)?)));

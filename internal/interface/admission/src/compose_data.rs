@@ -1,4 +1,4 @@
-//! Keeps a first apply from starting on empty volumes beside those that docker compose has made for the same project.
+//! Prevents a first apply from starting on empty volumes when Docker Compose has volumes for the same project.
 
 mod fixed_names;
 mod foreseen;
@@ -29,12 +29,13 @@ use self::other_names::about_alike;
 
 const MOVE_IN_AGAIN: &str = "move in a second time, as the guide \"Coming from docker compose\" says";
 
-/// What an apply has found of compose's data.
+/// The Compose data that an apply found.
 #[derive(Debug, Default)]
 pub(crate) struct FoundData {
-    /// The volumes that the client is to copy.
+    /// The volumes that the client must copy.
     pub(crate) volumes: Vec<ComposeVolume>,
-    /// For a dry run: the view as it will be after the copies, so that its plan puts the services where they will start.
+    /// For a dry run: the view as it will be after the copies, so that the plan shows the nodes where the services will
+    /// start.
     pub(crate) after_copies: Option<View>,
     pub(crate) images: RunningImages,
     pub(crate) remarks: Vec<v1::Remark>,
@@ -44,9 +45,10 @@ fn warning(text: String) -> v1::Remark {
     jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::DataChoiceNeeded, text))
 }
 
-/// What follows when a node does not say which volumes of compose it has.
+/// Handles a node that does not report its Compose volumes.
 ///
-/// Unless it is known to have had some, that is only a warning: a cluster must take new deployments while a node is down.
+/// Unless the node is known to have had some, this is only a warning: a cluster must accept new deployments while a
+/// node is down.
 fn about_silent_node(
     view: &View,
     spec: &DeploymentSpec,
@@ -80,9 +82,9 @@ fn about_silent_node(
     Err(UserError::new(ErrorCode::DataChoiceNeeded, text))
 }
 
-/// The names that the project may have had, the likelier one first.
+/// Returns the names that the Compose project may have had, most likely first.
 fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
-    // A slip in that name must not bring the data of another.
+    // A typo in the given name must not import another project's data.
     let is_chosen = request.is_compose_project_chosen && !request.compose_project.is_empty();
     if is_chosen && request.compose_data() == ComposeData::Copy {
         return vec![request.compose_project.clone()];
@@ -94,7 +96,7 @@ fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
     vec![named.clone(), spec.name.to_string()]
 }
 
-/// Warns of the volumes of the spec that start `empty` after a copy, and of those of compose that it has `left`.
+/// Warns about the spec's volumes that start `empty` after a copy, and the Compose volumes that are `left` uncopied.
 fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<String> {
     let mut facts = Vec::new();
     if !empty.is_empty() {
@@ -111,7 +113,8 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<St
     (!facts.is_empty()).then_some(text)
 }
 
-/// An identity with a limit learns no more of another project's volume than of another deployment's: that its name is taken.
+/// Rejects Compose volumes outside a token's scope. As with another deployment's volume, the error reveals only that
+/// the name is in use.
 ///
 /// Errors: `permission_denied`.
 fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
@@ -119,7 +122,7 @@ fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVol
     Err(limit.refusal_to_add(identity, "volumes", &format!("the volume {}, as that name is taken", foreign.name)))
 }
 
-/// Decides on a first apply. A volume of the spec that has the name of one of compose's gets another.
+/// Evaluates a first apply. A volume in the spec is renamed if its name conflicts with a Compose volume.
 fn judge(
     view: &View,
     by: &Requester,
@@ -166,7 +169,8 @@ fn judge(
     Ok(found)
 }
 
-/// The warning with which an apply goes on, or why it must not. `volumes` are those that its services would miss.
+/// Returns an optional warning if the apply can proceed, or the reason why it cannot. `volumes` are the Compose volumes
+/// that its services would otherwise start without.
 fn weigh(
     view: &View,
     spec: &DeploymentSpec,
@@ -178,7 +182,7 @@ fn weigh(
     let empty = without_data(view, spec, volumes);
     let left = passed_over(spec, &projects(spec, request), findings.own.clone(), volumes);
     if choice != ComposeData::Leave && volumes.is_empty() && !left.is_empty() && !has_data(view, spec) {
-        // Only its image knows whether a service without volumes has data.
+        // A service that declares no volumes may still have data, depending on its image.
         if choice == ComposeData::Unspecified && empty.is_empty() {
             return Ok(Some(fit_nothing(&left)));
         }
@@ -241,7 +245,7 @@ pub(crate) fn admit(
     if !by.deployments.is_limited() {
         return judge(view, by, spec, request, findings);
     }
-    // A caller with a limit must not learn of the data of other projects, nor take it.
+    // A scoped token must neither learn about nor copy the data of other projects.
     findings.keep_to_deployment(spec);
     let request =
         v1::ApplyRequest { compose_project: String::new(), is_compose_project_chosen: false, ..request.clone() };

@@ -62,7 +62,8 @@ fn check_size(name: &str, bytes: usize, limit: usize) -> Result<(), UserError> {
     .with("unit", "bytes"))
 }
 
-/// Refuses a text that came from `jaco get deployment`, which shows a placeholder for each secret: containers would get the placeholder.
+/// Rejects a manifest copied from `jaco get deployment`, which replaces each secret with a placeholder. Containers
+/// would otherwise receive the placeholder.
 fn refuse_hidden(spec: &DeploymentSpec) -> Result<(), UserError> {
     let has_placeholder = |service: &ServiceSpec| service.container.has_text(HIDDEN);
     let Some((name, _)) = spec.services.iter().find(|(_, service)| has_placeholder(service)) else { return Ok(()) };
@@ -87,7 +88,8 @@ fn check_replicas(spec: &DeploymentSpec, limit: u64) -> Result<(), UserError> {
     .with("unit", "replicas"))
 }
 
-/// One error for all problems, with the code and text of the first. If there are more, `details.problems` has all texts, one per line.
+/// Combines all problems into one error, with the code and message of the first. If there are several,
+/// `details.problems` lists them all, one per line.
 fn refusal(errors: &[&Diagnostic]) -> Option<UserError> {
     let (first, more) = errors.split_first()?;
     let mut error = first.to_user_error();

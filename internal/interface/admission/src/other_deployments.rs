@@ -1,4 +1,5 @@
-//! Holds a spec against the data of other deployments: a second one must not write to it, and a renamed one must learn that it stays. Pure.
+//! Checks a spec against the data of other deployments: a second deployment must not write to it, and a renamed one is
+//! warned that the data stays behind. Pure.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +10,25 @@ use jaco_types::{
     ServiceSpec, UserError, VolumeCopy, paths_overlap, repository_and_tag,
 };
 
-/// A volume or a path of the host that a spec writes to.
+/// A volume or host path that a spec writes to.
 struct WrittenData {
-    /// The volume's name in the engine, or the path, as the spec has it.
+    /// The volume's Docker name, or the path, as written in the spec.
     name: String,
-    /// The form in which it is compared with the data of other deployments.
+    /// The normalized form that is compared with the data of other deployments.
     pattern: String,
 }
 
 fn written(spec: &DeploymentSpec) -> Vec<WrittenData> {
     let mut data = Vec::new();
     for (name, service) in &spec.services {
-        // A job that copies a service works on the data of that service.
+        // A job that is based on a service uses that service's data.
         let owner = service.job.as_ref().and_then(|job| job.copy_of.as_ref()).unwrap_or(name);
         let filled = |name: String| WrittenData { pattern: pattern(&name, &spec.name, owner), name };
         data.extend(service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| filled(path.to_owned())));
         for mount in &service.container.mounts {
             let Mount::Volume { source, read_only: false, .. } = mount else { continue };
             data.push(filled(spec.engine_volume(source)));
-            // Placeholders do not work in the options of a volume.
+            // Placeholders are not expanded in volume options.
             let bound_path = spec.volumes.get(source).and_then(|volume| volume.bound_path.clone());
             data.extend(bound_path.map(|path| WrittenData { pattern: path.clone(), name: path }));
         }
@@ -35,7 +36,8 @@ fn written(spec: &DeploymentSpec) -> Vec<WrittenData> {
     data
 }
 
-/// Fills in the deployment and the service. The other placeholders get a mark, as they take the same values in every deployment.
+/// Substitutes the deployment and service placeholders. The others become markers, because they take the same values in
+/// every deployment.
 fn pattern(text: &str, deployment: &DeploymentName, service: &ServiceName) -> String {
     let mark = |placeholder: Placeholder| format!("<{placeholder:?}>");
     Placeholder::fill(text, |placeholder| match placeholder {
@@ -46,7 +48,9 @@ fn pattern(text: &str, deployment: &DeploymentName, service: &ServiceName) -> St
     })
 }
 
-/// Errors: `name_conflict` when the spec writes to a volume or a path that another deployment writes to.
+/// Checks that the spec does not write to a volume or path that another deployment writes to.
+///
+/// Errors: `name_conflict`.
 pub(crate) fn refuse_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     let own = written(spec);
     let others = view.list::<Deployment>().filter(|other| other.name != spec.name);
@@ -64,8 +68,9 @@ pub(crate) fn refuse_shared_data(view: &View, spec: &DeploymentSpec) -> Result<(
     Ok(())
 }
 
-/// Warnings for a first apply that looks like another deployment under a new name: all data of that one has its counterpart in the spec,
-/// and nothing shows that the two are meant to run side by side. A deleted deployment has only its data left to compare.
+/// Returns warnings for a first apply that looks like a renamed deployment: all data of the other deployment has a
+/// counterpart in the spec, and nothing suggests that the two should run side by side. For a deleted deployment, only
+/// its data can be compared.
 pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     if view.version::<RevisionCounter>(spec.name.as_str()).is_some() {
         return Vec::new();
@@ -76,7 +81,7 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     {
         by_deployment.entry(&copy.deployment).or_default().push(copy);
     }
-    // Otherwise it is the same volume, or a restore has filled it.
+    // Otherwise it is the same volume, or a restore has populated it.
     let starts_empty =
         |key: &jaco_types::VolumeName| !view.copies_of(&spec.engine_volume(key)).any(|copy| copy.is_written);
     let has_counterpart = |copy: &&VolumeCopy| {
@@ -107,9 +112,10 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     by_deployment.into_iter().map(remark).collect()
 }
 
-/// Whether `other` goes on serving its routes, and the new spec has only different ones. A renamed deployment brings its routes along.
+/// Returns whether `other` still serves its routes and the new spec has only different ones. A renamed deployment keeps
+/// its routes.
 ///
-/// Missing routes prove nothing: the first `jaco.yaml` of a project often adds both a name and routes.
+/// Missing routes prove nothing: a project's first `jaco.yaml` often adds both a name and routes.
 fn serves_other_routes(other: &DeploymentSpec, new: &DeploymentSpec) -> bool {
     let is_stopped = other.services.values().all(|service| service.stopped.is_some());
     let both_have_routes = !other.routes.is_empty() && !new.routes.is_empty();
@@ -118,12 +124,13 @@ fn serves_other_routes(other: &DeploymentSpec, new: &DeploymentSpec) -> bool {
     !is_stopped && both_have_routes && !new.routes.iter().any(is_shared)
 }
 
-/// Whether each of the two has a service that the other lacks. If only one has, it may have been added or removed along with the new name.
+/// Returns whether each spec has a service that the other lacks. If only one does, the service may have been added or
+/// removed along with the rename.
 fn is_another_project(other: &DeploymentSpec, new: &DeploymentSpec) -> bool {
     has_own_service(other, new) && has_own_service(new, other)
 }
 
-/// Whether `spec` has a service of which `other` has neither the name nor the image.
+/// Returns whether `spec` has a service whose name and image both do not occur in `other`.
 fn has_own_service(spec: &DeploymentSpec, other: &DeploymentSpec) -> bool {
     spec.services.iter().any(|(name, service)| {
         let has_image = other.services.values().any(|their| repository(their) == repository(service));
@@ -131,7 +138,7 @@ fn has_own_service(spec: &DeploymentSpec, other: &DeploymentSpec) -> bool {
     })
 }
 
-/// The image of a service, without tag and digest.
+/// Returns a service's image without its tag and digest.
 fn repository(service: &ServiceSpec) -> &str {
     let image = service.container.image.as_str();
     repository_and_tag(image.split_once('@').map_or(image, |(name, _)| name)).0
@@ -219,7 +226,7 @@ mod tests {
         assert_eq!(warnings(("store", "data")), 0);
     }
 
-    /// A spec with a database on a volume, further services by name and image, and a route for each domain.
+    /// Returns a spec with a database on a volume, additional services by name and image, and a route for each domain.
     fn project(name: &str, services: &[(&str, &str)], domains: &[&str]) -> DeploymentSpec {
         let mut spec = with_mount(name, "volume", "data", false);
         spec.services.extend(services.iter().map(|(key, image)| (service_name(key), service(image, 1))));
@@ -229,7 +236,7 @@ mod tests {
         spec
     }
 
-    /// The warnings at the first apply of `new`, while `old` is deployed and has written to its volume.
+    /// Returns the warnings for the first apply of `new`, while `old` is deployed and has written to its volume.
     fn warnings_beside(old: &DeploymentSpec, new: &DeploymentSpec) -> Vec<String> {
         let cluster = cluster_store(&["a"]);
         let records = deployed(old.clone());

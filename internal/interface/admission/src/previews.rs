@@ -24,13 +24,13 @@ pub(crate) fn nodes_without_data(
     let name = &spec.name;
     let mut nodes = BTreeSet::new();
     for (node, answer) in volumes {
-        // A node that is down must not hold up every pull request. It looks when it is back.
+        // A node that is down must not block every pull request. It performs the check when it is back.
         let Ok(listed) = answer else { continue };
         let Some(left) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) else {
             nodes.insert(node.id);
             continue;
         };
-        // The node is about to delete what an ended preview has left, and the apply says that.
+        // The node is about to delete the volumes of an ended preview, and the apply reports that.
         if view.preview(name).is_none() {
             let text = format!(
                 "an earlier {name} has left the volume {} on {}; remove it with `jaco volume remove`, or choose another label",

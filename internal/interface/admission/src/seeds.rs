@@ -1,7 +1,8 @@
-//! Keeps an apply away from the seeded volumes that containers have written to.
+//! Prevents an apply from overwriting seeded volumes that containers have written to.
 //!
-//! The rule: **once a container has had a seeded volume for writing, an apply changes nothing in it unasked.** A merge goes file by file,
-//! but the files of a database are valid only together, and one that no container has touched may be its main file.
+//! The rule: **once a container has mounted a seeded volume read-write, an apply changes nothing in it unless the user
+//! asks for it.** A merge works file by file, but a database's files are only valid together, and a file that no
+//! container has touched may be its main file.
 
 #[cfg(test)]
 mod tests;
@@ -13,22 +14,22 @@ use jaco_proto::v1::{self, project_path::Found as Sent};
 use jaco_state::View;
 use jaco_types::{BlobId, DeploymentName, ErrorCode, UserError, VolumeSpec, volume_name};
 
-/// Maximum number of files that a refusal names for each path.
+/// The maximum number of files that an error lists for each path.
 const NAMED_FILES: usize = 5;
 
-/// What the cluster knows of a seeded volume.
+/// What the cluster knows about a seeded volume.
 #[derive(Debug, Default)]
 struct Known {
-    /// What the active revision says.
+    /// The seed settings in the active revision.
     active: Reseed,
-    /// The last archive that a node has unpacked there. It outlives the revisions.
+    /// The last archive that a node extracted into the volume. This record outlives the revisions.
     unpacked: Option<BlobId>,
-    /// A container has had it.
+    /// Whether a container has mounted the volume.
     is_written: bool,
 }
 
 impl Known {
-    /// `None` when the volume of this path is still to be made.
+    /// Returns `None` if the volume for this path has not been created yet.
     fn of(
         view: &View,
         deployment: &DeploymentName,
@@ -37,7 +38,7 @@ impl Known {
     ) -> Result<Option<Self>, UserError> {
         let key = volume_key(path)?;
         let copies = view.copies_of(&volume_name(deployment, &key, &VolumeSpec::default()));
-        // An older copy counts if it is the only one with data, since `volume use` can bring it back.
+        // An outdated copy counts if it is the only one with data, because `volume use` can reactivate it.
         let newest = copies.filter(|copy| copy.is_written).max_by_key(|copy| (!copy.is_superseded(), copy.generation));
         let services = view.active_spec(deployment).into_iter().flat_map(|spec| spec.services.values());
         let seeded = services.map(|service| &service.container).find(|container| container.seeds.contains_key(&key));
@@ -53,7 +54,7 @@ impl Known {
         Ok(Some(Known { active, unpacked: newest.and_then(|copy| copy.seed.clone()), is_written }))
     }
 
-    /// The archive that the volume has, or gets at the next start.
+    /// Returns the archive that the volume contains, or will receive at the next start.
     fn last_sent(&self) -> Option<&BlobId> {
         if self.active.choice == Some(SeedChoice::Merge) {
             return self.active.seed.as_ref();
@@ -61,7 +62,7 @@ impl Known {
         self.unpacked.as_ref().or(self.active.seed.as_ref())
     }
 
-    /// What becomes of the files that a client has sent; `None` when it must be asked.
+    /// Decides what to do with the files that a client uploaded. Returns `None` if the user must choose.
     fn judge(&self, sent: &BlobId, choice: Option<SeedChoice>) -> Option<Reseed> {
         let choice = if self.is_written { choice } else { Some(SeedChoice::Merge) };
         let seed = Some(sent.clone());
@@ -78,12 +79,13 @@ impl Known {
         }
     }
 
-    /// Whether the volume has not got the active seed, so that its node may merge that at the next start.
+    /// Returns whether the volume has not received the active seed yet, so its node may merge it at the next start.
     fn may_still_merge(&self) -> bool {
         self.active.seed.as_ref().zip(self.unpacked.as_ref()).is_some_and(|(new, old)| new != old)
     }
 
-    /// The active seed stays in the spec, so that no container is replaced. Without one, the sent files still fill new volumes.
+    /// Keeps the active seed in the spec, so that no container is replaced. If there is none, the uploaded files still
+    /// seed new volumes.
     fn unchanged(&self, sent: &BlobId) -> Reseed {
         let declined = Some(sent.clone());
         if self.active.seed.is_some() {
@@ -94,7 +96,8 @@ impl Known {
     }
 }
 
-/// The same for nodes below feature level 7. They merge any seed that they get, and would compute another hash of a spec with a choice.
+/// Converts a reseed for nodes below feature level 7. They merge any seed that they receive, and would compute a
+/// different hash for a spec with a choice.
 fn without_choice(reseed: Reseed) -> Reseed {
     let seed = if reseed.choice == Some(SeedChoice::Keep) { None } else { reseed.seed };
     Reseed { seed, choice: None, declined: reseed.declined }
@@ -108,7 +111,7 @@ fn flag(path: &v1::ProjectPath) -> Option<SeedChoice> {
     }
 }
 
-/// `changed` is `None` when the files are not known.
+/// Returns the message that asks the user to choose. `changed` is `None` if the changed files are unknown.
 fn question(path: &str, changed: Option<&[String]>) -> String {
     let files = match changed.map(|paths| paths.split_at(paths.len().min(NAMED_FILES))) {
         None => String::new(),

@@ -1,10 +1,12 @@
-//! Finds volumes that get the name of another deployment's volume once their placeholders are filled in. Pure.
+//! Detects volumes whose names collide with another deployment's volumes once their placeholders are expanded. Pure.
 //!
-//! Claims compare names as they are written, so they do not see that `db-{{ .Replica.Index }}` stands for `db-0`. This module compares
-//! the names that the replicas of the active revisions can get on the present nodes. As with claims, an external volume may be shared.
+//! Claims compare names literally, so they do not detect that `db-{{ .Replica.Index }}` expands to `db-0`. This module
+//! compares the names that the replicas of the active revisions can get on the current nodes. As with claims, an
+//! external volume may be shared.
 //!
-//! A collision can still come later, as with a new node. It harms no data, because a node creates no container on a volume that another
-//! deployment has made (`act/volumes.rs` of `jaco-runtime`). The refusal here spares the user a replica that cannot start.
+//! A collision can still occur later, for example when a node joins. It cannot damage data, because a node never
+//! creates a container on a volume that another deployment created (`act/volumes.rs` in `jaco-runtime`). Rejecting the
+//! spec here saves the user from a replica that cannot start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +17,10 @@ use jaco_types::{
     ReplicaIndex, ServiceName, ServiceSpec, UserError, VolumeName,
 };
 
-/// Refuses a spec that adds a name which another deployment has. A name that the active revision has too passes: a refusal would not
-/// part the two deployments, and would keep both from any other change.
+/// Rejects a spec that adds a volume name that another deployment uses. A name that is already in the active revision
+/// is allowed: rejecting it would not separate the two deployments, and would block all other changes to both.
 ///
-/// Errors: `name_conflict`, with the details of a claim that is taken.
+/// Errors: `name_conflict`, with the same details as a conflicting claim.
 pub fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
     let shared = shared_names(view, spec);
     if shared.is_empty() {
@@ -34,8 +36,9 @@ pub fn refuse_taken_names(view: &View, spec: &DeploymentSpec) -> Result<(), User
     Err(error.with("kind", ClaimKind::VolumeName.as_str()).with("key", name).with("owner", owner))
 }
 
-/// The warning for a spec that keeps a name which another deployment has. It names the first, since each replica may have one.
-/// The other deployment is named only if it is in `known`, the view within the caller's limit.
+/// Returns the warning for a spec that keeps a volume name that another deployment uses. Only the first name is
+/// reported, because each replica may have one. The other deployment is named only if it is in `known`, the view
+/// restricted to the caller's scope.
 pub fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
     let (name, other) = shared_names(view, spec).pop_first()?;
     let is_known = known.get::<Deployment>(other.as_str()).is_some();
@@ -51,7 +54,7 @@ pub fn shared_name_remark(view: &View, known: &View, spec: &DeploymentSpec) -> O
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning))
 }
 
-/// The names that a spec has in common with other deployments, each with one of those.
+/// Returns the volume names that a spec shares with other deployments, each with one of those deployments.
 fn shared_names<'a>(view: &'a View, spec: &DeploymentSpec) -> BTreeMap<String, &'a DeploymentName> {
     let others = view.list::<Deployment>().filter(|other| other.name != spec.name);
     let foreign = Vec::from_iter(others.filter_map(|other| view.active_spec(&other.name)).flat_map(Volume::all_of));
@@ -84,7 +87,8 @@ impl<'a> Volume<'a> {
         claimed.map(|(key, _)| Volume { spec, key, pattern: spec.volume_pattern(key) }).collect()
     }
 
-    /// Whether the names of the two must be compared. Equal patterns are left to the claims, and most others differ at their beginning.
+    /// Returns whether the expanded names of the two volumes must be compared. Claims handle identical patterns, and
+    /// most other patterns have different prefixes.
     fn is_similar_to(&self, other: &Volume<'_>) -> bool {
         let has_placeholders = Placeholder::is_in(&self.pattern) || Placeholder::is_in(&other.pattern);
         if !has_placeholders || self.pattern == other.pattern {
@@ -93,19 +97,19 @@ impl<'a> Volume<'a> {
         self.beginning().starts_with(other.beginning()) || other.beginning().starts_with(self.beginning())
     }
 
-    /// The text before the first placeholder.
+    /// Returns the text before the first placeholder.
     fn beginning(&self) -> &str {
         self.pattern.split_once("{{").map_or(self.pattern.as_str(), |(beginning, _)| beginning)
     }
 
-    /// Its names in the engine.
+    /// Returns the volume's Docker names.
     fn names(&self, view: &View) -> BTreeSet<String> {
         if !Placeholder::is_in(&self.pattern) {
             return BTreeSet::from([self.pattern.clone()]);
         }
         let mut names = BTreeSet::new();
         for (name, service) in &self.spec.services {
-            // Such a job works on the volumes of the service that it copies.
+            // Such a job uses the volumes of the service that it is based on.
             let is_copy = service.job.as_ref().is_some_and(|job| job.copy_of.is_some());
             if !is_copy && service.container.volumes().any(|key| key == self.key) {
                 names.extend(self.names_in_service(view, name, service));
@@ -128,7 +132,7 @@ impl<'a> Volume<'a> {
         }
         let has_host = Placeholder::find(&text).any(|(_, placeholder)| placeholder == Placeholder::Node);
         let hosts: Vec<&str> = if has_host { hosts.into_iter().map(Hostname::as_str).collect() } else { vec![""] };
-        // A job or a one-off container gets the volume of the first replica, also without replicas.
+        // A job or one-off container uses the first replica's volume, even if the service has no replicas.
         let numbers = if Placeholder::is_numbered(&text) { replicas.max(1) } else { 1 };
         let mut names = Vec::new();
         for host in hosts {
@@ -138,7 +142,7 @@ impl<'a> Volume<'a> {
     }
 }
 
-/// The hosts on which a replica of the service may be placed.
+/// Returns the hosts on which a replica of the service can be scheduled.
 fn possible_hosts<'a>(view: &'a View, service: &ServiceSpec, placement: &'a Placement) -> Vec<&'a Hostname> {
     match placement {
         Placement::Hosts(hosts) => hosts.iter().collect(),

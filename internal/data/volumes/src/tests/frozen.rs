@@ -1,4 +1,4 @@
-//! Tests backups that freeze, of a database that writes each row to two volumes.
+//! Tests backups with a freeze, using a database that writes each row to two volumes.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn of_both(rig: &Rig, limit: Duration) -> Answers<v1::VolumeEvent> {
     rig.start(Verb::FrozenBackup(FrozenBackup::new(vec![NAMES[1].to_owned()], limit).unwrap()), [])
 }
 
-/// The archives, and the error that has ended them.
+/// Returns the archives, and the error that ended them, if any.
 async fn archives(mut events: Answers<v1::VolumeEvent>) -> (Vec<Vec<u8>>, Option<UserError>) {
     let mut archives = vec![Vec::new()];
     loop {

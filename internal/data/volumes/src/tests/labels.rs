@@ -1,4 +1,4 @@
-//! Tests that commands go by the label of a volume where its record names another deployment.
+//! Tests that commands follow a volume's label when its record names another deployment.
 
 use jaco_state::Transaction;
 use jaco_testkit::deployment_name;

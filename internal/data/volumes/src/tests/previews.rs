@@ -1,4 +1,4 @@
-//! Tests which volumes go with a preview.
+//! Tests which volumes are deleted with a preview.
 
 use jaco_state::Transaction;
 use jaco_testkit::{deployed, deployment_name, deployment_spec, ready_node, replica_desired, service};

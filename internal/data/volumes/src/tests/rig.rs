@@ -1,4 +1,4 @@
-//! Builds two nodes whose volumes are bytes in memory, with a database that appends to both volumes of its service all the time.
+//! Builds two nodes with in-memory volumes, and a database that continuously appends to both volumes of its service.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,10 +19,10 @@ use crate::*;
 pub(super) const OLD: NodeId = NodeId(1);
 pub(super) const NEW: NodeId = NodeId(2);
 pub(super) const NAMES: [&str; 2] = ["jaco_shop_data", "jaco_shop_wal"];
-/// The size of each volume at the start.
+/// The initial size of each volume.
 pub(super) const FIRST_BYTES: usize = 40;
 const PIECE: usize = 16;
-/// The time of each message, and between two writes of the database.
+/// The latency of each message, and the interval between database writes.
 const TICK: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -32,15 +32,15 @@ pub(super) struct DiskState {
     pub(super) of_compose: Vec<v1::ComposeVolume>,
     pub(super) listed: Vec<v1::Volume>,
     pub(super) free_bytes: u64,
-    /// Holds that are in force, and that there have been.
+    /// The number of active locks, followed by the total so far.
     pub(super) holds: u32,
     pub(super) stops: u32,
-    /// Staged copies that were not discarded.
+    /// The number of staging copies that were not discarded.
     pub(super) staged: u32,
     pub(super) job_ends_in: Duration,
-    /// Volumes that a move has begun and not completed.
+    /// Volumes that a move has started but not completed.
     incomplete: Vec<String>,
-    /// Volumes that a command has.
+    /// Volumes that a command has open.
     pub(super) open: Vec<String>,
 }
 
@@ -190,7 +190,7 @@ impl Staged for MemoryStaged {
         done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes, is_empty: false })
     }
 
-    /// It copies four times as fast as the database writes.
+    /// Copies four times as fast as the database writes.
     fn refresh(&mut self, _: Round) -> Call<'_, ()> {
         let content = self.disk.lock().volumes[&self.name].clone();
         Box::pin(async move {
@@ -213,7 +213,7 @@ impl Staged for MemoryStaged {
 struct MemoryVolume {
     disk: MemoryDisk,
     name: String,
-    /// The database only appends, so the changes are the bytes from here on.
+    /// The database only appends, so the changes are the bytes from this offset on.
     sent: usize,
 }
 
@@ -283,13 +283,13 @@ impl OpenVolume for MemoryVolume {
     }
 }
 
-/// Carries messages until a number of them has passed, counted over both directions and all calls.
+/// Forwards messages until a set number of them has passed, counted across both directions and all calls.
 struct Link {
     to: Option<Volumes>,
     messages_left: Arc<AtomicU64>,
 }
 
-/// Lets the messages pass that come before the cut.
+/// Forwards the messages that come before the interruption.
 fn carry<T: Send + 'static>(messages: BoxStream<'static, T>, left: &Arc<AtomicU64>) -> BoxStream<'static, T> {
     let left = Arc::clone(left);
     let passing = messages.take_while(move |_| {
@@ -313,15 +313,16 @@ impl Peers for Link {
     }
 }
 
-/// The fate of the next proposal.
+/// What happens to the next proposal.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Commit {
     Prompt,
-    /// It takes a second. Like a real one, it goes on when its proposer does not wait for it.
+    /// The proposal takes a second. Like a real one, it proceeds even if its proposer stops waiting.
     Slow,
-    /// It is committed, and its outcome is unknown.
+    /// The proposal is committed, but the proposer does not learn the outcome.
     AnswerLost,
-    /// Its outcome is unknown, and there is no leader for ten seconds. It reaches the log after these seconds.
+    /// The outcome is unknown, and there is no leader for ten seconds. The proposal reaches the log after this many
+    /// seconds.
     ArrivesAfter(u64),
 }
 
@@ -377,7 +378,7 @@ pub(super) struct Rig {
     pub(super) commit: Arc<Mutex<Commit>>,
     pub(super) store: Arc<MemoryStore>,
     disks: BTreeMap<NodeId, MemoryDisk>,
-    /// All that the database has acknowledged.
+    /// Everything that the database has acknowledged.
     written: Arc<Mutex<Vec<u8>>>,
     _database: JoinSet<()>,
 }
@@ -453,7 +454,7 @@ impl Rig {
         data_node(&self.store)
     }
 
-    /// Deletes a volume of the old node, and says whether it ever had data.
+    /// Deletes a volume on the source node, and records whether it ever had data.
     pub(super) fn lose(&self, name: &str, is_written: bool) {
         self.disk(OLD).lock().volumes.remove(name);
         let copy = VolumeCopy { is_written, ..self.store.view().copy_on(name, OLD).unwrap().clone() };
@@ -466,7 +467,8 @@ impl Rig {
             .unwrap();
     }
 
-    /// The store names this node, the database runs there, and both volumes have every write.
+    /// Asserts that the cluster state places the data on this node, the database runs there, and both volumes contain
+    /// every write.
     pub(super) async fn assert_whole_on(&self, node: NodeId) {
         let before = self.written.lock().unwrap().len();
         sleep(TICK * 5).await;
@@ -480,7 +482,7 @@ impl Rig {
     }
 }
 
-/// Runs on the node that the store names, unless it is held there.
+/// Simulates the database on the node that has its data, except while that node's volumes are locked.
 async fn write_for_ever(store: Arc<MemoryStore>, disks: BTreeMap<NodeId, MemoryDisk>, written: Arc<Mutex<Vec<u8>>>) {
     for row in (1..=u8::MAX).cycle() {
         sleep(TICK).await;

@@ -1,4 +1,4 @@
-//! Tests whole builds, with a script in place of `docker` that runs each Dockerfile in a shell.
+//! Tests builds end to end, with a fake `docker` script that runs each Dockerfile in a shell.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ use crate::Login;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const POLICY: Needs = Needs { source_policy: true, named_contexts: false };
-/// A step that never ends, and has a child as the plugin is one.
+/// A step that never finishes and has a child process, like the buildx plugin.
 const ENDLESS: &str = "sleep 600 & echo pid $!; wait";
 
 struct Node {
@@ -26,7 +26,7 @@ struct Node {
     folder: tempfile::TempDir,
 }
 
-/// What the client has seen of a build.
+/// What the client observed during a build.
 #[derive(Debug)]
 struct Seen {
     has_waited: bool,
@@ -53,7 +53,7 @@ fn job(deployment: &str) -> Job {
     }
 }
 
-/// A text that begins with `->` is the target of a link, and `/` a directory.
+/// A text that starts with `->` is a link target, and `/` is a directory.
 fn entry(&(path, text): &(&str, &str)) -> ContextEntry {
     let content = match text.strip_prefix("->") {
         Some(target) => ContextContent::Link(target.into()),
@@ -77,7 +77,7 @@ impl Node {
         self.build_with(job, files, |data| Some(data.to_vec()), |_| true).await
     }
 
-    /// `sent` may change or hold back the data. The client goes away when `stays` says so after a line of output.
+    /// `sent` may alter or withhold the data. The client disconnects when `stays` returns false for an output line.
     async fn build_with(
         &self,
         job: Job,
@@ -132,7 +132,7 @@ impl Node {
     }
 }
 
-/// Waits for the end of the process that [`ENDLESS`] has named.
+/// Waits for the process whose ID [`ENDLESS`] printed to exit.
 async fn assert_killed(seen: &Seen) {
     let stat = format!("/proc/{}/stat", seen.output[0].strip_prefix("pid ").unwrap());
     let gone = async {
@@ -305,7 +305,7 @@ async fn an_additional_directory_is_a_folder_of_its_own_and_needs_docker_23() {
     assert_eq!((link.result.unwrap_err().code, link.output.len()), (ErrorCode::ProjectFileInvalid, 0));
 }
 
-/// A node whose program has this version, and whose engine tells the version of its API from the file `api`.
+/// Returns a node with this Docker CLI version, whose fake daemon reports the API version in the file `api`.
 fn node_with_engine(program: &str, api: &str) -> (Node, JoinSet<()>) {
     let node = Node::new(|options| {
         options.search_path = format!("{}:/usr/bin:/bin", options.docker_socket.with_file_name("bin").display()).into();
@@ -326,7 +326,8 @@ fn node_with_engine(program: &str, api: &str) -> (Node, JoinSet<()>) {
     (node, engine)
 }
 
-/// Copied by a child: a file that this process writes may be open in another test's child, and could not be run.
+/// Copies the script in a child process. A file that this process writes may still be open in another test's child, and
+/// could then not be executed.
 fn install_program(node: &Node, version: &str) {
     let script = r#"mkdir -p bin; sed "s/20.10.24/$1/" "$2" >new; chmod +x new; mv new bin/docker"#;
     let mut shell = std::process::Command::new("sh");
@@ -334,7 +335,7 @@ fn install_program(node: &Node, version: &str) {
     assert!(shell.current_dir(node.folder.path()).status().unwrap().success());
 }
 
-/// On a busy node the starts of the program took longer than the asking node waited.
+/// On a busy node, starting the CLI can take longer than the requesting node waits.
 #[tokio::test]
 async fn a_node_that_has_found_its_program_answers_a_limited_token_without_starting_it() {
     let (node, _engine) = node_with_engine("28.5.1", "1.51");

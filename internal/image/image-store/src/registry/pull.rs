@@ -1,4 +1,4 @@
-//! Answers the requests of a pull.
+//! Handles the requests of a pull.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ pub(super) async fn manifest(shared: &Shared, reference: &str) -> Answer {
     } else {
         shared.state().tags.get(reference).copied().ok_or_else(unknown)?
     };
-    // Before a push the engine asks whether the manifest is here. A layer of a stored one may be gone, so only the push's own count.
+    // Before a push, Docker checks whether the manifest exists. A stored manifest may have lost a layer, so only
+    // manifests from this push count.
     let is_offered = shared.offered.as_ref().is_some_and(|image| image.digest == digest);
     if !is_offered && !shared.state().sizes.contains_key(&digest) {
         return Err(unknown());
@@ -38,7 +39,8 @@ pub(super) async fn manifest(shared: &Shared, reference: &str) -> Answer {
     Ok(response.body(full(bytes))?)
 }
 
-/// A pull reaches the blobs of its image. A push may ask for any, so that it sends only those that this node lacks.
+/// A pull can access only its own image's blobs. A push may query any blob, so that it sends only those that this node
+/// lacks.
 fn size_of(shared: &Shared, digest: Digest) -> Result<u64, Refusal> {
     let size = match shared.offered {
         Some(_) => shared.state().sizes.get(&digest).copied(),
@@ -75,7 +77,7 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
         images.await_earlier(digest, &earlier).await;
         images.read(&Wanted { digest, size: Some(size), repository }, range.start).await
     };
-    // An engine waits for the head of an answer only for a short time.
+    // Docker waits only briefly for the response headers.
     let pieces = if is_first {
         read.await.map_err(|error| shared.failed(error))?
     } else {
@@ -93,7 +95,7 @@ pub(super) async fn blob(shared: &Arc<Shared>, digest: &str, headers: &HeaderMap
     Ok(response.header(header::CONTENT_LENGTH, length).body(StreamBody::new(frames).boxed_unsync())?)
 }
 
-/// One range of bytes that is not empty: `bytes=2-5`, `bytes=2-`, or the last ones with `bytes=-5`.
+/// Parses a single nonempty byte range: `bytes=2-5`, `bytes=2-`, or the suffix form `bytes=-5`.
 fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
     let range = match header.strip_prefix("bytes=")?.split_once('-')? {
         ("", last) => size.saturating_sub(last.parse().ok()?)..size,

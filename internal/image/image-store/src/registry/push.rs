@@ -1,4 +1,4 @@
-//! Answers the requests of a push.
+//! Handles the requests of a push.
 
 use futures_util::{StreamExt, TryStreamExt};
 use http::{Method, Request, Response, StatusCode, Uri, header};
@@ -20,13 +20,13 @@ fn pieces(request: Request<Incoming>) -> Pieces {
     request.into_body().into_data_stream().map_err(|error| ImageError::BrokenOff(error.to_string())).boxed()
 }
 
-/// The digest in a parameter of the query. Its colon is the only character that a client encodes.
+/// Parses the digest in a query parameter. The colon is the only character in it that clients encode.
 fn digest_in(uri: &Uri, name: &str) -> Option<Result<Digest, Refusal>> {
     let value = uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
     Some(parse_digest(&value.replace("%3A", ":").replace("%3a", ":")))
 }
 
-/// The path up to the name of the repository.
+/// Returns the path up to and including the repository name.
 fn repository_path(uri: &Uri, before: &str) -> String {
     uri.path().rsplit_once(before).unwrap_or_default().0.to_owned()
 }
@@ -60,7 +60,8 @@ pub(super) async fn manifest(shared: &Shared, reference: &str, request: Request<
     created(&location, digest)
 }
 
-/// Begins an upload. With a digest the request has the whole blob, and a mount of a blob that is here needs none.
+/// Starts an upload. A request with a digest contains the entire blob, and mounting a blob that is present needs no
+/// upload.
 pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Answer {
     let images = &shared.images;
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
@@ -80,7 +81,7 @@ pub(super) async fn begin(shared: &Shared, request: Request<Incoming>) -> Answer
     keep_open(shared, &blobs, (&id, writer), StatusCode::ACCEPTED)
 }
 
-/// Answers a later request of an upload. One that fails in the middle ends the upload.
+/// Handles a subsequent request of an upload. A request that fails midway aborts the upload.
 pub(super) async fn go_on(shared: &Shared, id: &str, request: Request<Incoming>) -> Answer {
     let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
     let unknown = || Refusal::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload is open");
@@ -110,7 +111,7 @@ fn keep_open(shared: &Shared, blobs: &str, (id, writer): (&str, Writer), status:
     empty(response)
 }
 
-/// Only the room on the disk limits a layer.
+/// Only disk space limits the size of a layer.
 async fn append(shared: &Shared, writer: Writer, request: Request<Incoming>) -> Result<Writer, Refusal> {
     write_all(writer, pieces(request), u64::MAX, |_| ()).await.map_err(|error| shared.failed(error))
 }

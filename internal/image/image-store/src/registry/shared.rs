@@ -1,4 +1,4 @@
-//! Holds what the requests to one registry share, and builds its answers.
+//! Holds the state that a loopback registry's requests share, and builds its responses.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,23 +22,24 @@ pub(super) const DIGEST_HEADER: &str = "docker-content-digest";
 pub(super) type Body = UnsyncBoxBody<Bytes, ImageError>;
 pub(super) type Answer = Result<Response<Body>, Refusal>;
 
-/// What all requests to one registry share.
+/// The state shared by all requests to one registry.
 pub(super) struct Shared {
     pub(super) images: Arc<Images>,
     pub(super) login: Login,
-    /// The image of a pull. A registry without one takes a push.
+    /// The image being pulled. A registry without one accepts a push.
     pub(super) offered: Option<Image>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 pub(super) struct State {
-    /// The sizes of the blobs that the served manifests name. Only these are fetched from elsewhere, and only up to that size.
+    /// The sizes of the blobs that the served manifests reference. Only these are fetched from elsewhere, and only up
+    /// to that size.
     pub(super) sizes: BTreeMap<Digest, u64>,
-    /// Those of the last served manifest that has any.
+    /// The large layers of the last served manifest that has any.
     pub(super) large_layers: Vec<Digest>,
     pub(super) tags: BTreeMap<String, Digest>,
-    /// The uploads that wait for their next request.
+    /// The uploads that are waiting for their next request.
     pub(super) uploads: BTreeMap<String, Writer>,
     pub(super) failure: Option<ImageError>,
 }
@@ -55,7 +56,7 @@ impl Shared {
     pub(super) fn check_login(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         let Login { username, password } = &self.login;
         let expected = format!("Basic {}", BASE64_STANDARD.encode(format!("{username}:{password}")));
-        // Digests are compared, so that the time of the comparison tells nothing of the password.
+        // Compare digests, so that the comparison's timing reveals nothing about the password.
         let sent = headers.get(header::AUTHORIZATION).map(|sent| Digest::of(sent.as_bytes()));
         if sent != Some(Digest::of(expected.as_bytes())) {
             return Err(Refusal::new(StatusCode::UNAUTHORIZED, "UNAUTHORIZED", "this registry is for jacod alone"));
@@ -63,7 +64,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Remembers the first failure, and returns the answer to it. An engine would repeat a request after a 5xx, for minutes.
+    /// Records the first failure and returns its error response. Never a 5xx, which Docker would retry for minutes.
     pub(super) fn failed(&self, error: ImageError) -> Refusal {
         let (status, code) = match error {
             ImageError::Missing | ImageError::Origin(_) => (StatusCode::NOT_FOUND, "BLOB_UNKNOWN"),
@@ -79,7 +80,7 @@ impl Shared {
     }
 }
 
-/// An error in the form of the OCI distribution specification.
+/// An error response in the format of the OCI distribution specification.
 pub(super) struct Refusal {
     status: StatusCode,
     code: &'static str,
@@ -101,7 +102,7 @@ impl Refusal {
     }
 }
 
-/// A header that cannot be sent. Only a media type from a manifest can be one.
+/// An invalid header value, which can only be a media type from a manifest.
 impl From<http::Error> for Refusal {
     fn from(error: http::Error) -> Self {
         Refusal::new(StatusCode::BAD_REQUEST, "MANIFEST_INVALID", error.to_string())
@@ -120,7 +121,7 @@ pub(super) fn parse_digest(text: &str) -> Result<Digest, Refusal> {
     text.parse().map_err(|error: ImageError| Refusal::new(StatusCode::BAD_REQUEST, "DIGEST_INVALID", error.to_string()))
 }
 
-/// 128 random bits in hex.
+/// Returns 128 random bits in hex.
 pub(super) fn random_word() -> Result<String, ImageError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| ImageError::Io(error.to_string()))?;

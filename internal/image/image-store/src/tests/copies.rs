@@ -1,4 +1,4 @@
-//! Tests where blobs come from, which nodes keep them, and when they go.
+//! Tests where blobs come from, which nodes keep them, and when they are deleted.
 
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ async fn a_prune_keeps_shared_layers_and_the_image_of_an_apply_under_way() {
     let previewed = node.clean_up(Cleanup::Preview).await.unwrap();
     assert_eq!((previewed.blobs, node.clean_up(Cleanup::Prune).await.unwrap()), (3, previewed));
     assert_eq!(pull(node, &coming, Form::Original).await.unwrap(), new.blobs);
-    // The apply has died.
+    // The apply never finishes.
     fixture.store.clock.advance(HOUR);
     node.clean_up(Cleanup::Routine).await.unwrap();
     fixture.store.clock.advance(HOUR);
@@ -117,7 +117,7 @@ async fn nothing_is_deleted_while_the_manifest_of_a_needed_image_cannot_be_read(
     let (file, aside) = (fixture.path(NodeId(1), image.digest), tempfile::NamedTempFile::new().unwrap());
     std::fs::copy(&file, &aside).unwrap();
     std::fs::remove_file(&file).unwrap();
-    // Also root cannot read a directory.
+    // Not even root can read a directory as a file.
     std::fs::create_dir(&file).unwrap();
     node.clean_up(Cleanup::Prune).await.unwrap_err();
     std::fs::remove_dir(&file).unwrap();
@@ -216,7 +216,7 @@ async fn a_node_holds_on_to_an_image_until_its_keepers_have_it() {
     fixture.deploy("shop", &image);
     let other = fixture.nodes.iter().find(|node| !crate::needs::is_keeper(&view, node.node, &[], &image)).unwrap();
     pull(other, &image, Form::Original).await.unwrap();
-    // A pull has its last byte before the nodes on its way have stored that.
+    // A pull receives its last byte before the nodes that relay it have stored it.
     for node in &fixture.nodes {
         let transfers = node.memory().transfers.clone();
         for transfer in transfers.into_values() {
@@ -253,7 +253,7 @@ async fn the_configuration_is_read_without_a_layer_and_later_without_the_origin(
     assert_eq!(fixture.nodes[3].config(&image).await.unwrap(), expected);
 }
 
-/// Offers an index as buildx writes it. Returns it, with the attestation's manifest and its blobs.
+/// Serves an index as buildx writes it. Returns the index, and the attestation's manifest and blobs.
 fn with_attestation(origin: &MockOrigin, sample: &Sample) -> (Image, [Bytes; 3]) {
     let [config, statement] = ["{}", "provenance"].map(Bytes::from);
     let manifest = Bytes::from(json!({"config": descriptor(&config), "layers": [descriptor(&statement)]}).to_string());

@@ -1,4 +1,4 @@
-//! Tests in which order the layers of an image are fetched.
+//! Tests the order in which an image's layers are fetched.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::registry::get;
 use super::*;
 use crate::{Form, Registry};
 
-/// A sample with two large layers, and their digests.
+/// Returns a sample with two large layers, and their digests.
 fn large_sample() -> (Sample, [Digest; 2]) {
     let blobs = [Sample::new("one").blobs[0].clone(), vec![1; 16 << 20].into(), vec![2; 16 << 20].into()];
     let [config, lower, upper] = blobs.each_ref().map(|blob| descriptor(blob));

@@ -1,4 +1,4 @@
-//! Plays an origin that counts its answers.
+//! Mocks an upstream registry that records the blobs that it serves.
 
 use std::net::SocketAddr;
 
@@ -45,7 +45,7 @@ impl MockOrigin {
         MockOrigin { address, content, _server: server }
     }
 
-    /// Offers an index of the sample, and of an image for another processor whose blobs are not there.
+    /// Serves an index with the sample, and with an image for another CPU architecture whose blobs are missing.
     pub(super) fn add(&self, sample: &Sample) -> Image {
         let child = |manifest: &[u8], architecture| {
             let mut child = descriptor(manifest);

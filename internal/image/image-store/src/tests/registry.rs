@@ -1,4 +1,4 @@
-//! Tests the registry on loopback, as an engine uses it.
+//! Tests the loopback registry as Docker uses it.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::Response;
@@ -9,7 +9,7 @@ use super::*;
 use crate::manifest::Manifest;
 use crate::{Form, ImageError, Registry};
 
-/// Sends a request such as `GET blobs/…`. A path that begins with a slash is taken as it is.
+/// Sends a request such as `GET blobs/…`. A path that starts with a slash is used as is.
 async fn send(registry: &Registry, line: &str, headers: &[(&str, &str)], body: Bytes) -> Response<Bytes> {
     let (address, (method, path)) = (registry.reference().split('/').next().unwrap(), line.split_once(' ').unwrap());
     let stream = TokioIo::new(tokio::net::TcpStream::connect(address).await.unwrap());
@@ -35,7 +35,7 @@ async fn begin_upload(registry: &Registry) -> String {
     send(registry, "POST blobs/uploads/", &[], Bytes::new()).await.headers()["location"].to_str().unwrap().to_owned()
 }
 
-/// The configuration and the layers, as an engine gets them.
+/// Pulls the configuration and the layers as Docker does.
 pub(super) async fn pull(node: &Arc<Images>, image: &Image, form: Form) -> Result<Vec<Bytes>, ImageError> {
     let registry = node.offer(image, form).await?;
     let digest = registry.reference().split_once('@').unwrap().1;
@@ -119,7 +119,8 @@ async fn a_push_that_is_wrong_or_half_done_stores_nothing() {
     assert_eq!(fixture.nodes[0].stored_bytes().await.unwrap(), 0);
 }
 
-/// `make case CASE=conformance` builds the suite, and runs this. The registry has no deletes, tag lists, referrers or SHA-512.
+/// `make case CASE=conformance` builds the suite and runs this test. The registry does not support deletes, tag lists,
+/// referrers or SHA-512.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it needs the program of the suite"]
 async fn the_oci_conformance_suite_passes() {

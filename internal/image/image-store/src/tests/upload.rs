@@ -1,4 +1,4 @@
-//! Tests which layers an upload asks for, and which it believes.
+//! Tests which layers an upload requests, and which it trusts.
 
 use std::io::Write;
 

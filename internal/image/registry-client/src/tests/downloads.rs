@@ -1,17 +1,17 @@
-//! Bodies that break off, stall, or are not what was asked for.
+//! Tests response bodies that are interrupted, stall, or do not match the request.
 
 use super::mock::{DIGEST, Fixture, Reply, Server, assert_says};
 use crate::OriginError;
 
 const BLOB: &str = "0123456789";
-/// Four bytes of the blob, with no size and no end.
+/// Four bytes of the blob, with no size and no final chunk.
 const BROKEN_CHUNKS: &str = "HTTP/1.1 200 X\r\ntransfer-encoding: chunked\r\n\r\n4\r\n0123\r\n";
 
 fn part(start: usize, end: usize) -> Reply {
     Reply::new(206, &BLOB[start..end]).header("content-range", &format!("bytes {start}-{}/10", end - 1))
 }
 
-/// Sends four bytes of the blob, and answers later requests with `then`.
+/// Sends four bytes of the blob, and responds to later requests with `then`.
 async fn breaking(then: impl Fn() -> Reply + Send + Sync + 'static) -> Server {
     Server::plain(move |request| if request.number == 0 { Reply::new(200, BLOB).without_last(6) } else { then() }).await
 }

@@ -1,4 +1,4 @@
-//! Anonymous access, Basic and Bearer.
+//! Tests anonymous, Basic and Bearer authentication.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -18,7 +18,7 @@ async fn basic_registry(accepted: String) -> Server {
     .await
 }
 
-/// Gives out `t0`, `t1` and so on, for five minutes each.
+/// Issues the tokens `t0`, `t1` and so on, each valid for five minutes.
 async fn token_server() -> Server {
     Server::plain(|request| Reply::new(200, &format!(r#"{{"token":"t{}","expires_in":300}}"#, request.number))).await
 }

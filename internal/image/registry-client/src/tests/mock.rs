@@ -1,4 +1,4 @@
-//! Scripted HTTP and HTTPS servers on loopback, and a client for them.
+//! Provides scripted HTTP and HTTPS servers on loopback, and a client for them.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,7 +21,7 @@ use crate::{Login, Origin, OriginClient, OriginError, Repository};
 pub(super) const DIGEST: &str = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// A client with an empty `certs.d`, on a clock that skips its waits.
+/// A client with an empty `certs.d`, on a paused clock that skips waits.
 pub(super) struct Fixture {
     pub(super) client: OriginClient,
     certs_d: TempDir,
@@ -35,7 +35,8 @@ impl Fixture {
 
     pub(super) fn with_proxies(proxies: Proxies) -> Self {
         tokio::time::pause();
-        // A paused clock jumps to the next timer whenever all tasks wait, also for a socket. Small steps keep it from the timeouts.
+        // A paused clock jumps to the next timer whenever all tasks are waiting, even on a socket. Small steps keep it
+        // from jumping to the timeouts.
         let mut clock = JoinSet::new();
         clock.spawn(async {
             loop {
@@ -81,7 +82,7 @@ pub(super) fn assert_says(error: &OriginError, words: &str) {
 
 #[derive(Clone, Debug)]
 pub(super) struct Request {
-    /// Counts the requests of a server, from 0.
+    /// The request's index on its server, starting at 0.
     pub(super) number: usize,
     pub(super) time: Instant,
     /// Path and query.
@@ -90,7 +91,7 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// Empty if it is missing.
+    /// Returns a header value, or an empty string if it is missing.
     pub(super) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", String::as_str)
     }
@@ -100,7 +101,7 @@ impl Request {
 pub(super) struct Reply {
     bytes: String,
     stalls: bool,
-    /// The time before the head, and before each byte of the body.
+    /// The delay before the headers, and before each byte of the body.
     pause: Duration,
 }
 
@@ -134,7 +135,7 @@ impl Reply {
         self
     }
 
-    /// Leaves it to the client to close the connection.
+    /// Keeps the connection open until the client closes it.
     pub(super) fn stalling(self) -> Self {
         Reply { stalls: true, ..self }
     }
@@ -151,15 +152,15 @@ struct Shared {
     script: Box<dyn Script>,
     acceptor: Option<WebAcceptor>,
     requests: Mutex<Vec<Request>>,
-    /// For each connection, whether the client began with TLS.
+    /// For each connection, whether the client started with TLS.
     connections: Mutex<Vec<bool>>,
 }
 
 pub(super) struct Server {
-    /// With the port.
+    /// The host and port.
     pub(super) host: String,
     pub(super) url: String,
-    /// The authority of an HTTPS server, PEM.
+    /// The CA certificate of an HTTPS server, in PEM format.
     pub(super) root: String,
     shared: Arc<Shared>,
     _task: JoinSet<()>,
@@ -179,7 +180,7 @@ impl Server {
         Server::certified_for("localhost", script).await
     }
 
-    /// A server at `localhost` with an authority of its own.
+    /// Starts a server at `localhost` with its own CA.
     pub(super) async fn certified_for(name: &str, script: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Self {
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
         let domain = Domain::new(name).unwrap();
@@ -204,7 +205,7 @@ impl Server {
         Server { host, url, root: String::new(), shared, _task: task }
     }
 
-    /// Its repository `team/app`; insecure if the server has no TLS.
+    /// Returns the server's `team/app` repository, marked insecure if the server has no TLS.
     pub(super) fn origin(&self) -> Origin {
         Origin { is_insecure: self.shared.acceptor.is_none(), ..origin_at(&self.host) }
     }
@@ -213,12 +214,12 @@ impl Server {
         self.shared.requests.lock().unwrap().clone()
     }
 
-    /// This header of each request so far.
+    /// Returns this header from each request so far.
     pub(super) fn headers(&self, name: &str) -> Vec<String> {
         self.requests().iter().map(|request| request.header(name).to_owned()).collect()
     }
 
-    /// For each connection so far, whether the client began with TLS.
+    /// Returns, for each connection so far, whether the client started with TLS.
     pub(super) fn connections(&self) -> Vec<bool> {
         self.shared.connections.lock().unwrap().clone()
     }
@@ -229,7 +230,7 @@ pub(super) fn origin_at(host: &str) -> Origin {
 }
 
 impl Shared {
-    /// Closes a connection in the wrong protocol.
+    /// Closes a connection that uses the wrong protocol.
     async fn serve(self: Arc<Self>, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut buffer = [0; 4096];

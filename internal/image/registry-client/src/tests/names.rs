@@ -1,4 +1,4 @@
-//! Names of images. Nothing here sends a request.
+//! Tests image name parsing. Nothing here sends a request.
 
 use jaco_types::RegistryCredential;
 

@@ -1,4 +1,4 @@
-//! Registries that ask for a pause, fail for a while, or cannot be reached.
+//! Tests registries that rate limit requests, fail temporarily, or are unreachable.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::net::TcpSocket;
 use super::mock::{Fixture, Reply, Server, assert_says, origin_at, skip_seconds, with_login};
 use crate::OriginError;
 
-/// Answers its first request with `first`.
+/// Responds to the first request with `first`, and succeeds afterward.
 async fn recovering(first: impl Fn() -> Reply + Send + Sync + 'static) -> Server {
     Server::plain(move |request| if request.number == 0 { first() } else { Reply::new(200, "content") }).await
 }
@@ -46,7 +46,7 @@ async fn a_long_pause_fails_at_once_and_no_request_is_sent_in_it() {
     assert_eq!(pause_of(fixture.blob(&registry.origin()).await), 100);
     assert_eq!(registry.connections(), connections);
 
-    // An account has a limit of its own.
+    // Each account has its own rate limit.
     fixture.blob(&with_login(registry.origin(), "secret")).await.unwrap();
     skip_seconds(100).await;
     fixture.blob(&registry.origin()).await.unwrap();
@@ -84,7 +84,7 @@ async fn a_passing_failure_is_tried_again() {
 #[tokio::test]
 async fn an_unreachable_registry_is_left_alone_for_half_a_minute() {
     let fixture = Fixture::new();
-    // It holds the port, and refuses connections until it listens.
+    // The socket reserves the port, and refuses connections until it listens.
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let origin = origin_at(&socket.local_addr().unwrap().to_string());

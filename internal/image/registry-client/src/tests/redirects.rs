@@ -1,10 +1,10 @@
-//! Redirects, and what must not travel with them.
+//! Tests redirects, and what must not be sent along with them.
 
 use super::mock::{Fixture, Reply, Request, Server, assert_says, with_login};
 
 const SIGNED: &str = "/SIGNED-path?signature=SIGNED";
 
-/// Wants a login, and then redirects.
+/// Requires credentials, and then redirects.
 fn redirect_to(location: String) -> impl Fn(&Request) -> Reply {
     move |request| match request.header("authorization") {
         "" => Reply::challenge("Basic"),
@@ -70,7 +70,7 @@ async fn no_error_has_a_signed_url() {
     ];
     for script in scripts {
         let storage = Server::plain(script).await;
-        // The storage is another server, or the registry itself.
+        // The storage is either another server or the registry itself.
         for location in [format!("{}{SIGNED}", storage.url), SIGNED.to_owned()] {
             let registry = Server::plain(move |request| match request.target.as_str() {
                 SIGNED => script(request),

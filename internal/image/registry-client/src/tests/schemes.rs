@@ -1,4 +1,4 @@
-//! When plain HTTP is used, and which certificates are trusted.
+//! Tests when plain HTTP is used, and which certificates are trusted.
 
 use super::mock::{Fixture, Reply, Server, assert_says, skip_seconds, with_login};
 use crate::Origin;

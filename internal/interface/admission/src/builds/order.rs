@@ -1,4 +1,4 @@
-//! Orders the builds of an apply so that each comes after the images that it needs. Pure.
+//! Orders the builds of an apply so that each one comes after the images that it depends on. Pure.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,15 @@ use jaco_types::{AdditionalContext, BuildSpec, DeploymentSpec, ErrorCode, Servic
 pub(super) struct ServiceBuild {
     pub(super) service: ServiceName,
     pub(super) build: BuildSpec,
-    /// The services whose images it needs, by their names in the Dockerfile.
+    /// The services whose images this build depends on, keyed by their names in the Dockerfile.
     pub(super) bases: BTreeMap<String, String>,
 }
 
 impl ServiceBuild {
-    /// The fingerprints of its bases, which must have their images in `spec`.
+    /// Returns the fingerprints of the base images, which must already be assigned in `spec`.
     ///
-    /// A base that is not built runs the registry's image, and a Dockerfile that names its tag gets that too.
+    /// A base service that is not built runs the registry image, and a Dockerfile that names its tag gets the same
+    /// image.
     pub(super) fn base_fingerprints(&self, spec: &DeploymentSpec) -> Result<BTreeMap<String, String>, UserError> {
         let mut fingerprints = BTreeMap::new();
         for (name, base) in &self.bases {
@@ -35,7 +36,8 @@ impl ServiceBuild {
     }
 }
 
-/// Takes the builds out of the spec. Below the feature level of named contexts, the bases that the client has found are ignored.
+/// Removes the builds from the spec and returns them in dependency order. Below the feature level for named contexts,
+/// the base images that the client detected are ignored.
 pub(super) fn take_in_order(
     spec: &mut DeploymentSpec,
     request: &v1::ApplyRequest,
@@ -74,7 +76,7 @@ pub(super) fn take_in_order(
     Ok(ordered)
 }
 
-/// Checks the names of base images that a client has sent. Each becomes part of an argument of the builder.
+/// Validates the base image names that a client sent, because each becomes part of a builder argument.
 pub fn check_names<'a>(mut names: impl ExactSizeIterator<Item = &'a String>) -> Result<(), UserError> {
     let limit = BuildSpec::MAX_NAMED_CONTEXTS;
     if names.len() <= limit && names.all(|name| BuildSpec::is_context_name(name)) {

@@ -1,4 +1,5 @@
-//! Gives a volume with `name:` another name in the engine where docker compose has that one, and keeps to it at later applies. Pure.
+//! Renames a volume with `name:` in Docker if a Compose volume already has that name, and keeps the new name in later
+//! applies. Pure.
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;
@@ -12,14 +13,14 @@ fn is_made_here(volume: &VolumeSpec) -> bool {
     !volume.external && volume.driver_opts.is_empty()
 }
 
-/// What the compose file has as `name:` for the volumes that the cluster would make.
+/// Returns the `name:` values in the compose file for the volumes that the cluster would create.
 pub(super) fn given_names(spec: &DeploymentSpec) -> Vec<String> {
     let made_here = spec.volumes.values().filter(|volume| is_made_here(volume));
     let names = made_here.filter_map(|volume| volume.literal_name.as_deref()).filter(|name| !Placeholder::is_in(name));
     names.map(|name| name.strip_prefix(BESIDE_COMPOSE_PREFIX).unwrap_or(name).to_owned()).collect()
 }
 
-/// Renames the volumes that would be mounted in the place of this one of compose.
+/// Renames the spec's volumes that would otherwise mount this Compose volume.
 pub(super) fn make_way(spec: &mut DeploymentSpec, of_compose: &str) {
     let made_here = spec.volumes.values_mut().filter(|volume| is_made_here(volume));
     for name in made_here.filter_map(|volume| volume.literal_name.as_mut()).filter(|name| *name == of_compose) {
@@ -35,16 +36,18 @@ fn active_specs(view: &View) -> impl Iterator<Item = &DeploymentSpec> {
     view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name))
 }
 
-/// Whether another deployment has data in a volume of compose. If the spec made way, the two would part unnoticed.
+/// Returns whether another deployment has data in this Compose volume. If the spec's volume were renamed, the two would
+/// silently diverge.
 pub(super) fn is_shared(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
     has_volume(spec, &beside_compose(name))
         && (view.copies_of(name).any(|copy| copy.deployment != spec.name)
             || active_specs(view).any(|other| has_volume(other, name)))
 }
 
-/// Renames the volumes that have made way before. An external volume follows too, as it means the data that is in use.
+/// Reapplies the renames of earlier applies. External volumes are renamed too, because they refer to the data that is
+/// in use.
 ///
-/// It warns when a deployment first follows another one, which may have started empty.
+/// Warns when a deployment first uses another deployment's renamed volume, which may have started empty.
 pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec, limit: &DeploymentLimit) -> Vec<Remark> {
     let active = view.active_spec(&spec.name);
     let mut remarks = Vec::new();

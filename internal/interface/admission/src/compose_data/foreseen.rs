@@ -1,11 +1,11 @@
-//! Foresees the records that the copies of compose's volumes will get, for the plan of a dry run. Pure.
+//! Predicts the volume records that copying the Compose volumes will create, for the plan of a dry run. Pure.
 
 use jaco_controlplane::find_node;
 use jaco_proto::v1::ComposeVolume;
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, DataOwner, DeploymentSpec, Hostname, ReplicaIndex, ServiceName, UserError, VolumeCopy};
 
-/// `None` if the volume has a record already.
+/// Returns the record for a volume's copy, or `None` if it already has one.
 fn record(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Option<VolumeCopy> {
     let name = volume.copy.as_ref()?.engine_name.clone();
     let node = find_node(view, &Hostname::new(volume.host()).ok()?).ok()?.id;
@@ -24,7 +24,7 @@ fn record(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Option<
     Some(VolumeCopy { is_written: true, ..record })
 }
 
-/// The view with a copy of each of these volumes; `None` if it has them all.
+/// Returns the view with a copy of each of these volumes added, or `None` if it already has them all.
 pub(super) fn after_copies(
     view: &View,
     spec: &DeploymentSpec,

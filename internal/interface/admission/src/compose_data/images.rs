@@ -1,4 +1,4 @@
-//! Keeps a project that moves in on the images that docker compose has run. Pure.
+//! Pins a migrated project to the images that it ran under Docker Compose. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +11,21 @@ use jaco_types::{DeploymentSpec, ErrorCode, ImageInfo, UserError};
 /// For each tag, the digest that each host reports.
 pub(super) type Reported = BTreeMap<String, BTreeMap<String, String>>;
 
-/// What compose runs under each tag. Only the tag of a service with data is listed with no digest, or with several.
+/// The images that Compose runs for each tag. A tag with no digest or several digests is listed only if a stateful
+/// service uses it.
 #[derive(Debug, Default)]
 pub struct RunningImages(BTreeMap<String, Running>);
 
 #[derive(Debug)]
 struct Running {
-    /// Each digest, with one of its hosts.
+    /// Maps each digest to one of the hosts that run it.
     hosts: BTreeMap<String, String>,
     has_data: bool,
 }
 
 impl RunningImages {
-    /// If there are `volumes` to copy, only the hosts that have them count: those of the tag's services, or else of the project.
+    /// If there are `volumes` to copy, only their hosts are considered: the hosts with volumes of the tag's services,
+    /// or else of the project.
     pub(super) fn new(spec: &DeploymentSpec, reported: Reported, volumes: &[ComposeVolume]) -> Self {
         let mut images = BTreeMap::new();
         for (tag, mut by_host) in reported {
@@ -42,9 +44,10 @@ impl RunningImages {
         RunningImages(images)
     }
 
-    /// Puts compose's digests in the place of the registry's, and returns a remark for each tag where they may differ.
+    /// Replaces the registry's digests with those that Compose ran, and returns a note or warning for each tag where
+    /// they may differ.
     ///
-    /// Errors: `data_choice_needed` if compose runs several images of a tag on data.
+    /// Errors: `data_choice_needed` if Compose runs several images for a tag of a stateful service.
     pub fn keep_in(&self, lookups: &mut Lookups) -> Result<Vec<v1::Remark>, UserError> {
         let mut remarks = Vec::new();
         let mut remark = |severity, text| {
@@ -60,7 +63,7 @@ impl RunningImages {
                     found.digest.clone_from(digest);
                     remark(Severity::Note, format!("{keeps}; `jaco apply --pull` takes the registry's"));
                 }
-                // Each node may have built its own.
+                // Each node may have built its own image.
                 ([_], Err(_)) if !has_data => {}
                 ([digest], Err(why)) => {
                     remark(Severity::Warning, format!("{keeps}, but other nodes may be unable to pull it: {why}"));
@@ -92,7 +95,8 @@ impl RunningImages {
 mod tests {
     use super::*;
 
-    /// The pin of `db:1` and the remarks, when hosts report these digests, and `with_data` have a volume to copy.
+    /// Returns the pinned digest of `db:1` and the messages, when hosts report these digests and the `with_data` hosts
+    /// have a volume to copy.
     fn moved_in(reported: &[(&str, &str)], with_data: &[&str], lookup: Result<&str, &str>) -> (String, String) {
         let spec = jaco_testkit::deployment_spec("notes", [("db", jaco_testkit::service("db:1", 1))]);
         let by_host = reported.iter().map(|(host, digest)| ((*host).to_owned(), (*digest).to_owned())).collect();

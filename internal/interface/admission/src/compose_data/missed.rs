@@ -1,4 +1,4 @@
-//! Tells which volumes of docker compose the services of a spec would miss, and where their copies belong. Pure.
+//! Matches Docker Compose volumes to the services of a spec, and determines where to copy them. Pure.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use jaco_types::{
 
 use super::fixed_names;
 
-/// The engine's name of the volume that a service of the spec would mount in place of this one, if there is one.
+/// Returns the Docker name of the volume that a service in the spec would mount instead of this Compose volume, if any.
 pub(super) fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Option<String> {
     if !found.key.is_empty() {
         let keys = || {
@@ -32,12 +32,13 @@ fn is_at(mount: &Mount, anonymous: &ComposeVolume) -> bool {
     mount.target().trim_end_matches('/') == anonymous.path.trim_end_matches('/')
 }
 
-/// Whether the spec means this volume by its `name:`, and not by its key.
+/// Returns whether the spec matches this volume by its `name:` rather than by its key.
 pub(super) fn is_by_name(volume: &ComposeVolume) -> bool {
     volume.copy.as_ref().is_some_and(|copy| copy.engine_name == fixed_names::beside_compose(&volume.name))
 }
 
-/// Those of compose's volumes that the spec's services would miss, each with the place of its copy. `found` has each with its host.
+/// Returns the Compose volumes that the spec's services need, each with its copy destination. `found` pairs each volume
+/// with its host.
 pub(super) fn missed(
     spec: &mut DeploymentSpec,
     projects: &[String],
@@ -49,7 +50,7 @@ pub(super) fn missed(
     mounted_by_compose(projects, without_namesakes(projects, &placed(spec, found)))
 }
 
-/// The volumes that have a [`counterpart`], each with that.
+/// Returns the volumes that have a [`counterpart`], with the counterpart as their copy destination.
 pub(super) fn placed(spec: &DeploymentSpec, found: Vec<(String, ComposeVolume)>) -> Vec<ComposeVolume> {
     let place = |(host, volume): (String, ComposeVolume)| {
         let copy = Some(v1::VolumeOnNode { engine_name: counterpart(spec, &volume)?, host, ..Default::default() });
@@ -58,12 +59,14 @@ pub(super) fn placed(spec: &DeploymentSpec, found: Vec<(String, ComposeVolume)>)
     found.into_iter().filter_map(place).collect()
 }
 
-/// Whether the project has a volume on the node of this one. If not, nothing shows that compose has mounted it for the project.
+/// Returns whether the project has a volume on the same node as this one. If not, there is no evidence that Compose
+/// mounted it for the project.
 pub(super) fn is_with_project(projects: &[String], volumes: &[ComposeVolume], volume: &ComposeVolume) -> bool {
     volumes.iter().any(|own| projects.contains(&own.project) && own.host() == volume.host())
 }
 
-/// On another node, the same name is another volume.
+/// Drops volumes that only share a name with one of the project's: on another node, the same name is a different
+/// volume.
 fn without_namesakes(projects: &[String], volumes: &[ComposeVolume]) -> Vec<ComposeVolume> {
     let is_with_project = |volume: &ComposeVolume| is_with_project(projects, volumes, volume);
     let is_namesake = |volume: &ComposeVolume| {
@@ -72,8 +75,9 @@ fn without_namesakes(projects: &[String], volumes: &[ComposeVolume]) -> Vec<Comp
     volumes.iter().filter(|volume| !is_namesake(volume)).cloned().collect()
 }
 
-/// Compose mounts a volume with `name:` whichever project and key it was made for, and then no other under that key. The rest
-/// comes from the first project that has any.
+/// Keeps the volumes that Compose would mount. A volume with `name:` is mounted regardless of the project and key that
+/// it was created for, and takes precedence over any other volume with that key. The rest come from the first project
+/// that has any.
 fn mounted_by_compose(projects: &[String], mut volumes: Vec<ComposeVolume>) -> Vec<ComposeVolume> {
     let place = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
     let (by_name, by_key): (Vec<_>, Vec<_>) = volumes.iter().partition(|volume| is_by_name(volume));
@@ -84,7 +88,7 @@ fn mounted_by_compose(projects: &[String], mut volumes: Vec<ComposeVolume>) -> V
     volumes
 }
 
-/// The volumes of the compose file that get no copy, and for which the cluster has no data either.
+/// Returns the volumes in the compose file that receive no copy and have no data in the cluster either.
 pub(super) fn without_data(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> BTreeSet<String> {
     let is_seeded = |key: &VolumeName| spec.volumes.get(key).is_some_and(|volume| volume.project.is_some());
     let is_filled = |name: &str| {
@@ -110,12 +114,12 @@ pub(super) fn without_data(view: &View, spec: &DeploymentSpec, volumes: &[Compos
     empty
 }
 
-/// A volume that gets no copy, with its host.
+/// Attaches the host to a volume that is not copied.
 pub(super) fn with_host((host, volume): (String, ComposeVolume)) -> ComposeVolume {
     ComposeVolume { copy: Some(v1::VolumeOnNode { host, ..Default::default() }), ..volume }
 }
 
-/// The projects' own volumes that are not among those `taken`, and that no service mounts as they are.
+/// Returns the projects' own volumes that are not in `taken` and that no service mounts directly.
 pub(super) fn passed_over(
     spec: &DeploymentSpec,
     projects: &[String],
@@ -133,7 +137,7 @@ pub(super) fn passed_over(
     volumes.filter(|volume| projects.contains(&volume.project) && !is_taken(volume) && !is_mounted(volume)).collect()
 }
 
-/// Whether another node has a volume for the same place. Only global services have data on each node.
+/// Returns whether another node has a volume with the same destination. Only global services have data on every node.
 pub(super) fn has_rival(spec: &DeploymentSpec, volumes: &[ComposeVolume], volume: &ComposeVolume) -> bool {
     let place = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
     let mut elsewhere = volumes.iter().filter(|other| other.host() != volume.host());
@@ -149,31 +153,32 @@ pub(super) fn has_rival(spec: &DeploymentSpec, volumes: &[ComposeVolume], volume
     !is_on_each_node && elsewhere.any(|other| place(other) == place(volume))
 }
 
-/// Whether any data of the deployment is in the cluster.
+/// Returns whether the cluster has any data for the deployment.
 pub(super) fn has_data(view: &View, spec: &DeploymentSpec) -> bool {
     view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
 }
 
-/// Whether the deployment was deleted, and goes on with data that the cluster has kept. The counter outlives a delete.
+/// Returns whether the deployment was deleted and is being recreated on data that the cluster kept. The revision
+/// counter survives a delete.
 fn is_returning(view: &View, spec: &DeploymentSpec) -> bool {
     view.version::<RevisionCounter>(spec.name.as_str()).is_some() && has_data(view, spec)
 }
 
-/// Whether the choice of the first apply still holds for every volume.
+/// Returns whether the choice made in the first apply still holds for every volume.
 pub(super) fn is_all_settled(view: &View, spec: &DeploymentSpec) -> bool {
     let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
     is_returning(view, spec)
         && keys.all(|key| !spec.holds_its_data(key) || view.copies_of(&spec.engine_volume(key)).next().is_some())
 }
 
-/// Whether it holds for this one: it does unless a named volume has been removed since. An anonymous one goes by itself when it
-/// is empty.
+/// Returns whether the choice made in the first apply still holds for this volume. It does unless a named volume has
+/// since been removed. An empty anonymous volume is removed automatically.
 pub(super) fn is_settled(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> bool {
     let is_kept = volume.copy.as_ref().is_some_and(|copy| view.copies_of(&copy.engine_name).next().is_some());
     is_returning(view, spec) && (is_kept || volume.key.is_empty())
 }
 
-/// Whether any volume of compose could have a [`counterpart`].
+/// Returns whether any Compose volume could have a [`counterpart`].
 pub(super) fn may_use_data(spec: &DeploymentSpec) -> bool {
     spec.services.values().any(|service| {
         let has_numbered_replicas = service.placement != Placement::Global && service.replicas > 0;

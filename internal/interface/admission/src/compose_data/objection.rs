@@ -1,4 +1,4 @@
-//! Says why a first apply must not go on beside the volumes of docker compose, and names the ways out. Pure.
+//! Explains why existing Docker Compose volumes block a first apply, and lists the user's options. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use super::{fixed_names, projects};
 
 const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
 
-/// The cluster's own data for a volume, on which its service would start whatever is copied.
+/// Returns the cluster's existing data for a volume, which its service would start on regardless of what is copied.
 fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
     let source = format!("{}-{}:{}", found.service, found.number, found.path);
     let is_meant = |copy: &&VolumeCopy| {
@@ -25,7 +25,7 @@ fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, na
     view.list::<VolumeCopy>().filter(is_meant).filter(|copy| copy.is_written && !copy.writers.is_empty()).collect()
 }
 
-/// The commands that delete what the cluster has in the place of these volumes.
+/// Returns the commands that delete the cluster's data at the destinations of these volumes.
 fn removals(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> String {
     let mut commands = BTreeSet::new();
     for (volume, place) in volumes.iter().filter_map(|volume| Some((volume, volume.copy.as_ref()?))) {
@@ -42,7 +42,8 @@ pub(super) fn described(volumes: &[ComposeVolume]) -> String {
     Vec::from_iter(volumes.iter().map(ComposeVolume::to_string)).join(", ")
 }
 
-/// Names the volumes project by project. A server may have many sites from one file, so only the first projects are named.
+/// Lists the volumes by project. A server may host many sites from one compose file, so only the first few projects are
+/// listed.
 pub(super) fn with_projects(volumes: &[ComposeVolume]) -> String {
     const MAX_PROJECTS: usize = 5;
     let mut by_project: BTreeMap<&str, Vec<ComposeVolume>> = BTreeMap::new();
@@ -54,14 +55,15 @@ pub(super) fn with_projects(volumes: &[ComposeVolume]) -> String {
     Vec::from_iter(named.take(MAX_PROJECTS).chain(rest)).join(", ")
 }
 
-/// The other deployments, also deleted ones, that have written in the place of a volume.
+/// Returns the other deployments, including deleted ones, that have written to a volume's destination.
 fn other_writers<'v>(view: &'v View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Vec<&'v DeploymentName> {
     let copies = volume.copy.iter().flat_map(|copy| view.copies_of(&copy.engine_name));
     let writers = copies.flat_map(|copy| &copy.writers).map(|writer| &writer.deployment);
     writers.filter(|deployment| **deployment != spec.name).collect()
 }
 
-/// Says what the cluster has in the place of these volumes, and the ways out. Data that is in use is not named for removal.
+/// Describes the cluster's data at the destinations of these volumes, and the user's options. Never suggests removing
+/// data that is in use.
 fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> String {
     for volume in volumes {
         let writers = other_writers(view, spec, volume);
@@ -86,7 +88,8 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
     }
 }
 
-/// Asks whose these volumes are. They were found by their `name:` alone, so the rest of their project's data would be missed.
+/// Asks which project owns these volumes. They were matched only by `name:`, so the rest of their project's data would
+/// be left behind.
 fn whose(volumes: &[ComposeVolume], request: &v1::ApplyRequest) -> String {
     format!(
         "docker compose has made {}. If that is another application, declare the volume external, or change its \
@@ -105,7 +108,7 @@ pub(super) fn how_to_name(request: &v1::ApplyRequest) -> &'static str {
     }
 }
 
-/// Names volumes of the project that fit nothing in the spec, as after a rename.
+/// Describes project volumes that match nothing in the spec, for example after a rename.
 pub(super) fn fit_nothing(left: &[ComposeVolume]) -> String {
     format!(
         "docker compose has data of this project that no service would get: {}. To take it along, apply with \
@@ -115,7 +118,7 @@ pub(super) fn fit_nothing(left: &[ComposeVolume]) -> String {
     )
 }
 
-/// Why an apply with this choice must not go on.
+/// Returns the reason why an apply with this choice must not proceed, if any.
 pub(super) fn objection(
     view: &View,
     spec: &DeploymentSpec,
@@ -142,13 +145,13 @@ pub(super) fn objection(
     let is_own =
         |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
     let projects = projects(spec, request);
-    // Otherwise a slip in a name would start the services on an earlier copy.
+    // Otherwise a typo in a name would start the services on an earlier copy.
     let names_its_source = request.is_compose_project_chosen || !request.compose_node.is_empty();
     match request.compose_data() {
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
         ComposeData::Unspecified => {
-            // Equal names do not tell whether the two projects had the same volume.
+            // Matching names do not prove that the two projects used the same volume.
             if let Some(meant) = those(&|volume, _| is_by_name(volume) && !other_writers(view, spec, volume).is_empty())
             {
                 return Some(in_the_way(meant));

@@ -1,7 +1,8 @@
-//! Tells of the projects that may be this one under another name, as `docker compose -p` gives it. Pure.
+//! Reports Compose projects that may be this project under another name, as set by `docker compose -p`. Pure.
 //!
-//! Containers from the same folder show that the files are the same. Equal keys show little, as many projects have a `data`.
-//! Neither shows that the data is meant, since one folder may serve several sites. So nothing is copied without its name.
+//! Containers started from the same directory show that the files are the same. Matching volume keys are weak evidence,
+//! because many projects have a `data` volume. Neither proves that the user wants this data, since one directory may
+//! serve several sites. Nothing is copied until the user names the project.
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
@@ -12,7 +13,7 @@ use super::objection::{how_to_name, with_projects};
 use super::search::Findings;
 
 impl Findings {
-    /// Asks which project is meant if compose has run the folder under another name. `own` is what the apply would copy.
+    /// Asks for the project name if Compose ran this directory under another name. `own` is what the apply would copy.
     pub(super) fn question(
         &self,
         view: &View,
@@ -50,7 +51,8 @@ impl Findings {
         ))
     }
 
-    /// Names the volumes of other projects that have the keys of the spec, or that are from its folder and fit nothing in it.
+    /// Lists the volumes of other projects that have the same keys as the spec, or that come from its directory and
+    /// match nothing in it.
     pub(super) fn alike(&self, spec: &DeploymentSpec) -> Option<String> {
         if self.is_limited {
             return None;
@@ -62,7 +64,7 @@ impl Findings {
     }
 }
 
-/// The warning of an apply that starts empty beside volumes which are [alike](Findings::alike).
+/// Returns the warning for an apply that starts empty although [similar](Findings::alike) volumes exist.
 pub(super) fn about_alike(volumes: &str, request: &v1::ApplyRequest) -> String {
     format!(
         "docker compose has no data under this project's name, but {volumes}. If that is this project, {}, and add \

@@ -9,20 +9,20 @@ use super::images::Reported;
 use super::{fixed_names, projects};
 use crate::NodeResponses;
 
-/// What the nodes have told, each volume with its host.
+/// What the nodes reported. Each volume is paired with its host.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// The volumes of the project's names, and those with a `name:` of the spec.
+    /// Volumes under one of the project's names, and volumes that match a `name:` in the spec.
     pub(super) own: Vec<(String, ComposeVolume)>,
-    /// Those of other projects that compose has run from the same folder.
+    /// Volumes of other projects that Compose ran from the same directory.
     pub(super) from_folder: Vec<(String, ComposeVolume)>,
-    /// Those of other projects that have a key of the spec.
+    /// Volumes of other projects that share a key with the spec.
     pub(super) with_key: Vec<(String, ComposeVolume)>,
-    /// Has every tag that the nodes were asked about.
+    /// Contains an entry for every tag that was queried.
     pub(super) digests: Reported,
-    /// The nodes that have not answered.
+    /// The nodes that did not respond.
     pub(super) silent: Vec<Node>,
-    /// The caller has a limit, so no other project may be named to it.
+    /// Whether the caller has a scoped token, in which case other projects must not be named.
     pub(super) is_limited: bool,
 }
 
@@ -46,7 +46,7 @@ impl Findings {
         findings
     }
 
-    /// Leaves what is on this node.
+    /// Keeps only the findings from this node.
     pub(super) fn keep_to_node(&mut self, hostname: &str) {
         for volumes in [&mut self.own, &mut self.from_folder, &mut self.with_key] {
             volumes.retain(|(host, _)| host == hostname);
@@ -55,15 +55,16 @@ impl Findings {
         self.silent.retain(|node| node.hostname.as_str() == hostname);
     }
 
-    /// Leaves an identity with a limit the project of the deployment's name. Of one by its other name, or from its folder, it
-    /// learns only whether that has data for these services: else a database would start empty beside that.
+    /// Restricts the findings for a scoped token to the project with the deployment's name. For a project with the
+    /// other name, or from the same directory, the caller learns only whether it has data for these services. Without
+    /// that, a database would silently start empty.
     pub(super) fn keep_to_deployment(&mut self, spec: &DeploymentSpec) {
         let names = fixed_names::given_names(spec);
         let is_foreign = |(_, volume): &mut (String, ComposeVolume)| {
             volume.project != spec.name.as_str() && !names.contains(&volume.name)
         };
         self.from_folder.extend(self.own.extract_if(.., is_foreign));
-        // The engine may have another deployment's private image under such a tag.
+        // Docker may have another deployment's private image under the same tag.
         self.digests.values_mut().for_each(BTreeMap::clear);
         self.is_limited = true;
     }
@@ -80,7 +81,7 @@ pub(super) fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1:
         };
         question.images.extend(tags(false).difference(&tags(true)).map(|tag| (*tag).clone()));
     }
-    // `-p` names the project, and is there to start another one from the same files.
+    // `-p` names the project explicitly, and is used to start a second one from the same files.
     if !request.is_second && request.compose_data() != ComposeData::Leave {
         question.folders.extend(request.compose_folders.iter().take(2).cloned());
         question.keys.extend(spec.volumes.keys().filter(|key| spec.holds_its_data(key)).map(ToString::to_string));

@@ -1,4 +1,4 @@
-//! Tests which volumes of docker compose stop a first apply.
+//! Tests which Docker Compose volumes block a first apply.
 
 use jaco_state::Store;
 use jaco_testkit::{cluster_store, deployment_spec, service, service_name};
@@ -154,12 +154,12 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
     );
 }
 
-/// What a project has on a host under the key `pgdata`.
+/// Returns a project's volume with the key `pgdata` on a host.
 fn on(host: &str, project: &str, name: &str) -> (String, ComposeVolume) {
     (host.to_owned(), ComposeVolume { project: project.into(), name: name.into(), ..named("pgdata") })
 }
 
-/// What `--copy-compose-data` does for a volume with `name: pg`.
+/// Returns what `--copy-compose-data` does for a volume with `name: pg`.
 fn copy(compose_project: &str, found: &[(String, ComposeVolume)]) -> String {
     let request = v1::ApplyRequest {
         compose_data: ComposeData::Copy.into(),

@@ -1,4 +1,4 @@
-//! Tests which seeds reach a volume.
+//! Tests which seeds are written to a volume.
 
 use jaco_state::Store;
 use jaco_testkit::{cluster_store, deployment_name};
@@ -76,14 +76,14 @@ fn the_question_names_the_first_files() {
     assert!(question("./d", Some(&files[..1])).contains("last (f1);"));
 }
 
-/// A seeded volume and its deployment, after some commands.
+/// A seeded volume and its deployment after a sequence of commands.
 #[derive(Clone, Default)]
 struct History {
-    /// The active revision is the last. Empty after a delete.
+    /// The last revision is the active one. Empty after a delete.
     revisions: Vec<Reseed>,
-    /// The archives that were unpacked into the volume, the present one last.
+    /// The archives that were extracted into the volume, with the current one last.
     unpacked: Vec<BlobId>,
-    /// The archive that `--merge-files` or a rollback has asked for last.
+    /// The archive that `--merge-files` or a rollback last requested.
     asked: Option<BlobId>,
     commands: String,
 }
@@ -101,7 +101,7 @@ impl History {
         self
     }
 
-    /// A container starts and writes. Its node merges as `next_write` of the runtime does.
+    /// Simulates a container that starts and writes. Its node merges in the same way as the runtime's `next_write`.
     fn start(mut self, merges: &mut u32) -> Self {
         self.commands += "start; ";
         let Some(Reseed { seed: Some(seed), choice, .. }) = self.revisions.last().cloned() else { return self };
