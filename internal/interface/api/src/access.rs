@@ -1,16 +1,16 @@
-//! Decides which callers may make which calls.
+//! Authenticates and authorizes API calls.
 //!
-//! On the control socket and on the API's port, the [`authorizer`] takes every call through these steps before a handler sees it:
+//! On the control socket and the API port, the [`authorizer`] runs these steps before a call reaches its handler:
 //!
-//! 1. [`calls`] has the call's row in the table of all calls: who may make it, and what it needs of the cluster.
-//! 2. [`credentials`] reads what the caller has shown: the socket, a token, a cookie or a certificate.
-//! 3. [`identify`] finds the operator or the node with these credentials in a view of the store.
-//! 4. [`permit`] compares this caller with the row.
-//! 5. [`majority`] refuses the call if this node cannot serve it without the other nodes.
-//! 6. [`call_limits`] counts the call for its caller, even if it is refused.
+//! 1. [`calls`] looks up who may make the call, and what the call requires from the cluster.
+//! 2. [`credentials`] reads what the caller presented: the socket, a token, a cookie or a certificate.
+//! 3. [`identify`] finds the operator or node with these credentials in a view of the cluster state.
+//! 4. [`permit`] checks the caller against the call's rule.
+//! 5. [`majority`] rejects the call if it requires a quorum and this node has none.
+//! 6. [`call_limits`] counts the call against its caller's limits, even if it is rejected.
 //!
-//! Steps 1 to 4 are pure. [`layer`] puts the authorizer in front of the services, and keeps the streams that are open in [`open_answer`],
-//! so that their callers can be judged again. The port for other nodes has a check of its own, [`node_gate`].
+//! Steps 1 to 4 are pure. [`layer`] puts the authorizer in front of the services, and tracks open streams in
+//! [`open_answer`] so that their callers can be reauthorized. The node-to-node port has its own check, [`node_gate`].
 
 pub(crate) mod authorizer;
 pub(crate) mod call_limits;

@@ -1,4 +1,4 @@
-//! Serves `Alerts`.
+//! Serves `Alerts`: lists alerts, and manages alert targets and silences.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::caller::{Identity, operator};
 use crate::request_id::request_id;
 
 impl Api {
-    /// Returns the list after the change.
+    /// Commits a change and returns the updated alert list.
     async fn change_alerts(
         &self,
         command: Command,

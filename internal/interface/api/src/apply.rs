@@ -135,7 +135,8 @@ impl Api {
         })
     }
 
-    /// Commits a change, and computes its diff on the same thread: a committed change must not time out in a queue.
+    /// Commits a change, and computes its diff on the same thread, so that a committed change cannot time out in a
+    /// queue.
     pub(crate) async fn commit_revision(
         &self,
         view: &View,
@@ -155,7 +156,8 @@ impl Api {
     }
 }
 
-/// The remarks on a final spec. Those that may name other deployments are made from `known`, the view within the caller's limit.
+/// Returns the warnings and notes for a final spec. Those that may name other deployments are built from `known`, the
+/// view restricted to the caller's scope.
 fn remarks_on_spec(view: &View, known: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let mut remarks = Vec::new();
     remarks.extend(render::pool_remark(view));

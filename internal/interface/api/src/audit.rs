@@ -16,7 +16,7 @@ use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
 use crate::limits::shares::Share;
 
-/// Maximum number of events in one message, so that it stays far below the size limit.
+/// The maximum number of events per message, which keeps messages well below the size limit.
 const CHUNK: usize = 64;
 
 #[tonic::async_trait]
@@ -32,7 +32,7 @@ impl Audit for Api {
             if let Some(last) = request.last {
                 selection.skip_all_but(last as usize, &view);
             }
-            // A watcher delivers a view first, so no other one is needed.
+            // A watcher starts with a snapshot, so no separate view is needed.
             let (view, watcher) = if request.follow {
                 let share = self.call_limits().watches.take(&caller)?;
                 let watcher = self.parts().store.watch_client(WatchFrom::Now);
@@ -50,10 +50,10 @@ impl Audit for Api {
     }
 }
 
-/// Selects the requested events, and remembers how far the log was read.
+/// Filters the requested events, and tracks the read position in the log.
 struct Selection {
     types: BTreeSet<&'static str>,
-    /// With a limit, only the events about these deployments.
+    /// For a scoped token, only events about these deployments are selected.
     deployments: DeploymentLimit,
     since_ms: u64,
     reached: Option<(u64, u32)>,
@@ -86,17 +86,17 @@ impl Selection {
         self.reached = self.reached.max(newest_skipped.map(|event| (event.raft_index, event.sequence)));
     }
 
-    /// The log index after which to go on. The transaction that was reached last may have more events, so it is read again.
+    /// Returns the log index to resume after. The last transaction is read again, because it may have more events.
     fn first_index(&self) -> u64 {
         self.reached.map_or(0, |(index, _)| index.saturating_sub(1))
     }
 
-    /// The next message from a view's events, and whether more of them are left.
+    /// Returns the next message from a view's events, and whether more events remain.
     fn page(&mut self, view: &View) -> (v1::AuditQueryResponse, bool) {
         self.take(view.audit_after(self.first_index()))
     }
 
-    /// One message with the selected events among these, and whether more of them are left.
+    /// Returns one message with the matching events, and whether more events remain.
     fn take<'a>(&mut self, events: impl Iterator<Item = &'a AuditRecord>) -> (v1::AuditQueryResponse, bool) {
         let mut wanted = Vec::new();
         let mut more = false;
@@ -134,15 +134,15 @@ fn wire_event(event: &AuditRecord) -> v1::AuditEvent {
 struct Reader {
     store: Arc<dyn Store>,
     selection: Selection,
-    /// A view whose events were not all sent yet.
+    /// A view that still has unsent events.
     view: Option<View>,
-    /// Delivers new events; absent unless the client follows the log.
+    /// Delivers new events. `None` unless the client follows the log.
     watcher: Option<(Watcher, Share)>,
 }
 
 impl Reader {
-    /// The next message. A watcher that has fallen behind delivers a whole view, in which reading goes on after the
-    /// last event. Only one message is held in memory.
+    /// Returns the next message. A watcher that has fallen behind delivers a full snapshot, in which reading resumes
+    /// after the last event. Only one message is held in memory.
     async fn next(&mut self) -> Option<v1::AuditQueryResponse> {
         loop {
             if let Some(view) = self.view.take() {
@@ -150,7 +150,7 @@ impl Reader {
                 if more {
                     self.view = Some(view);
                 } else {
-                    // Events that happen from now on are never too old.
+                    // The `since` filter does not apply to new events.
                     self.selection.since_ms = 0;
                 }
                 return Some(message);
@@ -161,7 +161,7 @@ impl Reader {
                 Event::Batch(batch) => {
                     let (message, more) = self.selection.take(batch.audit.iter().map(AsRef::as_ref));
                     if more {
-                        // One transaction had more events than a message holds: the rest is read from the log.
+                        // One transaction had more events than fit in a message, so read the rest from the log.
                         self.view = Some(self.store.view());
                     }
                     if !message.events.is_empty() {

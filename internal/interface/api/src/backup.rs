@@ -1,7 +1,7 @@
-//! Serves `Cluster.Backup`: writes the archive and sends it in pieces at the same time.
+//! Serves `Cluster.Backup`: streams the archive in chunks while it is being written.
 //!
-//! A client that reads slowly delays only its own backup: one thread waits, with a few pieces in memory. The last message, which completes
-//! the backup, is sent only after the audit log has the event.
+//! A slow client delays only its own backup: one thread blocks, with a few chunks in memory. The final message, which
+//! completes the backup, is sent only after the audit event is committed.
 
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -19,9 +19,9 @@ use tonic::Status;
 use crate::Api;
 use crate::limits::over_limit;
 
-/// Size of a piece, bytes: far below the largest message.
+/// The chunk size in bytes, well below the maximum message size.
 const PIECE: usize = 64 * 1024;
-/// Maximum number of pieces that wait to be sent to one client.
+/// The maximum number of chunks queued for one client.
 const PIECES_IN_FLIGHT: usize = 4;
 
 type Answer = Result<v1::BackupResponse, Status>;
@@ -30,7 +30,7 @@ type Answer = Result<v1::BackupResponse, Status>;
 pub(crate) type Pieces = Pin<Box<dyn Stream<Item = Answer> + Send>>;
 
 impl Api {
-    /// Starts a backup for one client. It holds everything that was acknowledged before the call.
+    /// Starts a backup for one client. The backup contains every change that was acknowledged before the call.
     pub(crate) async fn open_backup(&self, actor: Arc<str>) -> Result<Pieces, UserError> {
         let permit = self.inner.backups.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.backups;
@@ -57,7 +57,7 @@ impl Api {
             answers,
             _permit: permit,
         };
-        // The task ends when the client drops the receiver.
+        // The task stops when the client drops the receiver.
         self.inner.tasks.spawn(backup.run());
         Ok(Box::pin(ReceiverStream::new(receiver)))
     }
@@ -68,7 +68,7 @@ struct Backup {
     store: Arc<dyn Store>,
     actor: Arc<str>,
     view: View,
-    /// The project files, and the keys that seal them.
+    /// The project files, and the keys that encrypt them.
     blobs: Option<(Arc<jaco_project_store::Blobs>, jaco_identity::Keyring)>,
     origin: BackupOrigin,
     answers: mpsc::Sender<Answer>,
@@ -96,7 +96,7 @@ impl Backup {
             Ok(Err(error)) => Err(failed(&error)),
             Err(error) => Err(failed(&error)),
         };
-        // Fails when the client has gone away, which is no error.
+        // Fails only if the client has disconnected, which is not an error.
         let _ = self.answers.send(last.map_err(|error| to_status(&error))).await;
     }
 
@@ -122,7 +122,7 @@ impl Backup {
     }
 }
 
-/// Cuts the archive into messages. Blocks its thread until the client takes them.
+/// Splits the archive into messages. Blocks its thread until the client reads them.
 struct PieceSender {
     answers: mpsc::Sender<Answer>,
     piece: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Serves `Backups`: checks the operator's rights, and passes each call on to `jaco_backup`.
+//! Serves `Backups`: checks the operator's permissions, and delegates each call to `jaco_backup`.
 
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_proto::v1::backups_server;
@@ -15,7 +15,7 @@ use crate::long_calls::Permits;
 
 type Events = AnswerStream<v1::BackupEvent>;
 
-/// Each call may start helper containers, so it counts as an exec until its end.
+/// Holds the permits until the stream ends. Each call may start helper containers, so it counts as an exec session.
 fn counted(events: Answers<v1::BackupEvent>, permits: Permits) -> Events {
     let held = move |error| {
         let _held_until_the_end = &permits;

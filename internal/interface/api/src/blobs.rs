@@ -12,7 +12,7 @@ use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
 use crate::limits::over_limit;
 
-/// `Replicate` answers after this time, well within the deadline of a call.
+/// `Replicate` responds after at most this time, well within the call deadline.
 const REPLICATION_STEP: Duration = Duration::from_secs(20);
 
 pub(crate) fn blob_ids(list: v1::BlobList) -> Result<Vec<BlobId>, UserError> {

@@ -1,6 +1,6 @@
-//! Serves `Builds`: checks a build, chooses its node, and passes the messages on.
+//! Serves `Builds`: validates a build, selects a builder node, and relays the messages.
 //!
-//! The node that builds checks the rights again, as the first node's copy of the store may be old.
+//! The builder node checks the permissions again, because the first node's cluster state may be stale.
 
 mod output;
 
@@ -28,7 +28,7 @@ use crate::long_calls::requester;
 use crate::questions::Answerable;
 use crate::{Api, open};
 
-/// Lines of output that wait for the client.
+/// The maximum number of output lines queued for the client.
 const QUEUED_EVENTS: usize = 64;
 
 type Messages = BoxStream<'static, v1::BuildRequest>;
@@ -39,7 +39,7 @@ impl builds_server::Builds for Api {
 
     async fn build(&self, request: Request<Streaming<v1::BuildRequest>>) -> Answer<Self::BuildStream> {
         let caller = operator(&request)?;
-        // A broken connection ends the messages, and a context without its end is not built.
+        // A broken connection ends the message stream, and an incomplete context is not built.
         let messages = tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok).boxed();
         answer(async { self.open_build(&caller, messages).await.map(to_wire) }).await
     }
@@ -86,7 +86,8 @@ impl Api {
         self.start_build(&view, job, &start.service, messages).map(to_wire)
     }
 
-    /// Returns the job without logins and references, and the view by which the operator may have it built.
+    /// Authorizes a build. Returns the view used for the check, and the job without registry credentials and base image
+    /// references.
     async fn permit_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
         let view = self.current_view().await?;
         let by = requester(&view, identity)?;
@@ -99,7 +100,8 @@ impl Api {
             let text = "the texts have no such deployment, or no such service with `build`";
             UserError::new(ErrorCode::UnknownService, text)
         };
-        // The caller's limit was checked for the name in the request, so the texts must not be those of another deployment.
+        // The caller's scope was checked against the name in the request, so the manifests must not belong to another
+        // deployment.
         if spec.name.as_str() != start.deployment {
             return Err(unknown());
         }
@@ -198,7 +200,7 @@ impl Api {
             let parts = api.parts();
             let store = |tag: String| async move {
                 let image = parts.containers.store_image(&tag).await?;
-                // The apply checks this again, but its deadline is too short for the copies of a large image.
+                // The apply checks this again, but its deadline is too short to replicate a large image.
                 api.replicate_image(&image).await.map(|()| image).map_err(|error| error.message)
             };
             let building = async {
@@ -209,13 +211,14 @@ impl Api {
                 let ticket = v1::BuildTicket { node_id: parts.node.0, id };
                 v1::BuildEvent { event: Some(v1::build_event::Event::Built(ticket)) }
             });
-            // The client may have gone.
+            // The client may have disconnected.
             drop(events.send(built.map_err(|error| error.with("host", &parts.hostname))).await);
         });
         Ok(self.storing_output(deployment, service, ReceiverStream::new(answers).boxed()))
     }
 
-    /// Serves the job's base images on loopback. A tag on the engine would be visible to other deployments, and `--pull` would ignore it.
+    /// Serves the job's base images from a loopback registry. A tag in Docker would be visible to other deployments,
+    /// and `--pull` would ignore it.
     async fn offer_bases(&self, job: &mut Job) -> Result<Vec<Registry>, UserError> {
         let mut registries = Vec::new();
         for (name, base) in &job.bases {

@@ -1,4 +1,5 @@
-//! Describes the caller of a request. The authorizer identifies it before the handler runs; handlers only read it.
+//! Describes the caller of a request. The authorizer authenticates the caller before the handler runs; handlers only
+//! read the result.
 
 use std::sync::Arc;
 
@@ -10,37 +11,38 @@ use tonic::{Request, Status};
 /// The identity of every caller on the control socket.
 pub(crate) const LOCAL: &str = "local";
 
-/// The other end of a connection to the control socket.
+/// The peer of a control socket connection.
 #[derive(Debug, Clone)]
 pub(crate) struct SocketClient {
-    /// Whether the kernel has identified its process.
+    /// Whether the kernel reported the peer's credentials.
     pub(crate) has_credentials: bool,
-    /// The limit of connections, if this one is over it. Its calls are then refused with this number.
+    /// The connection limit, if this connection exceeds it. Its calls are then rejected with an error that states this
+    /// number.
     pub(crate) over_limit: Option<usize>,
 }
 
-/// The hash of the cookie of a request at the dashboard's domain.
+/// The hash of the session cookie in a request to the dashboard domain.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LoginCookie(pub(crate) TokenHash);
 
-/// An operator.
+/// An authenticated operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// The token's name, or [`LOCAL`]. The audit log names it.
+    /// The token's name, or [`LOCAL`]. Recorded in the audit log.
     pub(crate) name: Arc<str>,
     pub(crate) role: Role,
-    /// Whether it may apply privileged services.
+    /// Whether the operator may apply privileged services.
     pub(crate) allows_privileged: bool,
-    /// The deployments that it may reach; see [`crate::limited`].
+    /// The deployments that the token is scoped to; see [`crate::limited`].
     pub(crate) deployments: DeploymentLimit,
-    /// The hash of the token that it had when it was identified; `None` for [`LOCAL`].
+    /// The hash of the operator's token at the time of authentication, or `None` for [`LOCAL`].
     pub(crate) token_hash: Option<String>,
-    /// Whether it calls over the control socket.
+    /// Whether the operator is connected to the control socket.
     pub(crate) local: bool,
 }
 
 impl Identity {
-    /// The identity as the requester of a change.
+    /// Returns this identity as the requester of a change.
     pub(crate) fn requester(&self) -> Requester {
         let rights = Rights { role: self.role, allows_privileged: self.allows_privileged };
         Requester { identity: self.name.to_string(), rights, deployments: self.deployments.clone() }
@@ -58,14 +60,14 @@ pub(crate) enum Caller {
     Anonymous,
 }
 
-/// The caller of this request. Without an authorizer in front it is anonymous, which permits nothing.
+/// Returns the caller of a request. If no authorizer ran, the caller is anonymous and has no permissions.
 pub(crate) fn caller<T>(request: &Request<T>) -> Caller {
     request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Anonymous)
 }
 
-/// The operator who makes this call.
+/// Returns the operator who makes this call.
 ///
-/// Errors: `permission_denied` for any other caller, which the authorizer has refused before.
+/// Errors: `permission_denied` for any other caller, which the authorizer has already rejected.
 pub(crate) fn operator<T>(request: &Request<T>) -> Result<Identity, Status> {
     match caller(request) {
         Caller::Operator(identity) => Ok(identity),
@@ -75,9 +77,9 @@ pub(crate) fn operator<T>(request: &Request<T>) -> Result<Identity, Status> {
     }
 }
 
-/// The operator's name, for the audit log.
+/// Returns the operator's name, for the audit log.
 ///
-/// Errors: as [`operator`].
+/// Errors: see [`operator`].
 pub(crate) fn identity<T>(request: &Request<T>) -> Result<Arc<str>, Status> {
     operator(request).map(|identity| identity.name)
 }

@@ -1,4 +1,4 @@
-//! Serves `Certificates` and `Settings`.
+//! Serves `Certificates` and `Settings`: manages ingress certificates, the internal CA and the cluster settings.
 
 use jaco_certificates::{Change, dashboard_settings, settings_of};
 use jaco_identity::{WebCertificate, WebFacts};

@@ -1,4 +1,4 @@
-//! Serves `Cluster`: init and join, status, nodes, usage, backups and the rotation of keys.
+//! Serves `Cluster`: init and join, status, nodes, resource usage, backups and key rotation.
 
 use jaco_proto::v1;
 use jaco_proto::v1::cluster_server::Cluster;
@@ -188,7 +188,8 @@ self.view()?;
             let view = self.parts().store.view();
             let caller = match operator(&request) {
                 Ok(caller) if caller.role.allows(jaco_types::Role::Viewer) => caller,
-                // Anybody may ask, but only a viewer learns more than whether the node has a cluster.
+                // Anyone may call this, but without the viewer role the response shows only whether the node belongs to
+                // a cluster.
                 Ok(_) | Err(_) => {
                     let initialized = view.cluster().is_some();
                     return Ok(v1::ClusterStatusResponse { initialized, ..Default::default() });
@@ -205,7 +206,7 @@ self.view()?;
     }
 }
 
-/// The cluster's status as this node sees it; `None` before init.
+/// Returns the cluster status as this node sees it, or `None` before init.
 fn cluster_status(view: &View, consensus: &ConsensusStatus) -> Option<v1::ClusterStatusResponse> {
     let cluster = view.cluster()?;
     let leader = consensus.leader.and_then(|id| view.get::<Node>(&id.to_string()));
@@ -228,7 +229,7 @@ fn cluster_status(view: &View, consensus: &ConsensusStatus) -> Option<v1::Cluste
     })
 }
 
-/// The nodes that delay the replacement of the certificate authority, as they are unreachable or down. Empty when there is none under way.
+/// Returns the unreachable or down nodes that block a CA rotation. Empty if no rotation is in progress.
 fn authority_waits_for(view: &View) -> Vec<String> {
     if !view.list::<Authority>().any(Authority::is_changing) {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Accepts connections from the network, and keeps each one only while it is used.
+//! Accepts network connections, and keeps each one open only while it is in use.
 
 pub(crate) mod closing;
 pub(crate) mod control_socket;

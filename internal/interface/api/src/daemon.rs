@@ -1,6 +1,6 @@
 //! Defines the traits through which handlers use the rest of the daemon.
 //!
-//! `jacod` implements them. Tests of the handlers replace them, and so need no engine and no second node.
+//! `jacod` implements them. Handler tests use fakes, so they need neither Docker nor a second node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,93 +15,94 @@ use jaco_types::{ImageInfo, Node, NodeId, StoreUsage, UserError};
 
 use crate::answer_stream::AnswerStream;
 
-/// The state of consensus, as this node sees it.
+/// The Raft status, as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConsensusStatus {
-    /// The leader, where one is known.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// Last log index applied here.
+    /// The last log index that this node applied.
     pub index: u64,
-    /// Whether this node is in contact with a majority.
+    /// Whether this node is in contact with a quorum.
     pub quorum: bool,
-    /// Nodes with a vote.
+    /// The voting nodes.
     pub voters: Vec<NodeId>,
-    /// Nodes without a vote.
+    /// The non-voting nodes.
     pub learners: Vec<NodeId>,
-    /// How full the store is.
+    /// The size and quota of the cluster state.
     pub store: StoreUsage,
-    /// When the leader last heard from each node, milliseconds since the Unix epoch. Empty on every other node.
+    /// When the leader last heard from each node, in milliseconds since the Unix epoch. Empty on followers.
     pub last_seen_ms: BTreeMap<NodeId, u64>,
-    /// The nodes that are known here to be catching up after they were put back, or to have a copy.
+    /// The nodes that this node knows to have a clone, or to be catching up after being restored from a snapshot.
     pub sightings: Vec<(NodeId, Sighting)>,
 }
 
-/// Starts or joins a cluster, and reports the state of consensus.
+/// Initializes or joins a cluster, and reports the Raft status.
 pub trait Consensus: Send + Sync + 'static {
-    /// Makes this node the first one of a new cluster. The daemon then rebuilds all its parts.
+    /// Creates a new cluster with this node as its first member. The daemon then rebuilds all its components.
     fn initialise<'a>(
         &'a self,
         request: v1::InitRequest,
         actor: &'a str,
     ) -> BoxFuture<'a, Result<v1::InitResponse, UserError>>;
 
-    /// Joins this node to an existing cluster. The daemon then rebuilds all its parts.
+    /// Joins this node to an existing cluster. The daemon then rebuilds all its components.
     fn join(&self, request: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>>;
 
-    /// `host:port` at which other nodes reach this one now.
+    /// Returns the `host:port` at which other nodes currently reach this node.
     fn own_address(&self) -> String;
 
-    /// The present state of consensus.
+    /// Returns the current Raft status.
     fn status(&self) -> ConsensusStatus;
 
-    /// Time since this node was last in contact with a majority; zero on a leader that a majority still confirms.
+    /// Returns the time since this node's last contact with a quorum. Zero on a leader that a quorum still confirms.
     fn since_majority(&self) -> Duration;
 
-    /// The address of the node that this machine is a copy of; `None` when it is no copy.
+    /// Returns the address of the node that this host is a clone of, or `None` if it is not a clone.
     fn original(&self) -> Option<String>;
 
-    /// Makes this machine forget its cluster, as a removed node does. The daemon then rebuilds all its parts.
+    /// Discards this host's cluster membership, as a removed node does. The daemon then rebuilds all its components.
     fn reset(&self);
 }
 
-/// Shows operators how this daemon is doing.
+/// Reports this daemon's health to operators.
 pub trait Diagnostics: Send + Sync + 'static {
-    /// The state of every loop.
+    /// Returns the status of every control loop.
     fn loops(&self) -> Vec<v1::Loop>;
 
-    /// The log level in force.
+    /// Returns the current log level.
     fn log_level(&self) -> String;
 
-    /// Changes the log level until the next restart. Refuses a word that is no level.
+    /// Changes the log level until the next restart. Fails for an unknown level.
     fn set_log_level(&self, level: &str) -> Result<(), UserError>;
 
-    /// Records the duration of an apply, committed or refused, for the metrics.
+    /// Records the duration of an apply, whether committed or rejected, in the metrics.
     fn apply_took(&self, took: Duration);
 
-    /// The node's metrics, in the OpenMetrics text format.
+    /// Returns the node's metrics in the OpenMetrics text format.
     fn metrics(&self) -> BoxFuture<'_, Result<String, UserError>>;
 
-    /// The metrics that a container of this node offers at this address and path.
+    /// Scrapes the metrics that a container on this node exposes at this address and path.
     fn replica_metrics(&self, address: SocketAddr, path: String) -> BoxFuture<'_, Result<Bytes, UserError>>;
 
-    /// The files of a debug bundle, without any secret and a few MiB at most. If some information is not available, a file says so.
+    /// Collects the files of a debug bundle, which contain no secrets and total at most a few MiB. If some information
+    /// is unavailable, a file says so.
     fn collect(&self) -> BoxFuture<'_, Vec<v1::DiagnosticFile>>;
 }
 
-/// The answers of a node, or the error that ends them.
+/// A stream of responses from a node, which an error may terminate.
 pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
 
-/// Calls the daemons of other nodes. Each call fails with `unreachable` when the node does not answer.
+/// Calls the daemons on other nodes. Each call fails with `unreachable` if the node does not respond.
 pub trait OtherNodes: Send + Sync + 'static {
-    /// Whether this node answers at this address. `None`: nothing takes connections there.
+    /// Returns whether the given node responds at this address, or `None` if nothing accepts connections there.
     fn is_at<'a>(&'a self, _node: NodeId, _address: &'a str) -> BoxFuture<'a, Option<bool>> {
         Box::pin(std::future::ready(None))
     }
 
-    /// Looks for the node at this address from now on, whatever the store says.
+    /// Uses this address for the node from now on, regardless of the cluster state.
     fn note_move(&self, _node: NodeId, _address: String) {}
 
-    /// Sends an encoded question. [`crate::ask`] is the way to use it.
+    /// Sends an encoded request. Use it through [`crate::ask`].
     fn ask<'a>(
         &'a self,
         node: &'a Node,
@@ -110,7 +111,7 @@ pub trait OtherNodes: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'a, Result<Bytes, UserError>>;
 
-    /// Opens a call that streams encoded messages both ways. [`crate::open`] is the way to use it.
+    /// Opens a bidirectional stream of encoded messages. Use it through [`crate::open`].
     fn open<'a>(
         &'a self,
         node: &'a Node,
@@ -118,7 +119,7 @@ pub trait OtherNodes: Send + Sync + 'static {
         messages: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>>;
 
-    /// [`Containers::exec`] on that node.
+    /// Runs [`Containers::exec`] on that node.
     fn exec(
         &self,
         node: Node,
@@ -127,34 +128,35 @@ pub trait OtherNodes: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
 
-/// Reaches the containers of this node, for everything about them that is not in the store.
+/// Provides access to this node's containers, for everything that is not in the cluster state.
 pub trait Containers: Send + Sync + 'static {
-    /// Last health checks, attempts and pulls.
+    /// Returns the latest health checks, start attempts and image pulls.
     fn reports(&self) -> Vec<v1::ReplicaReport>;
 
-    /// The processor time and memory that the containers and the machine use now. Takes a second, unless there was a measurement shortly
-    /// before.
+    /// Measures the current CPU and memory usage of the containers and the host. Takes one second, unless a recent
+    /// measurement exists.
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse>;
 
-    /// For each tag the digest of the image that docker compose runs on this node; none if the projects have neither containers nor
-    /// volumes here.
+    /// Returns, for each tag, the digest of the image that Docker Compose runs on this node. Empty if the projects have
+    /// neither containers nor volumes here.
     fn compose_images<'a>(
         &'a self,
         request: &'a v1::ComposeVolumesRequest,
         has_volumes: bool,
     ) -> BoxFuture<'a, Result<BTreeMap<String, String>, UserError>>;
 
-    /// Asks the registry of a tag what that is now. The error says why it gives no answer.
+    /// Resolves a tag in its registry. The error describes why the lookup failed.
     fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>>;
 
-    /// Puts an image of the engine into this node's image store, and takes it over: it is removed when no revision needs it. The error says
-    /// why that has failed.
+    /// Imports a Docker image into this node's image store and takes ownership of it: it is removed when no revision
+    /// needs it. The error describes why the import failed.
     fn store_image<'a>(&'a self, engine_reference: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>>;
 
-    /// Removes from the engine the images that JACO has brought and that no kept revision needs, and returns their names.
+    /// Removes the images that JACO added to Docker and that no retained revision needs, and returns their names.
     fn clean_up_images(&self, cleanup: jaco_image_store::Cleanup) -> BoxFuture<'_, Result<Vec<String>, UserError>>;
 
-    /// Starts a command. The answers are its output and, last, its exit code. Dropping them ends the command.
+    /// Starts a command. The responses are its output, followed by its exit code. Dropping the stream terminates the
+    /// command.
     fn exec(
         &self,
         command: PermittedExec,
@@ -162,45 +164,46 @@ pub trait Containers: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
 
-/// Reaches the mesh and the ingress of this node.
+/// Provides access to this node's mesh and ingress.
 pub trait NodeNetwork: Send + Sync + 'static {
-    /// Measures the way to every other node; if `quick`, without its speed.
+    /// Measures the path to every other node. With `quick`, skips the throughput test.
     fn check_mesh(&self, quick: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>>;
 
-    /// Tries an address from the network of a container.
+    /// Tests a connection to an address from a container's network.
     fn try_connection(
         &self,
         request: v1::TryConnectionRequest,
     ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>>;
 
-    /// Waits, for a limited time, until the ingress has applied this log index.
+    /// Waits, with a timeout, until the ingress has applied this log index.
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
-    /// Waits, at most for `limit`, until the ingress has nothing in flight to a container of another node.
+    /// Waits up to `limit` until the ingress has no in-flight requests to a container on another node.
     fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()>;
 }
 
-/// The client's messages after the first one, which starts the command. The command's standard input ends with them.
+/// The client's messages after the first one, which starts the command. The command's standard input is closed when the
+/// stream ends.
 pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
 
-/// A call of `Deploy.Exec` whose rights were checked.
+/// An authorized `Deploy.Exec` call.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PermittedExec {
-    /// The node that serves it.
+    /// The node that serves the call.
     pub node: NodeId,
-    /// The container or service that it works on.
+    /// The container or service that the call operates on.
     pub subject: Subject,
-    /// The operator.
+    /// The operator's name.
     pub identity: String,
-    /// The request. For a container, its target is the id of the replica.
+    /// The request. For a container, its target is the replica ID.
     pub start: v1::ExecStart,
 }
 
-/// The container or service that a [`PermittedExec`] works on.
+/// The container or service that a [`PermittedExec`] operates on.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]
 pub enum Subject {
-    /// The container of a replica, by the engine's id.
+    /// A replica's container, by its Docker container ID.
     Container(String),
     /// A new container of this service.
     Service { deployment: jaco_types::DeploymentName, revision: u64, service: jaco_types::ServiceName },

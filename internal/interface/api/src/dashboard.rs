@@ -1,7 +1,7 @@
-//! Answers the requests for the dashboard and the HTTP API, which are clients of the gRPC API in this process.
+//! Serves the dashboard and the HTTP API, which are in-process clients of the gRPC API.
 //!
-//! Each of their calls passes the authorizer with the credentials of the request. So it has the visitor's rights and limits, and the
-//! audit log names the visitor.
+//! Each of their calls goes through the authorizer with the credentials of the original request. It therefore has the
+//! client's permissions and limits, and the audit log records the client's identity.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -18,7 +18,7 @@ use crate::access::authorizer::Authorizer;
 use crate::caller::{LoginCookie, SocketClient};
 use crate::connections::tls_listener::TlsClient;
 
-/// Stands behind the authorizer, and passes calls on to the gRPC services.
+/// The layer behind the authorizer that serves web requests, and passes all other calls to the gRPC services.
 #[derive(Clone)]
 pub(crate) struct Dashboard<S = ()> {
     authorizer: Authorizer,
@@ -59,7 +59,7 @@ where
         let services = self.authorizer.layer(self.services.clone()).map_request(with_credentials_of(&request));
         let services = OwnServices::new(services);
         Either::Left(Box::pin(async move {
-            // A browser with a client certificate would send it also for the forms of other sites.
+            // A browser with a client certificate would also send it with cross-site form submissions.
             if request.headers().contains_key(header::ORIGIN) {
                 let text = "this address is not for browsers; `jaco ui` opens the dashboard";
                 return Ok(jaco_web::refusal(request.uri().path(), &UserError::new(ErrorCode::PermissionDenied, text)));
@@ -69,7 +69,7 @@ where
     }
 }
 
-/// Gives a call the connection, the cookie and the token of a request.
+/// Returns a function that copies a request's connection info, cookie and token to a call.
 fn with_credentials_of(request: &Request<Body>) -> impl Fn(Request<Body>) -> Request<Body> + Clone + use<> {
     let socket = request.extensions().get::<SocketClient>().cloned();
     let tls = request.extensions().get::<TlsClient>().cloned();

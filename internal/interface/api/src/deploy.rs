@@ -1,6 +1,6 @@
 //! Serves `Deploy`: applies, rolls back, changes and deletes deployments.
 //!
-//! Reads, logs and commands in containers have modules of their own.
+//! Reads, logs and exec have their own modules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -44,15 +44,16 @@ impl Deploy for Api {
             };
             let planned = planned.await?;
             let mut of_images = Vec::new();
-            // The rollback reports its own refusals.
+            // If planning failed, the rollback itself reports the error.
             if let Ok(planned) = &planned {
-                // A repeated request gets its first answer, whichever revision a further rollback would lead to.
+                // A retried request gets its original response, regardless of which revision another rollback would
+                // select.
                 let is_repeated = id.is_some_and(|id| view.commit_of(&id).is_some());
                 if !is_repeated {
                     refuse_taken_names(&view, &planned.after).map_err(|error| caller.without_owner(error))?;
                     of_images = self.compare_images(&view, &planned.after).await;
                 }
-                // After a restore the history is whole, but only the last revisions have their images.
+                // After a restore, the history is complete, but only the latest revisions have their images.
                 if !request.dry_run {
                     self.replicate_images(&view, &planned.after).await?;
                 }
@@ -202,8 +203,8 @@ impl Deploy for Api {
     }
 }
 
-/// Refuses a scale that would split a database, or whose new replicas would get volumes of another deployment. Returns its warnings.
-/// The change reports its own refusals.
+/// Rejects a scale operation that would split a database, or whose new replicas would use another deployment's volumes.
+/// Returns its warnings. The change itself reports any other errors.
 fn check_scale(view: &View, command: &ServicesCommand, may_split: bool) -> Result<Vec<v1::Remark>, UserError> {
     if !matches!(command.change, ServiceChange::Scale(_)) {
         return Ok(Vec::new());
@@ -218,7 +219,7 @@ fn check_scale(view: &View, command: &ServicesCommand, may_split: bool) -> Resul
     Ok(render::scaling_remarks(view, &scaled))
 }
 
-/// The change of services that a request asks for.
+/// Parses the service change in a request.
 fn service_change(request: &v1::ChangeServicesRequest) -> Result<ServiceChange, UserError> {
     let name = |text: &String| {
         let invalid =

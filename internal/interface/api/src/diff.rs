@@ -6,7 +6,7 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{DeploymentRevision, ReplicaDesired};
 
-/// The difference that an apply or rollback makes, and the replicas whose containers it replaces.
+/// Returns the diff of an apply or rollback, and the replicas whose containers it replaces.
 pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
     let before = applied.before.as_deref().map(|spec| Side { spec, compose_yaml: &applied.compose_before });
     let diff = spec_diff::diff(before, Side { spec: &applied.after, compose_yaml: &applied.compose_after });
@@ -30,7 +30,7 @@ pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
     }
 }
 
-/// What a revision has changed. Both must be in clear.
+/// Returns what a revision changed. Both revisions must be decrypted.
 pub(crate) fn changes(before: &DeploymentRevision, after: &DeploymentRevision) -> v1::Diff {
     let [before, after] =
         [before, after].map(|revision| Side { spec: &revision.spec, compose_yaml: &revision.compose_yaml });
@@ -57,7 +57,7 @@ fn changed_objects(diff: &spec_diff::SpecDiff) -> v1::Diff {
     }
 }
 
-/// Whether an apply changes anything.
+/// Returns whether an apply changes anything.
 pub(crate) fn has_changes(diff: &v1::Diff) -> bool {
     !(diff.adds.is_empty() && diff.updates.is_empty() && diff.removes.is_empty())
 }

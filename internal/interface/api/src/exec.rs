@@ -1,9 +1,10 @@
-//! Serves `Deploy.Exec`: runs a command in a container, or an action on a container, on whichever node that is.
+//! Serves `Deploy.Exec`: runs a command in a container, or an action on a container, on any node.
 //!
-//! The node that receives the call finds the container, checks the caller's rights, and writes an audit event before the command starts.
-//! The node that runs the container checks the rights again, as the first node's copy of the store may be old. Nothing is buffered on the
-//! way: a side that does not read holds the other side back. The exec ends when its answer stream is dropped, so also when the authorizer
-//! ends the stream of a caller that has lost its rights ([`crate::access::authorizer`]).
+//! The node that receives the call finds the container, checks the caller's permissions, and writes an audit event
+//! before the command starts. The node that runs the container checks the permissions again, because the first node's
+//! cluster state may be stale. Nothing is buffered in between, so a side that stops reading applies backpressure to the
+//! other. The exec session ends when its response stream is dropped, including when the authorizer closes the stream of
+//! a caller that has lost its permissions ([`crate::access::authorizer`]).
 
 mod prepare;
 pub(crate) mod target;
@@ -45,8 +46,8 @@ impl Api {
                 .map_err(|error| to_status(&error));
         }
         let view = self.current_view().await.map_err(|error| to_status(&error))?;
-        // The caller may have been revoked between the begin of the call and its first message.
-        // Its name may even have been issued again, with another limit.
+        // The caller may have been revoked between the start of the call and its first message. Its name may even have
+        // been reissued with a different scope.
         let prepared = requester(&view, &caller.name)
             .and_then(|by| prepare(&view, &Requester { deployments: caller.deployments.clone(), ..by }, start))
             .map_err(|error| to_status(&error))?;
@@ -63,7 +64,7 @@ impl Api {
         })))
     }
 
-    /// Starts a command in a container of this node, for an operator who called another node.
+    /// Starts a command in a container on this node, for an operator who called another node.
     pub(crate) async fn exec_for_node(
         &self,
         mut messages: Streaming<v1::NodeExecRequest>,
@@ -128,8 +129,8 @@ fn malformed(text: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, text).with("field", "start")
 }
 
-/// Separates the messages from the failure that ends them. A broken connection must not look like the end of the input: the command would
-/// take half a file for a complete one.
+/// Separates the messages from the error that terminates them. A broken connection must not look like the end of the
+/// input, or the command would treat a truncated file as complete.
 pub(crate) fn split_failure(
     messages: BoxStream<'static, Result<Option<v1::ExecRequest>, Status>>,
 ) -> (ExecMessages, Fuse<oneshot::Receiver<Status>>) {
@@ -140,7 +141,7 @@ pub(crate) fn split_failure(
             None => None,
             Some(Err(status)) => {
                 if let Some(sender) = sender.take() {
-                    // Without a receiver the answers were dropped, which has ended the exec.
+                    // If the receiver is gone, the response stream was dropped, which already ended the exec session.
                     let _ = sender.send(status);
                 }
                 std::future::pending().await
@@ -150,7 +151,7 @@ pub(crate) fn split_failure(
     (whole.filter_map(std::future::ready).boxed(), failure.fuse())
 }
 
-/// The answers of a command. They end with an error when the client's messages fail.
+/// The responses of a command. The stream ends with an error if the client's message stream fails.
 pub(crate) struct Answers {
     pub(crate) answers: AnswerStream<v1::ExecResponse>,
     pub(crate) failure: Fuse<oneshot::Receiver<Status>>,

@@ -1,4 +1,4 @@
-//! Serves `Images`, and the calls with which the image stores of two nodes talk.
+//! Serves `Images`, and the node-to-node calls between image stores.
 
 mod last_copies;
 mod list;
@@ -23,11 +23,12 @@ use crate::daemon::OtherNodes;
 use crate::long_calls::requester;
 use crate::questions::{Answerable, ask, open};
 
-/// A listing waits this long for the registries, and shows its images without their answers too.
+/// How long a listing waits for the registries. After that, it lists the images without the lookup results.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(5);
-/// A prune spares younger pushes: their apply would take the registry's image instead.
+/// A prune keeps pushed images that are newer than this, because their apply would otherwise use the registry image
+/// instead.
 const AWAITS_APPLY_MS: u64 = 3600 * 1000;
-/// Far below the store's limit for one transaction.
+/// The maximum number of pushed tags that one prune removes, well below the transaction size limit.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
 #[tonic::async_trait]
@@ -111,7 +112,7 @@ impl images_server::Images for Api {
 }
 
 impl Api {
-    /// Returns once a majority of the voters has each image of the spec that exists only in the cluster and that is new in it.
+    /// Waits until a majority of the voters has each image that is new in the spec and exists only in the cluster.
     pub(crate) async fn replicate_images(&self, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
         let of_cluster = |spec: &DeploymentSpec| {
             let images = spec.services.values().filter_map(Image::of).filter(|image| image.repository.is_none());
@@ -124,12 +125,12 @@ impl Api {
         Ok(())
     }
 
-    /// Returns once a majority of the voters has an image that this node has just got.
+    /// Waits until a majority of the voters has an image that this node just received.
     pub(crate) async fn replicate_image(&self, image: &ImageInfo) -> Result<(), UserError> {
         self.parts().images()?.replicate(image.digest.parse()?).await
     }
 
-    /// Answers [`read_image_blob`].
+    /// Serves [`read_image_blob`].
     pub(crate) async fn send_image_blob(
         &self,
         request: Option<v1::ImageBlobRequest>,
@@ -147,7 +148,7 @@ impl Api {
     }
 }
 
-/// Reads a blob of an image from another node. It returns when that has begun to send.
+/// Reads an image blob from another node. Returns as soon as that node starts sending.
 pub async fn read_image_blob(nodes: &dyn OtherNodes, node: &Node, request: BlobRequest) -> Result<Pieces, UserError> {
     let of = |digest: Digest| v1::ImageBlobRequest { digest: digest.to_string(), ..Default::default() };
     let request = match request {
@@ -164,20 +165,20 @@ pub async fn read_image_blob(nodes: &dyn OtherNodes, node: &Node, request: BlobR
     Ok(pieces.map_ok(|piece| piece.data).map_err(|error| ImageError::BrokenOff(error.message)).boxed())
 }
 
-/// Has another node get a whole image, and keep it for an apply.
+/// Asks another node to fetch a complete image and keep it for an apply.
 pub async fn keep_image(nodes: &dyn OtherNodes, node: &Node, image: Digest) -> Result<(), UserError> {
     let request = v1::KeepImageRequest { digest: image.to_string() };
     ask(nodes, node, request, v1::KeepImageRequest::DEADLINE).await.map(drop)
 }
 
-/// Asks another node which of the needed images it has.
+/// Asks another node which of the required images it has.
 pub async fn whole_images(nodes: &dyn OtherNodes, node: &Node) -> Result<Vec<Digest>, UserError> {
     let answer = ask(nodes, node, v1::NodeImagesRequest {}, v1::NodeImagesRequest::DEADLINE).await?;
     Ok(answer.digests.iter().filter_map(|digest| digest.parse().ok()).collect())
 }
 
 impl Answerable for v1::KeepImageRequest {
-    /// Ten gigabytes at 50 Mbit/s.
+    /// Enough for 10 GB at 50 Mbit/s.
     const DEADLINE: Duration = Duration::from_secs(30 * 60);
 
     async fn answer(self, api: &Api) -> Result<v1::KeepImageResponse, UserError> {
@@ -198,12 +199,12 @@ impl Answerable for v1::NodeImagesRequest {
 }
 
 impl Answerable for v1::PruneImagesRequest {
-    /// An engine takes seconds to delete a large image.
+    /// Docker takes seconds to delete a large image.
     const DEADLINE: Duration = Duration::from_secs(240);
 
     async fn answer(self, api: &Api) -> Result<v1::PrunedImages, UserError> {
         let cleanup = if self.dry_run { Cleanup::Preview } else { Cleanup::Prune };
-        // An engine that is away must not keep the store from being pruned, nor the other way round.
+        // The image store must be pruned even if Docker is unavailable, and vice versa.
         let names = api.parts().containers.clean_up_images(cleanup).await;
         let freed = api.parts().images()?.clean_up(cleanup).await;
         let of_cache = if self.dry_run { CacheCleanup::Preview } else { CacheCleanup::Prune };

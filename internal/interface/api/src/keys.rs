@@ -1,4 +1,4 @@
-//! Replaces the cluster's data key and its certificate authority.
+//! Rotates the cluster's data key and its CA.
 
 use jaco_controlplane::EndsWithAuthority;
 use jaco_identity::Certificate;
@@ -9,7 +9,7 @@ use crate::Api;
 use crate::request_id::request_id;
 
 impl Api {
-    /// Makes a new data key and seals all secrets with it. Returns once the old key is deleted.
+    /// Generates a new data key and re-encrypts all secrets with it. Returns once the old key is deleted.
     pub(crate) async fn change_key(
         &self,
         request: v1::RotateKeyRequest,
@@ -21,8 +21,8 @@ impl Api {
         Ok(v1::RotateKeyResponse { epoch })
     }
 
-    /// Begins to replace the certificate authority, unless the request asks for a preview. The answer names the join tokens and client
-    /// certificates that end with the present authority.
+    /// Starts a CA rotation, unless the request asks for a preview. The response lists the join tokens and client
+    /// certificates that the rotation invalidates.
     pub(crate) async fn change_authority(
         &self,
         request: v1::RotateCaRequest,

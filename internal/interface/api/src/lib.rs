@@ -1,9 +1,11 @@
-//! Serves the gRPC API: handlers check a request, call the control plane or read a view, and convert the result.
+//! Serves the gRPC API. Handlers validate a request, call the control plane or read a view, and convert the result.
 //!
-//! - Handlers hold no policy. [`Api`] has what they need; the rest of the daemon comes in through the traits of [`daemon`].
-//! - [`serve`] answers on a listener until it is stopped, then gives running calls some time to finish.
-//! - [`access::authorizer`] identifies and authorises every caller before a handler runs, by the table in [`access::calls`].
-//! - Every error leaves as the same typed status ([`jaco_proto::to_status`]).
+//! - Handlers contain no policy. [`Api`] holds their dependencies, and the traits in [`daemon`] connect them to the
+//!   rest of the daemon.
+//! - [`serve`] runs a listener until it is stopped, then gives in-flight calls a grace period to finish.
+//! - [`access::authorizer`] authenticates and authorizes every caller before a handler runs, using the table in
+//!   [`access::calls`].
+//! - Every error is returned as the same typed status ([`jaco_proto::to_status`]).
 
 mod access;
 mod alerts;
@@ -96,37 +98,37 @@ pub struct Api {
     inner: Arc<Inner>,
 }
 
-/// The parts that an [`Api`] is built from.
+/// The dependencies of an [`Api`].
 pub struct Parts {
     /// The replicated store.
     pub store: Arc<dyn Store>,
-    /// Apply, rollback and delete.
+    /// Applies, rolls back and deletes deployments.
     pub deployments: Deployments,
-    /// Starts or joins a cluster, and reports the state of consensus.
+    /// Initializes or joins a cluster, and reports the Raft status.
     pub consensus: Arc<dyn Consensus>,
-    /// Admits nodes and operators. Absent until the node belongs to a cluster.
+    /// Enrolls nodes and operators. `None` until the node belongs to a cluster.
     pub enrolment: Option<Enrolment>,
-    /// The archives of projects. Absent until the node belongs to a cluster.
+    /// The blob store for project files. `None` until the node belongs to a cluster.
     pub blobs: Option<Arc<jaco_project_store::Blobs>>,
-    /// The image store. Absent until the node belongs to a cluster.
+    /// The image store. `None` until the node belongs to a cluster.
     pub images: Option<Arc<jaco_image_store::Images>>,
-    /// The backups in a repository. Absent until the node belongs to a cluster.
+    /// Manages repository backups. `None` until the node belongs to a cluster.
     pub backups: Option<jaco_backup::Backups>,
-    /// The alerts. Absent until the node belongs to a cluster.
+    /// Manages alerts. `None` until the node belongs to a cluster.
     pub alerts: Option<jaco_alerts::Alerts>,
-    /// The sandboxes. Absent until the node belongs to a cluster.
+    /// Manages sandboxes. `None` until the node belongs to a cluster.
     pub sandboxes: Option<jaco_sandboxes::Sandboxes>,
-    /// This daemon's loops, log and metrics.
+    /// This daemon's control loops, log level and metrics.
     pub diagnostics: Arc<dyn Diagnostics>,
-    /// The daemons of other nodes.
+    /// The client for the daemons on other nodes.
     pub other_nodes: Arc<dyn OtherNodes>,
     /// The containers of this node.
     pub containers: Arc<dyn Containers>,
-    /// The stored logs of this node, and the search in those of all nodes.
+    /// Stores this node's logs, and searches the logs of all nodes.
     pub logs: jaco_logs::Logs,
-    /// What this node has measured in the last month.
+    /// This node's resource usage history for the last month.
     pub history: Arc<jaco_usage::History>,
-    /// Finds the problems of the cluster.
+    /// Detects cluster problems.
     pub lookout: Arc<jaco_problems::Lookout>,
     /// Builds images on this node.
     pub builder: Arc<jaco_builds::Builder>,
@@ -134,13 +136,13 @@ pub struct Parts {
     pub volumes: jaco_volumes::Volumes,
     /// The mesh and the ingress of this node.
     pub network: Arc<dyn NodeNetwork>,
-    /// Limits on what clients may ask for.
+    /// The limits on client requests.
     pub limits: Limits,
     /// Ports the daemon itself listens on; a manifest may not publish them.
     pub reserved_ports: Vec<u16>,
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// This node's name.
+    /// This node's host name.
     pub hostname: Hostname,
     /// The daemon's version.
     pub version: String,
@@ -180,9 +182,9 @@ struct Inner {
     backups: Arc<tokio::sync::Semaphore>,
     /// One permit for each CPU, for [`Api::offload`].
     cpus: Arc<tokio::sync::Semaphore>,
-    /// For [`Api::offload_change`].
+    /// Limits concurrent [`Api::offload_change`] calls.
     changes: Arc<tokio::sync::Semaphore>,
-    /// The tasks of backups and builds. Each ends when its client goes away.
+    /// Backup and build tasks. Each one stops when its client disconnects.
     tasks: TaskTracker,
     reports: KeptReports,
     history_turn: Arc<tokio::sync::Mutex<()>>,
@@ -212,7 +214,7 @@ impl Api {
         }
     }
 
-    /// The limits for each caller, over all listeners.
+    /// Returns the per-caller limits, which all listeners share.
     fn call_limits(&self) -> &Arc<CallLimits> {
         &self.inner.call_limits
     }
@@ -221,13 +223,14 @@ impl Api {
         &self.inner.parts
     }
 
-    /// The state that this node has applied, for reads. Refused until the node belongs to a cluster.
+    /// Returns this node's applied state, for reads. Fails until the node belongs to a cluster.
     fn view(&self) -> Result<View, UserError> {
         let view = self.parts().store.view();
         if view.cluster().is_some() { Ok(view) } else { Err(uninitialized()) }
     }
 
-    /// A view with every transaction acknowledged before the call. Needed wherever a call may be refused because of the state.
+    /// Returns a linearizable view, which includes every transaction acknowledged before the call. Required wherever
+    /// the state may cause a call to be rejected.
     async fn current_view(&self) -> Result<View, UserError> {
         self.view()?;
         self.parts().store.linearizable_view().await.map_err(|error| error.user_error())

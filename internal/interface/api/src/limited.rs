@@ -1,7 +1,7 @@
-//! Helps handlers to keep a caller within the deployments that it is limited to.
+//! Provides the helpers with which handlers restrict a scoped token to its deployments.
 //!
-//! The table in [`crate::access::calls`] says for each call which of these its handler uses: [`Identity::check_deployment`] for a
-//! deployment that the request names, [`Api::view_for`] for a list or a search.
+//! The table in [`crate::access::calls`] specifies which helper each handler uses: [`Identity::check_deployment`] for a
+//! deployment that the request names, or [`Api::view_for`] for a list or a search.
 
 use jaco_proto::v1;
 use jaco_state::View;
@@ -11,19 +11,21 @@ use crate::Api;
 use crate::caller::Identity;
 
 impl Identity {
-    /// Errors: `permission_denied` for a deployment outside the caller's limit, whether it exists or not.
+    /// Checks that a deployment is within the caller's scope.
+    ///
+    /// Errors: `permission_denied` if it is not, whether or not the deployment exists.
     pub(crate) fn check_deployment(&self, name: &str) -> Result<(), UserError> {
         self.deployments.check(&self.name, name)
     }
 
-    /// The same for a filter, which is empty for all deployments.
+    /// Like `check_deployment`, for a filter in which an empty name means all deployments.
     pub(crate) fn check_filter(&self, name: &str) -> Result<(), UserError> {
         if name.is_empty() { Ok(()) } else { self.check_deployment(name) }
     }
 
-    /// The time of the first log line of this deployment that the caller may read.
+    /// Returns the time of the first log line of this deployment that the caller may read.
     ///
-    /// A token for previews reaches names that an ordinary deployment may have had until the token was issued.
+    /// A preview token covers names that a regular deployment may have used before the token was issued.
     pub(crate) fn logs_begin_ms(&self, view: &View, deployment: &str) -> u64 {
         let is_named = self.deployments.names().any(|name| name.as_str() == deployment);
         if is_named || self.deployments.original_of(deployment).is_none() {
@@ -34,14 +36,14 @@ impl Identity {
         revisions.map(|revision| revision.applied_at_ms).chain(issued_at_ms).min().unwrap_or(u64::MAX)
     }
 
-    /// Leaves out the details of nodes for a caller with a limit: they may name the replicas and ports of any deployment.
+    /// Removes node details for a scoped token, because they may name the replicas and ports of any deployment.
     pub(crate) fn hide_details(&self, nodes: &mut [v1::NodeInfo]) {
         if self.deployments.is_limited() {
             nodes.iter_mut().for_each(|node| node.status_details.clear());
         }
     }
 
-    /// A conflict without the name of an owner that is outside the caller's limit.
+    /// Removes the owner's name from a conflict error if the owner is outside the caller's scope.
     pub(crate) fn without_owner(&self, mut error: UserError) -> UserError {
         let Some(owner) = error.details.get("owner") else { return error };
         if self.deployments.allows(owner) {
@@ -55,12 +57,13 @@ impl Identity {
 }
 
 impl Api {
-    /// [`Api::view`] without the deployments that are outside the caller's limit.
+    /// Returns [`Api::view`] without the deployments that are outside the caller's scope.
     pub(crate) fn view_for(&self, caller: &Identity) -> Result<View, UserError> {
         Ok(self.view()?.limited_to(&caller.deployments))
     }
 
-    /// Whether a caller may use a blob: one of its deployments has it, or it has sent the content to this node.
+    /// Returns whether a caller may use a blob: one of its deployments contains it, or it uploaded the content to this
+    /// node.
     pub(crate) fn may_use_blob(&self, view: &View, caller: &Identity, blob: &BlobId) -> bool {
         let limit = &caller.deployments;
         if !limit.is_limited() {
@@ -74,7 +77,9 @@ impl Api {
         own_revisions.any(|revision| revision.spec.blobs().contains(blob))
     }
 
-    /// Errors: `blob_missing` for a blob that the caller may not use, whether the cluster has it or not.
+    /// Checks that the caller may use all these blobs.
+    ///
+    /// Errors: `blob_missing` for a blob that the caller may not use, whether or not the cluster has it.
     pub(crate) fn check_blobs(&self, view: &View, caller: &Identity, blobs: &[BlobId]) -> Result<(), UserError> {
         let Some(blob) = blobs.iter().find(|blob| !self.may_use_blob(view, caller, blob)) else { return Ok(()) };
         let text = format!("{} has not sent the project's files to this node; run `jaco apply` again", caller.name);

@@ -1,6 +1,6 @@
-//! Defines the limits on what clients may ask for.
+//! Defines the limits on client requests.
 //!
-//! A request over a limit is refused with `request_too_large`. `docs/reference/limits.md` lists all limits.
+//! A request that exceeds a limit is rejected with `request_too_large`. `docs/reference/limits.md` lists all limits.
 
 pub(crate) mod anonymous;
 mod frames;
@@ -15,57 +15,57 @@ use jaco_types::{ErrorCode, UserError};
 /// The limits of one node's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Largest text of one manifest, bytes.
+    /// The maximum size of a manifest, in bytes.
     pub manifest_bytes: usize,
-    /// Maximum number of replicas of one deployment.
+    /// The maximum number of replicas per deployment.
     pub deployment_replicas: u64,
-    /// Connections to the control socket at once.
+    /// The maximum number of concurrent control socket connections.
     pub socket_connections: usize,
-    /// Log streams at once, over all clients.
+    /// The maximum number of concurrent log streams, across all clients.
     pub log_streams: usize,
-    /// Commands in containers at once, over all clients.
+    /// The maximum number of concurrent exec sessions, across all clients.
     pub execs: usize,
-    /// Backups at once, over all clients.
+    /// The maximum number of concurrent backups, across all clients.
     pub backups: usize,
-    /// Largest request, bytes.
+    /// The maximum request size, in bytes.
     pub request_bytes: usize,
-    /// Time that a request may take to arrive.
+    /// The timeout for receiving a request.
     pub request_time: Duration,
-    /// For each identity that calls over the network.
+    /// The limits for each identity that calls over the network.
     pub identity: IdentityLimits,
-    /// For all anonymous callers.
+    /// The limits for anonymous callers.
     pub anonymous: AnonymousLimits,
-    /// Longest a unary call may take.
+    /// The timeout for a unary call.
     pub call_deadline: Duration,
-    /// Longest that running calls may still take once the daemon stops.
+    /// The grace period for in-flight calls when the daemon stops.
     pub drain: Duration,
 }
 
-/// What one identity may have open at once. The control socket is exempt, as all its callers share one identity.
+/// The concurrency limits for one identity. The control socket is exempt, because all its callers share one identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdentityLimits {
-    /// Calls, streams included. A call counts until the client has taken its answer.
+    /// Calls, including streams. A call counts until the client has read its response.
     pub calls: usize,
-    /// Watches and followed audit logs.
+    /// Watches and `audit -f` streams.
     pub watches: usize,
     /// Log streams.
     pub log_streams: usize,
-    /// Commands in containers.
+    /// Exec sessions.
     pub execs: usize,
 }
 
-/// What anonymous callers may use: those without a valid token or certificate.
+/// The limits for anonymous callers, which have no valid token or certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnonymousLimits {
-    /// Largest request of a call that anyone may make, bytes.
+    /// The maximum request size for calls that require no authentication, in bytes.
     pub request_bytes: usize,
-    /// Bytes that all their requests together may hold. A small part of each request does not count.
+    /// The maximum total size of their in-flight requests, in bytes. The first few KiB of each request do not count.
     pub bytes: usize,
-    /// Calls at once on one connection.
+    /// The maximum number of concurrent calls per connection.
     pub calls: usize,
-    /// Calls that one address may make in a row.
+    /// The burst size of the rate limit for one address.
     pub burst: u32,
-    /// Time after which the address may make one more call.
+    /// The interval at which an address is allowed one more call.
     pub interval: Duration,
 }
 
@@ -76,7 +76,7 @@ impl Default for Limits {
             deployment_replicas: 10_000,
             socket_connections: 2048,
             log_streams: 256,
-            // Each command needs a connection of its own to its container's node, which accepts 64 from one node.
+            // Each exec session needs its own connection to the container's node, which accepts 64 per node.
             execs: 32,
             backups: 4,
             request_bytes: jaco_proto::MAX_REQUEST_BYTES,
@@ -95,7 +95,7 @@ impl Default for Limits {
     }
 }
 
-/// The error for a request over a limit that is counted in this unit.
+/// Returns the error for a request that exceeds a limit measured in `unit`.
 pub(crate) fn over_limit(text: impl Into<String>, limit: impl std::fmt::Display, unit: &str) -> UserError {
     UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", unit)
 }

@@ -1,7 +1,7 @@
-//! Turns links into logins of browsers at the dashboard's domain, and ends them. Pure.
+//! Exchanges login links for browser sessions on the dashboard domain, and ends those sessions. Pure.
 //!
-//! A link and a login are each a [`DashboardLogin`]. A link is used up in the transaction that stores its login, so it works once,
-//! whichever nodes are asked.
+//! Links and sessions are both stored as a [`DashboardLogin`]. The transaction that creates a session also consumes its
+//! link, so a link works only once, regardless of which nodes receive it.
 
 #[cfg(test)]
 mod tests;
@@ -16,11 +16,12 @@ use crate::caller::{Identity, LOCAL};
 
 const LINK_LIFE: Duration = Duration::from_secs(60);
 pub(crate) const LOGIN_LIFE: Duration = Duration::from_hours(7 * 24);
-/// Of one identity. Even a viewer writes to the store with a link, so one more is refused.
+/// The limit on unused links per identity. Creating a link lets even a viewer write to the cluster state, so additional
+/// links are rejected.
 const MOST_LINKS: usize = 8;
-/// Of one identity. One more replaces the oldest.
+/// The limit on sessions per identity. An additional session replaces the oldest.
 const MOST_LOGINS: usize = 16;
-/// One transaction must be able to delete them all.
+/// The limit on sessions and links per cluster. One transaction must be able to delete them all.
 const MOST_OF_CLUSTER: usize = 2000;
 
 fn end_of(life: Duration, now_ms: u64) -> u64 {
@@ -35,7 +36,7 @@ pub(crate) fn domain(view: &View) -> Result<&Domain, UserError> {
     })
 }
 
-/// The active token whose rights a login or a link has; `None` for the identity of the control socket.
+/// Returns the active token whose permissions a session or link has, or `None` for the control socket identity.
 ///
 /// Errors: `token_revoked`.
 pub(crate) fn token_of<'a>(view: &'a View, login: &DashboardLogin) -> Result<Option<&'a Token>, UserError> {
@@ -43,7 +44,7 @@ pub(crate) fn token_of<'a>(view: &'a View, login: &DashboardLogin) -> Result<Opt
         return Ok(None);
     }
     let hash = login.token_hash.as_ref().ok_or_else(ended)?;
-    // After a revocation the name may have been issued again, with another token.
+    // After a revocation, the name may have been reissued with a different token.
     if let Some(token) = view.get::<Token>(&login.identity)
         && token.hash == *hash
         && token.revoked_at_ms.is_none()
@@ -57,20 +58,21 @@ fn ended() -> UserError {
     UserError::new(ErrorCode::TokenInvalid, "this browser has been logged out")
 }
 
-/// The login of the browser with this cookie.
+/// Finds the session of the browser with this cookie.
 ///
 /// Errors: `token_invalid`.
 pub(crate) fn find<'a>(view: &'a View, cookie: &TokenHash, now_ms: u64) -> Result<&'a DashboardLogin, UserError> {
     let login = view.get::<DashboardLogin>(&cookie.to_string()).ok_or_else(ended)?;
     let has_expired = now_ms >= login.expires_at_ms;
-    // The code of a link is no cookie: it must be exchanged for one, which uses it up.
+    // A link's code is not a cookie: it must be exchanged for one, which consumes it.
     if login.is_link || has_expired {
         return Err(ended());
     }
     Ok(login)
 }
 
-/// Stores a link, and deletes the records that have ended. `None` if an earlier try has stored it.
+/// Stores a link, and deletes expired and revoked records. Returns `None` if an earlier attempt already stored the
+/// link.
 ///
 /// Errors: `route_not_found`, `request_too_large`.
 pub(crate) fn issue_link(
@@ -98,7 +100,7 @@ pub(crate) fn issue_link(
     }
     let mut transaction = Transaction::new(identity);
     keep_domain(&mut transaction, view);
-    // This node's clock may be ahead. The cluster's time is the leader's, and may only lag.
+    // This node's clock may be ahead. The cluster time comes from the leader, and can only lag.
     let has_surely_ended =
         |login: &&DashboardLogin| login.expires_at_ms <= view.now_ms() || token_of(view, login).is_err();
     for login in ended.into_iter().filter(has_surely_ended) {
@@ -115,7 +117,7 @@ pub(crate) fn issue_link(
     Ok(Some(transaction))
 }
 
-/// A change of the domain ends all logins, so none may be added beside it.
+/// Changing the domain ends all sessions, so none may be added concurrently with such a change.
 fn keep_domain(transaction: &mut Transaction, view: &View) {
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
 }
@@ -124,7 +126,7 @@ pub(crate) fn no_such_link() -> UserError {
     UserError::new(ErrorCode::TokenInvalid, "this code is wrong, used, or older than a minute")
 }
 
-/// Exchanges a link for the login of a browser at this address.
+/// Exchanges a link for a session of the browser at this address.
 ///
 /// Errors: `token_invalid`, `token_revoked`.
 pub(crate) fn log_in(
@@ -156,7 +158,7 @@ pub(crate) fn log_in(
     Ok(transaction)
 }
 
-/// Deletes these logins and links, which are of one identity. `None` if there is none.
+/// Deletes these sessions and links, which belong to one identity. Returns `None` if there are none.
 pub(crate) fn log_out(view: &View, logins: &[&DashboardLogin]) -> Option<Transaction> {
     let mut transaction = Transaction::new(logins.first()?.identity.as_str());
     jaco_certificates::end_logins(&mut transaction, view, logins.iter().copied());

@@ -1,4 +1,5 @@
-//! Serves `Deploy.Logs` and `Deploy.PurgeLogs`: checks the caller and the names, and leaves the rest to the logs of the nodes.
+//! Serves `Deploy.Logs` and `Deploy.PurgeLogs`: checks the caller and the names, and delegates to the nodes' log
+//! stores.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ fn check_exists(view: &View, deployment: &str, service: &str) -> Result<(), User
 }
 
 impl Api {
-    /// Starts the stream of one client.
+    /// Opens a log stream for one client.
     pub(crate) async fn open_logs(
         &self,
         mut request: v1::LogsRequest,
@@ -31,7 +32,7 @@ impl Api {
         let view = self.view()?;
         let exists = check_exists(&view, &request.deployment, &request.service);
         let begin_ms = caller.logs_begin_ms(&view, &request.deployment);
-        // Otherwise the shape of the response would tell whether an earlier line matches.
+        // Otherwise the shape of the response would reveal whether an earlier line matches.
         if let Some(search) = request.search.as_mut().filter(|_| begin_ms > 0) {
             search.from_ms = search.from_ms.max(Some(begin_ms));
         }
@@ -55,7 +56,7 @@ impl Api {
         })))
     }
 
-    /// The deployment may have been deleted.
+    /// Purges logs on every node. The deployment may already have been deleted.
     pub(crate) async fn purge_on_all_nodes(
         &self,
         request: v1::PurgeLogsRequest,
@@ -68,7 +69,7 @@ impl Api {
         if nodes.iter().all(|node| !node.has_logs && node.error.is_empty()) {
             check_exists(&view, &request.deployment, &request.service)?;
         }
-        // A copy may have been on its way to a node that had purged already.
+        // Purge again, because a copy may have been in transit to a node that had already purged.
         for (node, again) in nodes.iter_mut().zip(self.ask_all(&view, request).await.into_iter().map(purged)) {
             (node.lines, node.warnings) = (node.lines + again.lines, again.warnings);
             if node.error.is_empty() {
@@ -79,7 +80,7 @@ impl Api {
     }
 }
 
-/// Drops the earlier lines. The limit in the request is not enough, as a cursor overrides it.
+/// Drops lines before the start time. The time filter in the request is not enough, because a cursor overrides it.
 fn since(mut answer: v1::LogsResponse, begin_ms: u64) -> Option<v1::LogsResponse> {
     match &mut answer.event {
         Some(Event::Line(line)) if line.ts_ms < begin_ms => return None,
@@ -94,7 +95,7 @@ fn since(mut answer: v1::LogsResponse, begin_ms: u64) -> Option<v1::LogsResponse
     Some(answer)
 }
 
-/// Checks the request. The event does not have the texts.
+/// Validates the request and builds its audit event, which omits the purged texts.
 fn purge_event(request: &v1::PurgeLogsRequest, caller: &Identity) -> Result<Transaction, UserError> {
     jaco_logs::check_purge(request)?;
     let deployment = DeploymentName::new(&request.deployment)?;
@@ -119,7 +120,7 @@ fn purged((node, answer): (&Node, Result<v1::PurgedLogs, UserError>)) -> v1::Pur
 }
 
 impl Answerable for v1::PurgeLogsRequest {
-    /// The node unpacks all lines of the deployment.
+    /// The node decompresses all log lines of the deployment.
     const DEADLINE: Duration = Duration::from_mins(30);
 
     async fn answer(self, api: &Api) -> Result<v1::PurgedLogs, UserError> {

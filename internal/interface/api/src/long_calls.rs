@@ -1,4 +1,5 @@
-//! Admits the long calls on containers and volumes: counts them against their limits, and looks up the operator's present rights.
+//! Admits long-running calls on containers and volumes: counts them against their limits, and looks up the operator's
+//! current permissions.
 
 use jaco_state::View;
 use jaco_types::{ErrorCode, Requester, Role, Token, UserError};
@@ -9,7 +10,7 @@ use crate::caller::{Identity, LOCAL};
 use crate::limits::over_limit;
 use crate::limits::shares::Share;
 
-/// A call counts for its caller and for this node until these are dropped.
+/// A call counts against the limits of its caller and of this node until these permits are dropped.
 pub(crate) type Permits = (Share, OwnedSemaphorePermit);
 
 impl Api {
@@ -24,7 +25,7 @@ impl Api {
     }
 }
 
-/// The operator with this name and its present rights.
+/// Returns the operator with this name and its current permissions.
 ///
 /// Errors: `permission_denied`, unless the operator exists, is not revoked, and is at least a deployer.
 pub(crate) fn requester(view: &View, identity: &str) -> Result<Requester, UserError> {

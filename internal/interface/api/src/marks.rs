@@ -1,4 +1,4 @@
-//! Puts into words that a node was put back to an earlier state, or copied.
+//! Formats the messages about nodes that were cloned or restored from a snapshot.
 
 use jaco_consensus::Sighting;
 use jaco_state::View;
@@ -8,11 +8,11 @@ const PUT_BACK: &str = "it was put back to an earlier state, and counts for no m
                         answered it and it has caught up";
 const KEPT_OUT: &str = "and is kept out; run `sudo jaco node reset` there, or switch it off";
 
-/// What a machine has that can reach no other node from its new address.
+/// Describes a node that cannot reach any other node from its new address. Completes "this node has …".
 pub const UNCONFIRMED: &str = "a new address, and no other node answers; it may be a copy, so it starts nothing until one does. \
                                If the others are gone for good, use `sudo jaco cluster recover`";
 
-/// The answer of a copy of the node that runs at `original`.
+/// Returns the error that a clone of the node at `original` responds with.
 pub fn is_copy(original: &str) -> UserError {
     let text = format!(
         "this machine is a copy of the node at {original}, so it starts nothing; to make it a new node, run `sudo jaco node reset` \
@@ -21,7 +21,8 @@ pub fn is_copy(original: &str) -> UserError {
     UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
 }
 
-/// The problem for `doctor` on a node that waits at a new address, whose mesh would get the blame. Only that node has this sighting.
+/// Returns the problem that `doctor` shows on a node that is waiting at a new address, which would otherwise look like
+/// a mesh failure. Only that node has this sighting.
 pub(crate) fn unconfirmed(sightings: &[(NodeId, Sighting)]) -> Option<(String, String)> {
     let (key, text) = unconfirmed_detail();
     sightings.iter().any(|(_, sighting)| *sighting == Sighting::Unconfirmed).then(|| (key.to_owned(), text))
@@ -31,7 +32,8 @@ fn unconfirmed_detail() -> (&'static str, String) {
     ("unconfirmed", format!("it has {UNCONFIRMED}"))
 }
 
-/// The details of a node's status that follow from its mark and from what machines have told this node.
+/// Returns the node status details that follow from the node's sequence number record and from what other hosts
+/// reported to this node.
 pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node) -> Vec<(String, String)> {
     let record = view.get::<NodeMark>(&node.id.to_string());
     let hostname = node.hostname.as_str();

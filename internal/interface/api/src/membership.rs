@@ -1,4 +1,4 @@
-//! Joins, drains and removes nodes for the service `Cluster`, and issues join tokens.
+//! Joins, drains and removes nodes, and issues join tokens, for the `Cluster` service.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use jaco_types::{
 
 use crate::Api;
 
-/// How often a join is passed on at most, when leaders change or do not answer.
+/// The maximum number of times a join is forwarded when the leader changes or does not respond.
 const JOIN_ATTEMPTS: usize = 3;
 
 fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, format!("{field}: {reason}")).with("field", field)
 }
 
-/// Checks the request of a joining node.
+/// Validates the request of a joining node.
 pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, UserError> {
     let secret = JoinSecret::parse(&request.secret).map_err(|error| error.user_error())?;
     let csr = CertificateRequest::from_der(&request.certificate_request).map_err(|error| error.user_error())?;
@@ -76,8 +76,8 @@ pub(crate) fn hostname(text: &str) -> Result<Hostname, UserError> {
 }
 
 impl Api {
-    /// Serves a join on any node. A follower checks the token first, so that requests of anonymous callers do not reach the leader.
-    /// A join is safe to repeat, and each attempt begins with a read that waits out an election.
+    /// Serves a join on any node. A follower verifies the token first, so that anonymous requests do not reach the
+    /// leader. A join is safe to retry, and each attempt starts with a read that waits for any election to finish.
     pub(crate) async fn join_node(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, UserError> {
         let mut attempts = 0;
         loop {
@@ -101,7 +101,7 @@ impl Api {
         store.view().get::<Node>(&leader.to_string()).cloned()
     }
 
-    /// Admits a node, if this node leads.
+    /// Admits a node, if this node is the leader.
     pub(crate) async fn admit(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, UserError> {
         let joined = self.parts().enrolment()?.join(join_request(request)?).await?;
         Ok(v1::JoinResponse {

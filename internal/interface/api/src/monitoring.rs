@@ -1,4 +1,4 @@
-//! Serves `Monitoring`, and lists the problems for a status.
+//! Serves `Monitoring`, and lists the problems that a status shows.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::caller::{Identity, operator};
 use crate::questions::Answerable;
 use crate::read::{check_service, find_deployment};
 
-/// The events of the audit log that may explain a step in a curve.
+/// The audit events that may explain a step in a time series.
 const CHANGES: [&str; 6] = ["apply", "rollback", "restart", "scale", "stop", "start"];
 
 #[tonic::async_trait]
@@ -27,7 +27,7 @@ impl Monitoring for Api {
             caller.check_filter(&request.deployment)?;
             let view = self.view()?;
             let history = self.usage_history(&view, &request, &caller).await?;
-            // A deleted deployment or service keeps its history, so only an empty answer can be a wrong name.
+            // A deleted deployment or service keeps its history, so only an empty result can indicate a wrong name.
             if history.curves.is_empty() && !request.deployment.is_empty() {
                 let name = &request.deployment;
                 if view.get::<Deployment>(name).is_none()
@@ -49,7 +49,7 @@ impl Monitoring for Api {
 }
 
 impl Api {
-    /// The problems that a status shows. `view` is the caller's.
+    /// Returns the problems that a status shows. `view` must be restricted to the caller's scope.
     pub(crate) async fn problems(&self, view: &View, deployment: Option<&str>, caller: &Identity) -> Vec<v1::Problem> {
         let selection = Selection { deployment, is_limited: caller.deployments.is_limited() };
         self.parts().lookout.look(view, selection).await.shown().map(Into::into).collect()
@@ -62,7 +62,8 @@ impl Api {
         caller: &Identity,
     ) -> Result<v1::UsageHistory, UserError> {
         let deployments = if request.deployment.is_empty() {
-            // An empty list would stand for all deployments, so an entry for previews stays although no curve has that name.
+            // An empty list would select all deployments, so an entry for previews is kept even though no time series
+            // has that name.
             let previews = view.list::<jaco_types::Preview>().map(|preview| &preview.name);
             let previews = previews.filter(|name| caller.deployments.original_of(name).is_some());
             caller.deployments.entries().into_iter().chain(previews.map(ToString::to_string)).collect()
@@ -108,7 +109,7 @@ fn change(event: &AuditRecord, question: &v1::NodeHistoryRequest) -> Option<v1::
 
 impl Answerable for v1::NodeHistoryRequest {
     async fn answer(self, api: &Api) -> Result<v1::NodeHistory, UserError> {
-        // Readings take turns anyway, and must not each hold a thread meanwhile.
+        // Reads are serialized anyway, and must not each block a thread while they wait.
         let turn = Arc::clone(&api.inner.history_turn).lock_owned().await;
         let history = Arc::clone(&api.parts().history);
         let read = tokio::task::spawn_blocking(move || {

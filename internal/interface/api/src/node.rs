@@ -1,4 +1,4 @@
-//! Serves `Node`: status, log level and diagnosis of this daemon, or of another node's daemon by asking it.
+//! Serves `Node`: the status, log level and debug bundle of this daemon, or of the daemon on another node.
 
 use jaco_proto::v1;
 use jaco_proto::v1::node_server::Node as NodeService;
@@ -9,11 +9,11 @@ use crate::answer_stream::answer;
 use crate::caller::identity;
 use crate::{Api, uninitialized};
 
-/// The daemon that a request is about.
+/// The daemon that a request targets.
 pub(crate) enum Target {
-    /// This node's.
+    /// The daemon on this node.
     Own,
-    /// Another node's.
+    /// The daemon on another node.
     Other(Box<Node>),
 }
 
@@ -26,9 +26,9 @@ fn unknown(hostname: &str) -> UserError {
 }
 
 impl Api {
-    /// Finds the node with this name, in any letter case. An empty name means this node.
+    /// Finds a node by name, ignoring case. An empty name means this node.
     ///
-    /// Errors: `node_not_found`, or `cluster_uninitialized` when this node does not belong to a cluster yet.
+    /// Errors: `node_not_found`, or `cluster_uninitialized` if this node does not belong to a cluster yet.
     fn node_named(&self, hostname: &str) -> Result<NodeId, UserError> {
         let parts = self.parts();
         if hostname.is_empty() || hostname.eq_ignore_ascii_case(parts.hostname.as_str()) {
@@ -51,7 +51,7 @@ impl Api {
         }
     }
 
-    /// The status of this daemon.
+    /// Returns this daemon's status.
     pub(crate) fn own_status(&self) -> v1::NodeStatusResponse {
         let parts = self.parts();
         let view = parts.store.view();
@@ -72,9 +72,9 @@ impl Api {
         }
     }
 
-    /// Changes the level of this daemon's log.
+    /// Changes this daemon's log level.
     ///
-    /// Errors: `validation_failed` for a word that is no level.
+    /// Errors: `validation_failed` for an unknown level.
     pub(crate) fn set_own_log_level(&self, level: &str, actor: &str) -> Result<v1::SetLogLevelResponse, UserError> {
         let parts = self.parts();
         parts.diagnostics.set_log_level(level)?;
@@ -82,7 +82,7 @@ impl Api {
         Ok(v1::SetLogLevelResponse { level: parts.diagnostics.log_level(), hostname: parts.hostname.to_string() })
     }
 
-    /// The files that show what is wrong with this node.
+    /// Collects this node's debug bundle.
     pub(crate) async fn own_diagnosis(&self) -> v1::DiagnoseResponse {
         let parts = self.parts();
         v1::DiagnoseResponse { hostname: parts.hostname.to_string(), files: parts.diagnostics.collect().await }

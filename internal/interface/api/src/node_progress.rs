@@ -1,4 +1,4 @@
-//! Reports how far the drain or removal of a node is, once or as a stream.
+//! Reports the progress of a node drain or removal, once or as a stream.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +14,10 @@ use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
 
 impl Api {
-    /// The progress as of now, and every later one that differs. Changes are not gathered as those of a status are: the list of moved
-    /// replicas is deleted with the node, a moment after its last entry was made.
+    /// Streams the current progress, and then every change. Unlike status updates, changes are not batched, because the
+    /// list of rescheduled replicas is deleted with the node, moments after its last entry is added.
     ///
-    /// Errors: `request_too_large` for too many watches.
+    /// Errors: `request_too_large` if there are too many watches.
     pub(crate) fn open_progress_watch(
         &self,
         caller: &Identity,
@@ -30,7 +30,7 @@ impl Api {
             let (store, host) = (store.clone(), host.clone());
             async move {
                 loop {
-                    // The progress depends on the same records as the loop that carries out the drain.
+                    // The progress depends on the same records as the control loop that performs the drain.
                     if watcher.next().await?.wakes(Part::Membership) {
                         let present = progress(&store.view(), &host);
                         if sent.as_ref() != Some(&present) {
@@ -43,7 +43,7 @@ impl Api {
     }
 }
 
-/// The progress of a drain or removal of this node, as of this view.
+/// Returns the progress of this node's drain or removal, as of this view.
 pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse {
     let node = view.list::<Node>().find(|node| node.hostname == *host);
     let operation = node.and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
@@ -55,7 +55,8 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
         from: moved.from.to_string(),
         to: moved.to.to_string(),
     });
-    // The leader lists a move a moment after it has ended, when the client may already have stopped waiting.
+    // The leader records a rescheduled replica shortly after it has moved, by which time the client may have stopped
+    // waiting.
     let unlisted = operation.iter().flat_map(|operation| &operation.replicas).filter_map(|id| {
         let replica = view
             .get::<ReplicaDesired>(id.as_str())
@@ -79,8 +80,8 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
     }
 }
 
-/// Replicas that keep a node from being drained: still assigned to it, or not yet reported as removed. A node that is unreachable or down
-/// cannot report, so only the assigned replicas count.
+/// Returns the replicas that block a drain: those still assigned to the node, or not yet reported as removed. An
+/// unreachable or down node cannot report, so only its assigned replicas count.
 fn remaining(view: &View, node: &Node) -> BTreeSet<String> {
     let is_absent = match view.get::<NodeStatus>(&node.id.to_string()).map(|status| status.state) {
         Some(NodeState::Down | NodeState::Unreachable) | None => true,

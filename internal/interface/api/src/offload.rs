@@ -1,9 +1,10 @@
 //! Runs CPU-bound work on the blocking pool.
 //!
-//! Parsing, comparing, sealing or redacting a large manifest can take longer than the leader's lease. On the runtime's own threads, that
-//! would delay raft's heartbeats and cause an election.
+//! Parsing, comparing, encrypting or redacting a large manifest can take longer than the leader's lease. On the
+//! runtime's worker threads, that would delay Raft heartbeats and cause an election.
 //!
-//! `block_in_place` is no alternative: it lets a worker thread exit, which sends the parent-death signal to the builds that it started.
+//! `block_in_place` is not an alternative: it lets a worker thread exit, which sends the parent-death signal to the
+//! builds that it started.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Api;
 
-/// Changes of deployments that run at once. Each has a thread, which competes with raft for the CPUs.
+/// The maximum number of concurrent deployment changes. Each uses a thread, which competes with Raft for the CPUs.
 pub(crate) const MAX_CHANGES: usize = 8;
 const FAILED: &str = "the request could not be processed";
 
@@ -29,9 +30,10 @@ impl Api {
         run_blocking(&self.inner.cpus, move || work(&api)).await
     }
 
-    /// Runs a change that seals or opens revisions, until it ends or its call is cancelled.
+    /// Runs a change that encrypts or decrypts revisions, until it completes or its call is canceled.
     ///
-    /// It does not count as a CPU, because it also waits for raft: without a quorum, changes would block all other offloaded work.
+    /// It does not take a CPU permit, because it also waits for Raft: without a quorum, changes would block all other
+    /// offloaded work.
     pub(crate) async fn offload_change<T: Send + 'static>(
         &self,
         change: impl AsyncFnOnce(&Deployments) -> Result<T, UserError> + Send + 'static,
@@ -42,7 +44,8 @@ impl Api {
         run_blocking(&self.inner.changes, move || {
             Handle::current().block_on(async {
                 tokio::select! {
-                    // First, because a timer panics if it is polled after the runtime has shut down.
+                    // Check for cancellation first, because a timer panics if it is polled after the runtime has shut
+                    // down.
                     biased;
                     () = call.cancelled() => Err(UserError::new(ErrorCode::Internal, "the call was cancelled")),
                     outcome = change(&deployments) => outcome,
@@ -60,10 +63,10 @@ async fn run_blocking<T: Send + 'static>(
     let permit = limit.clone().acquire_owned().await.map_err(|error| UserError::internal(FAILED, error))?;
     let span = tracing::Span::current();
     let task = tokio::task::spawn_blocking(move || {
-        // The work may continue when its call is cancelled, and must count until it ends.
+        // The work may continue after its call is canceled, and must hold the permit until it finishes.
         let _permit = permit;
         span.in_scope(work)
     });
-    // The text of a panic may quote the manifest, with its secrets.
+    // A panic message may quote the manifest, including its secrets.
     task.await.map_err(|_panic| UserError::internal(FAILED, "its task panicked or was cancelled"))?
 }

@@ -1,4 +1,4 @@
-//! Listens on the port for nodes, and passes the calls that its gate admits to [`InternalApi`].
+//! Listens on the node-to-node port, and passes authorized calls to [`InternalApi`].
 
 use std::time::Duration;
 
@@ -17,10 +17,11 @@ use crate::connections::tls_listener::{self, PortLimits};
 use crate::peer_service::InternalApi;
 use crate::serve::{ServeError, run_together};
 
-/// Maximum number of calls at once on one connection, streams included. Another node reads all logs of this node over one connection.
+/// The maximum number of concurrent calls per connection, including streams. Another node reads all of this node's logs
+/// over one connection.
 const CALLS_PER_CONNECTION: u32 = 1024;
 
-/// Serves the port for nodes until `stop`.
+/// Serves the node-to-node port until `stop`.
 ///
 /// # Errors
 /// The listener or the HTTP/2 server failed.
@@ -51,7 +52,7 @@ pub async fn serve_nodes(
         .serve_with_incoming(service, incoming);
     tokio::select! {
         result = run_together(server, accepting) => result,
-        // Streams between nodes never end by themselves, and need no orderly end.
+        // Node-to-node streams never end on their own, and need no graceful shutdown.
         () = stop.cancelled() => Ok(()),
     }
 }

@@ -1,10 +1,11 @@
-//! Serves the calls between nodes (`Internal`), on a port that accepts nodes only.
+//! Serves the node-to-node calls (`Internal`) on a port that accepts only nodes.
 //!
-//! The certificate of the connection proves which node calls. Every call checks again, by node id and public key, that this node belongs to
-//! the cluster. Consensus messages need more care, as a leader's entries are written at once: they are accepted only from nodes that this
-//! node's own copy of the store has, or that such a node has confirmed ([`KnownNodes`]).
+//! The connection's certificate authenticates the calling node. Every call checks again, by node ID and public key,
+//! that the caller belongs to the cluster. Raft messages need extra care, because a leader's entries are written
+//! immediately: they are accepted only from nodes that are in this node's copy of the cluster state, or that such a
+//! node has confirmed ([`KnownNodes`]).
 //!
-//! [`caller`] has these checks, and [`calls`] passes each call on to the part that answers it.
+//! [`caller`] implements these checks, and [`calls`] dispatches each call to its handler.
 
 mod caller;
 mod calls;
@@ -20,21 +21,21 @@ use tonic::Status;
 
 use crate::Api;
 
-/// The parts that the service is built from.
+/// The dependencies of the service.
 pub struct InternalParts {
-    /// The replicated store, which has the nodes of the cluster.
+    /// The replicated store, which lists the cluster's nodes.
     pub store: Arc<dyn Store>,
-    /// Receives the messages of consensus.
+    /// Receives Raft messages.
     pub peers: Arc<dyn PeerService>,
-    /// Confirms senders of consensus messages that the store does not have.
+    /// Confirms senders of Raft messages that are not in the store.
     pub known_nodes: KnownNodes,
 }
 
-/// The service. Cheap to clone.
+/// The `Internal` service. Cheap to clone.
 #[derive(Clone)]
 pub struct InternalApi {
     parts: Arc<InternalParts>,
-    /// Absent where a store runs without a daemon, as in benchmarks.
+    /// `None` if the store runs without a daemon, as in benchmarks.
     daemon: Option<Api>,
     sessions: Option<SessionTable>,
 }
@@ -45,13 +46,13 @@ impl InternalApi {
         InternalApi { parts: Arc::new(parts), daemon: None, sessions: None }
     }
 
-    /// The same service, which also serves sessions.
+    /// Enables node sessions on the service.
     #[must_use]
     pub fn with_sessions(self, sessions: SessionTable) -> Self {
         InternalApi { sessions: Some(sessions), ..self }
     }
 
-    /// The same service, which also answers the questions of other nodes about this daemon.
+    /// Enables the calls through which other nodes query this daemon.
     #[must_use]
     pub fn with_daemon(self, api: Api) -> Self {
         InternalApi { daemon: Some(api), ..self }

@@ -1,4 +1,4 @@
-//! Asks the registries for the tags of a new revision, through the engine of this node.
+//! Resolves the image tags of a new revision in their registries, through this node's Docker daemon.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Api;
 
-/// The time for all lookups of one call. It lets a registry answer after a dead name server or two, and is within the client's 30 s.
+/// The timeout for all lookups of one call. It allows for one or two dead DNS servers, and is within the client's 30 s
+/// timeout.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);
 const LOOKUPS_AT_ONCE: usize = 16;
 const ARCHITECTURES_LIMIT: Duration = Duration::from_secs(3);
-/// The time for the configurations of all images of one call.
+/// The timeout for reading all image configurations of one call.
 const CONFIGS_LIMIT: Duration = Duration::from_secs(8);
 
-/// What the registries have answered for a new revision, and the remarks on its pins.
+/// The registry lookup results for a new revision, and the warnings and notes about its pinned digests.
 #[derive(Default)]
 pub(crate) struct Pinned {
     pub(crate) lookups: Lookups,
@@ -31,7 +32,7 @@ pub(crate) struct Pinned {
 }
 
 impl Api {
-    /// Asks the registries for these tags, within one limit for all.
+    /// Resolves these tags in their registries, with one timeout for all of them.
     pub(crate) async fn look_up_tags(&self, tags: BTreeSet<String>, limit: Duration) -> Lookups {
         let deadline = Instant::now() + limit;
         let look_up = |tag: String| async move {
@@ -42,7 +43,8 @@ impl Api {
         stream::iter(tags).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
     }
 
-    /// The engine names no platform for a single OCI manifest. An image whose architecture stays unknown may run on any node.
+    /// Adds the missing architectures: Docker reports no platform for a single OCI manifest. An image whose
+    /// architecture remains unknown may run on any node.
     async fn add_architectures(&self, lookups: &mut Lookups) {
         let add = async |tag: &str, found: &mut ImageInfo| {
             let image = Image { digest: found.digest.parse().ok()?, repository: Some(Repository::of(tag)?) };
@@ -67,7 +69,7 @@ impl Api {
         stream::iter(images).map(read).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
     }
 
-    /// Pins the images of a spec. A project that moves in from docker compose keeps those that are `running`.
+    /// Pins the images of a spec. A project migrated from Docker Compose keeps the images that are `running`.
     pub(crate) async fn pin_images(
         &self,
         view: &View,
@@ -100,12 +102,12 @@ impl Api {
         Ok(answers)
     }
 
-    /// The remarks on the services with data that a rollback to this spec gives another image.
+    /// Returns the warnings and notes about stateful services whose image a rollback to this spec would change.
     pub(crate) async fn compare_images(&self, view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
         image_remarks(view, spec, &self.read_configs(changed_images(view, spec)).await)
     }
 
-    /// Pins the images of the services that a change restarts. The change itself reports what is wrong with it.
+    /// Pins the images of the services that a change restarts. The change itself reports its own errors.
     pub(crate) async fn look_up_restarted(
         &self,
         view: &View,

@@ -1,6 +1,6 @@
-//! Asks any node, or all of them, and answers such questions for this node.
+//! Sends requests to one node or all nodes, and handles such requests on this node.
 //!
-//! A handler need not know whether the node is this one: [`Api::ask`] takes the short cut itself.
+//! A handler does not need to know whether the target is this node: [`Api::ask`] handles local requests directly.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use jaco_types::{ErrorCode, Node, NodeId, UserError};
 use crate::Api;
 use crate::daemon::{Answers, OtherNodes};
 
-/// Asks another node.
+/// Sends a request to another node.
 pub async fn ask<Q: Question>(
     nodes: &dyn OtherNodes,
     node: &Node,
@@ -24,7 +24,7 @@ pub async fn ask<Q: Question>(
     decode_answer::<Q>(nodes.ask(node, Q::PATH, question.encode_to_vec().into(), deadline).await?)
 }
 
-/// Opens a call to another node that streams both ways. It ends when the answers are dropped.
+/// Opens a bidirectional stream to another node. The call ends when the response stream is dropped.
 pub async fn open<Q: Question>(
     nodes: &dyn OtherNodes,
     node: &Node,
@@ -34,17 +34,17 @@ pub async fn open<Q: Question>(
     Ok(answers.map(|answer| decode_answer::<Q>(answer?)).boxed())
 }
 
-/// A question that every node answers by itself.
+/// A request that each node handles locally.
 pub(crate) trait Answerable: Question {
-    /// How long another node may take. It answers from memory, or measures for a second or two.
+    /// The timeout for another node's response. Most are served from memory, or take a measurement for a second or two.
     const DEADLINE: Duration = Duration::from_secs(5);
 
-    /// The answer of this node.
+    /// Handles the request on this node.
     fn answer(self, api: &Api) -> impl Future<Output = Result<Self::Answer, UserError>> + Send;
 }
 
 impl Api {
-    /// Asks a node, which may be this one.
+    /// Sends a request to a node, which may be this one.
     pub(crate) async fn ask<Q: Answerable>(&self, node: NodeId, question: Q) -> Result<Q::Answer, UserError> {
         if node == self.parts().node {
             return question.answer(self).await;
@@ -55,7 +55,7 @@ impl Api {
         ask(&*self.parts().other_nodes, &record, question, Q::DEADLINE).await
     }
 
-    /// Asks all nodes at once. One that is down is not waited for, and has an error.
+    /// Sends a request to all nodes concurrently. A node that is down yields an error immediately.
     pub(crate) async fn ask_all<'a, Q: Answerable + Clone>(
         &self,
         view: &'a View,
@@ -77,7 +77,7 @@ impl Api {
 }
 
 impl Answerable for v1::NodeReplicasRequest {
-    /// `jaco status` is answered without these reports.
+    /// `jaco status` can do without these reports.
     const DEADLINE: Duration = Duration::from_millis(500);
 
     async fn answer(self, api: &Api) -> Result<v1::NodeReplicasResponse, UserError> {
@@ -101,7 +101,7 @@ impl Answerable for v1::ListRequest {
 
 impl Answerable for v1::ComposeVolumesRequest {
     async fn answer(self, api: &Api) -> Result<v1::ComposeVolumesResponse, UserError> {
-        // An apply waits for this, also for the own node's engine.
+        // An apply waits for this, so the timeout also applies to the local Docker daemon.
         let search = async {
             let mut found = api.parts().volumes.of_compose(&self).await?;
             found.digests = api.parts().containers.compose_images(&self, !found.volumes.is_empty()).await?;
@@ -133,7 +133,7 @@ impl Answerable for v1::NodeLogLevelRequest {
 }
 
 impl Answerable for v1::DiagnoseRequest {
-    /// The node asks its engine.
+    /// The node queries its Docker daemon.
     const DEADLINE: Duration = Duration::from_secs(15);
 
     async fn answer(self, api: &Api) -> Result<v1::DiagnoseResponse, UserError> {

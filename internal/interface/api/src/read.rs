@@ -1,4 +1,4 @@
-//! Answers the reads of `Deploy`, each from one view of the store.
+//! Serves the read calls of `Deploy`, each from a single view of the cluster state.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::caller::Identity;
 use crate::redact::{self, Reader};
 use crate::render::{self, ReplicaFilter};
 
-/// The deployment of that name, or `deployment_not_found`.
+/// Returns the deployment with this name, or `deployment_not_found`.
 pub(crate) fn find_deployment<'a>(view: &'a View, name: &str) -> Result<&'a Deployment, UserError> {
     view.get::<Deployment>(name).ok_or_else(|| deployment_not_found(name))
 }
@@ -25,7 +25,7 @@ fn deployment_not_found(name: &str) -> UserError {
     .with("deployment", name)
 }
 
-/// The active revision of a deployment; missing only when the store was damaged.
+/// Returns a deployment's active revision, which is missing only if the cluster state is corrupt.
 pub(crate) fn active_revision<'a>(
     view: &'a View,
     deployment: &Deployment,
@@ -42,7 +42,7 @@ pub(crate) fn active_revision<'a>(
         })
 }
 
-/// Refuses a service that the deployment's active revision does not have.
+/// Checks that the deployment's active revision has this service.
 pub(crate) fn check_service(view: &View, deployment: &Deployment, service: &str) -> Result<(), UserError> {
     if active_revision(view, deployment)?.spec.services.contains_key(service) {
         return Ok(());
@@ -175,7 +175,7 @@ impl Api {
         })
     }
 
-    /// `None` for the oldest stored revision.
+    /// Returns the diff to the previous revision, or `None` for the oldest stored revision.
     fn changes_of(&self, view: &View, clear: &DeploymentRevision) -> Result<Option<v1::Diff>, UserError> {
         let earlier = view
             .list::<DeploymentRevision>()

@@ -1,7 +1,8 @@
-//! Brings the nodes of a cluster together after all their addresses have changed.
+//! Reconnects the nodes of a cluster after all their addresses have changed.
 //!
-//! A node that has moved tells the others, but only at the addresses that it knows. Here an operator names the new ones. Once the nodes
-//! reach each other, they elect a leader and record their addresses as usual.
+//! A node whose address has changed notifies the others, but only at the addresses that it knows. Here, an operator
+//! supplies the new addresses. Once the nodes can reach each other, they elect a leader and record their addresses as
+//! usual.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,10 +16,10 @@ use crate::Api;
 use crate::daemon::OtherNodes;
 use crate::questions::{Answerable, ask};
 
-/// Most addresses in one request.
+/// The maximum number of addresses per request.
 const MAX_ADDRESSES: usize = 256;
 
-/// An address as the operator wrote it.
+/// An IP address with an optional port, as the operator entered it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Place(IpAddr, Option<u16>);
 
@@ -31,14 +32,15 @@ impl Place {
         })
     }
 
-    /// Where this node would listen here: without a port, on the one that it had.
+    /// Returns the socket address that this node would have here. Without an explicit port, the node's previous port is
+    /// used.
     fn of(self, node: &Node) -> Option<String> {
         let port = self.1.or_else(|| node.cluster_address.rsplit_once(':')?.1.parse().ok())?;
         Some(SocketAddr::new(self.0, port).to_string())
     }
 }
 
-/// The node that answers at this place, and its address.
+/// Returns the node that responds at this address, and its socket address.
 async fn node_at<'a>(others: &dyn OtherNodes, nodes: &'a [Node], place: Place) -> Option<(&'a Node, String)> {
     let mut silent = Vec::new();
     for node in nodes {
@@ -88,7 +90,8 @@ impl Api {
         let parts = self.parts();
         let view = self.parts().store.view();
         for (&node, address) in addresses {
-            // A node asks its own old address whether it is a copy, so that one stays.
+            // A node probes its own old address to find out whether it is a clone, so that address must not be
+            // overridden.
             let is_other = NodeId(node) != parts.node && view.get::<Node>(&NodeId(node).to_string()).is_some();
             if is_other && address.parse::<SocketAddr>().is_ok() {
                 parts.other_nodes.note_move(NodeId(node), address.clone());

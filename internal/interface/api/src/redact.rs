@@ -1,10 +1,10 @@
-//! Hides the secrets in a stored manifest that its reader may not see.
+//! Redacts the secrets in a stored manifest that the caller may not see.
 //!
-//! | reader | sees |
+//! | Caller | Sees |
 //! |---|---|
-//! | control socket | everything |
-//! | deployer, admin | everything but values that came from variables or environment files, and values whose name suggests a secret |
-//! | viewer | no values of environment variables, and no passwords that [`jaco_types::secret`] finds in other texts |
+//! | Control socket | Everything |
+//! | Deployer, admin | Everything except values from interpolation or env files, and values whose name suggests a secret |
+//! | Viewer | No environment variable values, and no passwords that [`jaco_types::secret`] detects in other text |
 
 use std::collections::HashSet;
 
@@ -16,15 +16,15 @@ use jaco_types::secret::{HIDDEN, hide_secrets, is_secret_name};
 
 use crate::caller::Identity;
 
-/// The key under which the client lists the values that came from variables or environment files, as JSON pointers.
+/// The key under which the client lists the values that came from interpolation or env files, as JSON pointers.
 const MARKS: &str = "x-jaco-interpolated";
 
-/// The kinds of readers of a manifest.
+/// Who reads a manifest, which determines what is redacted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reader {
     /// A caller on the control socket.
     Socket,
-    /// A deployer or an admin on the network.
+    /// A deployer or admin that connects over the network.
     Operator,
     /// A viewer.
     Viewer,
@@ -40,7 +40,7 @@ impl Reader {
     }
 }
 
-/// The compose text as this reader may see it. A text that cannot be parsed is hidden as a whole.
+/// Returns the compose file, redacted for this reader. A file that cannot be parsed is hidden completely.
 pub(crate) fn compose(text: &str, reader: Reader) -> String {
     if reader == Reader::Socket {
         return text.to_owned();
@@ -54,7 +54,8 @@ pub(crate) fn compose(text: &str, reader: Reader) -> String {
     shown
 }
 
-/// `jaco.yaml` as this reader may see it. Only the socket gets the secrets of routes. A comment may hold one, so viewers get no comments.
+/// Returns `jaco.yaml`, redacted for this reader. Only the control socket sees route secrets. Comments may contain
+/// secrets, so they are removed for viewers.
 pub(crate) fn jaco(text: &str, reader: Reader, has_secrets: bool) -> String {
     match reader {
         Reader::Socket => text.to_owned(),
@@ -63,8 +64,8 @@ pub(crate) fn jaco(text: &str, reader: Reader, has_secrets: bool) -> String {
     }
 }
 
-/// The changes of a revision as this reader may see them. They have no value that a deployer may not see, and a viewer gets only those
-/// that a status has too.
+/// Returns a revision's diff, redacted for this reader. A diff never contains values that are hidden from deployers.
+/// Viewers see only the values that a status also shows.
 pub(crate) fn changes(mut changes: v1::Diff, reader: Reader) -> v1::Diff {
     if reader == Reader::Viewer {
         let is_in_status =
@@ -76,7 +77,7 @@ pub(crate) fn changes(mut changes: v1::Diff, reader: Reader) -> v1::Diff {
     changes
 }
 
-/// Hides the values of `basic_auth` and `request.set`, and those of `x-` keys, where their anchors may be.
+/// Hides the values of `basic_auth` and `request.set`, and of `x-` keys, which may hold their anchors.
 fn hide_route_secrets(node: &mut Node, parent: &str, is_secret: bool) {
     match &mut node.value {
         Value::Scalar(scalar) if is_secret => HIDDEN.clone_into(&mut scalar.text),
@@ -102,17 +103,17 @@ fn rewritten(text: &str, change: impl FnOnce(&mut Node)) -> String {
     emit(&document)
 }
 
-/// Walks through a compose text and hides values.
+/// Walks a compose file and hides values.
 struct Redaction {
     marks: HashSet<String>,
     reader: Reader,
-    /// The present position, as a JSON pointer.
+    /// The current position, as a JSON pointer.
     pointer: String,
 }
 
 impl Redaction {
-    /// Hides what the reader may not see in a value and in everything below it. `before` is the previous text of the
-    /// same list, as it may be an option such as `--password`. `is_variables` says that the value belongs to a
+    /// Hides what the reader may not see in a value and its children. `before` is the previous item in the same list,
+    /// which may be an option such as `--password`. `is_variables` is whether the value belongs to an environment
     /// variable.
     fn hide(&mut self, node: &mut Node, before: Option<&str>, is_variables: bool) {
         let is_marked = self.marks.contains(&self.pointer);
@@ -130,7 +131,7 @@ impl Redaction {
             Value::Map(entries) => {
                 for entry in entries.iter_mut().filter(|entry| entry.key != MARKS) {
                     let is_variables = is_variables || is_for_variables(&entry.key);
-                    // These hold a config's text, and mount options with a password.
+                    // These keys hold a config's content, and mount options that may include a password.
                     let is_free_text = matches!(entry.key.as_str(), "content" | "o") && self.reader == Reader::Viewer;
                     let is_hidden =
                         is_secret_name(&entry.key) || is_free_text || is_variables && self.reader == Reader::Viewer;
@@ -165,7 +166,8 @@ impl Redaction {
     }
 }
 
-/// Whether the values below this key belong to variables or are texts of files. An `x-` key may be merged into either.
+/// Returns whether the values under this key are environment variables or file contents. An `x-` key may be merged into
+/// either.
 fn is_for_variables(key: &str) -> bool {
     matches!(key, "environment" | "args" | "content") || key.starts_with("x-")
 }
@@ -197,7 +199,7 @@ x-jaco-interpolated:
   - /services/web/command/3
 ";
 
-    /// Each planted text, and whether deployers and admins see it. Viewers see none, and the socket sees all.
+    /// Each planted string, and whether deployers and admins see it. Viewers see none, and the control socket sees all.
     const PLANTED: &[(&str, bool)] = &[
         ("planted-fragment", true),
         ("planted-argument", true),
@@ -236,7 +238,7 @@ x-jaco-interpolated:
         for kept in ["LEVEL: info", "note=x"] {
             assert!(operator.contains(kept), "{kept} not in {operator}");
         }
-        // Names stay, and so do texts without a secret.
+        // Names and values without a secret are kept.
         for kept in [
             "LEVEL: \"(hidden)\"",
             "DB_HOST",

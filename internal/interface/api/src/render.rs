@@ -1,4 +1,4 @@
-//! Renders a view of the store as messages of the API. Pure.
+//! Renders a view of the cluster state as API messages. Pure.
 
 mod autoscaling;
 mod certificate;

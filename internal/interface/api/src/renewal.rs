@@ -1,6 +1,7 @@
-//! Renews certificates of nodes on the API's port, which answers no other call of `Internal`.
+//! Renews node certificates on the API port, which serves no other `Internal` call.
 //!
-//! The port for nodes refuses expired certificates. A node whose certificate expired while it was off needs this way back.
+//! The node-to-node port rejects expired certificates, so a node whose certificate expired while it was offline must
+//! renew it here.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -21,7 +22,7 @@ use crate::Api;
 use crate::caller::{Caller, caller};
 
 impl Api {
-    /// Signs a new certificate for `node`. The request must have the node's present key.
+    /// Signs a new certificate for `node`. The request must contain the node's current key.
     pub(crate) fn sign_node(
         &self,
         node: NodeId,
@@ -37,7 +38,7 @@ impl Api {
     }
 }
 
-/// `Internal` as the API's port serves it.
+/// The subset of `Internal` that the API port serves.
 #[derive(Clone)]
 pub(crate) struct Renewal(pub(crate) Api);
 

@@ -1,6 +1,6 @@
-//! Collects from the nodes what they report about their replicas: last health checks, attempts and pulls.
+//! Collects the nodes' reports about their replicas: the latest health checks, start attempts and image pulls.
 //!
-//! These reports are never committed to the store.
+//! These reports are never committed to the cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,15 +14,15 @@ use tokio::time::Instant;
 
 use crate::Api;
 
-/// How long a report is used again, so that many clients cost a node no more than one.
+/// How long a report is cached, so that many clients put no more load on a node than one does.
 const FRESH: Duration = Duration::from_secs(1);
-/// How long a node that did not answer is not asked again, so that it does not delay every answer.
+/// How long an unresponsive node is not queried again, so that it does not delay every response.
 const UNANSWERED: Duration = Duration::from_secs(5);
 
 /// The reports of one node, by replica.
 type Report = Arc<BTreeMap<String, v1::ReplicaReport>>;
 
-/// The last reports of other nodes.
+/// The cached reports of other nodes.
 #[derive(Default)]
 pub(crate) struct KeptReports(Mutex<BTreeMap<NodeId, (Instant, Report)>>);
 
@@ -44,13 +44,14 @@ impl KeptReports {
 pub(crate) struct Reports(BTreeMap<NodeId, Report>);
 
 impl Reports {
-    /// The node's report about this replica; empty when the node did not answer.
+    /// Returns the node's report for this replica, or an empty report if the node did not respond.
     pub(crate) fn of(&self, node: NodeId, replica: &str) -> v1::ReplicaReport {
         self.0.get(&node).and_then(|report| report.get(replica)).cloned().unwrap_or_default()
     }
 }
 
-/// Whether its node has reported it as running, and has fallen silent or lost its engine since.
+/// Returns whether the replica was last reported as running, but its node or Docker daemon has since become
+/// unresponsive.
 pub(crate) fn is_unobserved(view: &View, desired: &ReplicaDesired) -> bool {
     view.get::<NodeStatus>(&desired.node.to_string())
         .is_some_and(|status| status.is_silent() || !status.conditions().can_run)
@@ -62,7 +63,7 @@ fn by_id(reports: Vec<v1::ReplicaReport>) -> Report {
 }
 
 impl Api {
-    /// The reports of these nodes about their replicas. A node that is down, or does not answer soon, is left out.
+    /// Collects these nodes' replica reports. A node that is down or slow to respond is omitted.
     pub(crate) async fn reports(&self, view: &View, nodes: BTreeSet<NodeId>) -> Reports {
         let reports = nodes.into_iter().filter(|node| !view.is_lost(*node)).map(|node| async move {
             let report = if node == self.parts().node {

@@ -1,4 +1,4 @@
-//! Measures what nodes and containers use now, by asking every node.
+//! Measures the current resource usage of nodes and containers by querying every node.
 
 use jaco_proto::v1;
 use jaco_state::View;
@@ -7,7 +7,8 @@ use jaco_types::{Node, ReplicaObserved};
 use crate::Api;
 
 impl Api {
-    /// The usage of all nodes and of the selected containers. A node that does not answer is listed without usage.
+    /// Returns the usage of all nodes and the selected containers. A node that does not respond is listed without
+    /// usage.
     pub(crate) async fn resource_usage(&self, view: &View, request: &v1::UsageRequest) -> v1::UsageResponse {
         let mut usage = v1::UsageResponse::default();
         for (node, answer) in self.ask_all(view, v1::MeasureUsageRequest {}).await {
@@ -22,7 +23,7 @@ impl Api {
     }
 }
 
-/// The usage of a replica, if the request selects it.
+/// Returns a replica's usage, if the request selects it.
 fn of_replica(
     view: &View,
     node: &Node,

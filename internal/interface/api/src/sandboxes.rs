@@ -1,4 +1,4 @@
-//! Serves `Sandboxes`.
+//! Serves `Sandboxes` by delegating each call to `jaco_sandboxes`.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl Sandboxes for Api {
         let request = request.into_inner();
         let found = answer(async { self.parts().sandboxes()?.find(&request.replica_id, &caller.requester()).await });
         let sandbox = found.await?.into_inner();
-        // The lines of the ingress and of builds are not the sandbox's own.
+        // Ingress and build logs do not belong to the sandbox.
         let search =
             request.search.map(|search| v1::LogSearch { sources: Vec::new(), includes_removed: true, ..search });
         let deployment = sandbox.deployment.into();
@@ -79,7 +79,7 @@ impl Sandboxes for Api {
 }
 
 impl Answerable for v1::OfferSandboxRequest {
-    /// The asking node has a shorter limit of its own.
+    /// The requesting node applies its own, shorter timeout.
     const DEADLINE: Duration = Duration::from_secs(30);
 
     async fn answer(self, api: &Api) -> Result<v1::OfferSandboxResponse, UserError> {

@@ -1,4 +1,4 @@
-//! Serves `Scheduler`.
+//! Serves `Scheduler`: controls rollouts, runs jobs, cordons nodes, and explains placement.
 
 use jaco_controlplane::{RolloutCommand, SchedulerCommand, explain};
 use jaco_proto::v1;
@@ -92,7 +92,7 @@ impl Scheduler for Api {
             let view = self.view()?;
             self.offload(move |_| {
                 let target = &request.get_ref().target;
-                // The replica must be the caller's, but the room on the nodes depends on all deployments.
+                // The replica must be within the caller's scope, but node capacity depends on all deployments.
                 if caller.deployments.is_limited() {
                     explain(&view.limited_to(&caller.deployments), target)?;
                 }

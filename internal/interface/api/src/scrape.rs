@@ -1,7 +1,7 @@
-//! Answers scrapers with plain HTTP on the API's port: the node's metrics, the list of all targets, and the metrics of replicas.
+//! Serves the plain HTTP scrape endpoints on the API port: node metrics, target discovery, and replica metrics.
 //!
-//! These pages are behind the same authorizer and the same limits as calls. A scraper cannot reach containers, so their node fetches
-//! their metrics for it.
+//! These endpoints have the same authorizer and limits as gRPC calls. A scraper cannot reach containers, so each node
+//! proxies the metrics of its own containers.
 
 mod targets;
 
@@ -24,12 +24,12 @@ const REPLICAS: &str = "/metrics/replicas/";
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A page for scrapers.
+/// A scrape endpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Page {
     Metrics,
     Discovery,
-    /// The metrics of the replica with this id.
+    /// The metrics of the replica with this ID.
     Replica(String),
 }
 
@@ -64,14 +64,14 @@ fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> Respons
     response
 }
 
-/// An error as an HTTP status. A gRPC refusal has the status 200, which a scraper would take for a success.
+/// Converts an error to an HTTP status. A gRPC error has HTTP status 200, which a scraper would treat as success.
 pub(crate) fn refusal(error: &UserError) -> Response<Body> {
     let statuses = [
         (ErrorCode::TokenInvalid, StatusCode::UNAUTHORIZED),
         (ErrorCode::TokenRevoked, StatusCode::UNAUTHORIZED),
         (ErrorCode::PermissionDenied, StatusCode::FORBIDDEN),
         (ErrorCode::ReplicaNotFound, StatusCode::NOT_FOUND),
-        // A GET has no body, so this code means one of the limits on calls at once.
+        // A GET has no body, so this code means that a concurrency limit was exceeded.
         (ErrorCode::RequestTooLarge, StatusCode::TOO_MANY_REQUESTS),
         (ErrorCode::Unreachable, StatusCode::BAD_GATEWAY),
     ];
@@ -83,12 +83,13 @@ pub(crate) fn refusal(error: &UserError) -> Response<Body> {
     )
 }
 
-/// The answer to a request that is neither a page nor a gRPC call. A health probe must not get the status 200 for it.
+/// Returns the response to a request that is neither a scrape nor a gRPC call. A health probe must not receive status
+/// 200 for it.
 pub(crate) fn no_such_page() -> Response<Body> {
     reply(StatusCode::NOT_FOUND, TEXT, "The pages of this port are /metrics and /discovery.\n".into())
 }
 
-/// Answers the pages, and passes calls on to the gRPC services.
+/// The layer that serves the scrape endpoints, and passes all other calls to the gRPC services.
 #[derive(Clone)]
 pub(crate) struct Pages<S = ()>(Api, S);
 

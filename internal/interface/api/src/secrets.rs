@@ -1,4 +1,4 @@
-//! Serves `Secrets`, `Registry` and `NodeLabels`.
+//! Serves `Secrets`, `Registry` and `NodeLabels`: manages secrets, registry credentials and node labels.
 
 use jaco_controlplane::{RecordChange, find_node, users_of_secret};
 use jaco_proto::v1;
@@ -23,7 +23,7 @@ impl Api {
     ) -> Result<(), UserError> {
         let parts = self.parts();
         let id = request_id(id)?;
-        // A change that seems to have no effect is not proposed, so the view must be current.
+        // A change that appears to have no effect is not proposed, so the view must be current.
         parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
         change
             .commit(&*parts.store, parts.enrolment()?.sealing(), &caller.requester(), id, parts.deployments.now_ms())
@@ -50,7 +50,8 @@ impl Secrets for Api {
                 must_exist: request.must_exist,
             };
             let api = self.clone();
-            // The value is committed within the slot, so that a call which times out in the queue changes nothing.
+            // The value is committed while the permit is held, so that a call that times out in the queue changes
+            // nothing.
             let restart = self.offload_change(async move |deployments| {
                 api.change_record(change, &caller, request.request_id).await?;
                 deployments.restart_for_secret(&name, &caller.requester()).await
@@ -91,7 +92,7 @@ impl Secrets for Api {
     }
 }
 
-/// The error does not repeat the text, which may be a URL with a password.
+/// Normalizes a registry name. The error does not echo the input, which may be a URL with a password.
 fn registry_key(given: &str) -> Result<String, UserError> {
     RegistryCredential::key_of(given)
         .ok_or_else(|| UserError::new(ErrorCode::ValidationFailed, "a registry is written as host[:port][/namespace]"))

@@ -1,6 +1,6 @@
-//! Serves the API on the control socket, and over TLS on the API's port.
+//! Serves the API on the control socket, and over TLS on the API port.
 //!
-//! Both have the same services behind the same authorizer.
+//! Both expose the same services behind the same authorizer.
 
 use std::io;
 use std::time::Duration;
@@ -47,29 +47,29 @@ use crate::dashboard::Dashboard;
 use crate::renewal::Renewal;
 use crate::scrape::Pages;
 
-/// Calls at once on one connection; further ones wait.
+/// The maximum number of concurrent calls per connection. Additional calls wait.
 const CALLS_PER_CONNECTION: u32 = 256;
-/// Maximum number of bytes of headers in one call: they hold a bearer token and little else.
+/// The maximum header size per call, in bytes. The headers contain a bearer token and little else.
 const HEADER_BYTES: u32 = 8 * 1024;
-/// Bytes that a connection may send before the server has read them.
+/// The HTTP/2 flow control window: the bytes that a client may send before the server has read them.
 const WINDOW_BYTES: u32 = 128 * 1024;
-/// How often a connection is pinged, and how long the answer may take before the connection is closed.
+/// How often a connection is pinged, and how long the response may take before the connection is closed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why serving ended.
+/// The reason why the server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// The HTTP/2 server failed.
     #[error("serving the API failed")]
     Transport(#[from] tonic::transport::Error),
-    /// The listener takes no connections.
+    /// The listener cannot accept connections.
     #[error("the listener takes no connections")]
     Accept(#[source] std::io::Error),
 }
 
-/// Serves the API on a Unix socket until `stop`. Then new calls are refused, and running calls get the time `drain` of the limits. After
-/// that every connection is closed. Dropping the future closes them at once.
+/// Serves the API on a Unix socket until `stop`. New calls are then rejected, and in-flight calls get the shutdown
+/// grace period from the limits, after which every connection is closed. Dropping the future closes them immediately.
 ///
 /// # Errors
 /// The listener or the HTTP/2 server failed.
@@ -79,10 +79,10 @@ pub async fn serve_unix(api: Api, listener: UnixListener, stop: CancellationToke
     Box::pin(serve(api, connections, accepting, stop)).await
 }
 
-/// Serves the API over TLS on a port until `stop`, as [`serve_unix`] does on the socket. A client certificate is optional, as every call is
-/// authorised on its own.
+/// Serves the API over TLS on a port until `stop`, as [`serve_unix`] does on the socket. A client certificate is
+/// optional, because every call is authorized individually.
 ///
-/// A connection is closed when it is over the limits, when its handshake fails or takes too long, and when it is idle.
+/// A connection is closed if it exceeds the limits, if its handshake fails or times out, or if it is idle.
 ///
 /// # Errors
 /// The listener or the HTTP/2 server failed.
@@ -102,14 +102,14 @@ pub async fn serve_tls(
     Box::pin(serve(api, connections, accepting, stop)).await
 }
 
-/// The authorizer of one listener, with the limits that all share.
+/// Creates the authorizer for one listener, with the limits that all listeners share.
 pub(crate) fn authorizer(api: &Api) -> Authorizer {
     Authorizer::new(api.parts().store.clone(), api.parts().consensus.clone()).with_limits(api.call_limits().clone())
 }
 
-/// All gRPC services. They need an authorizer in front.
+/// Returns all gRPC services. They must be wrapped in an authorizer.
 pub(crate) fn services(api: &Api) -> Routes {
-    // The authorizer refuses larger requests before, with an error that names the limit.
+    // The authorizer rejects larger requests first, with an error that states the limit.
     let largest = api.parts().limits.request_bytes;
     let deploy =
         DeployServer::new(api.clone()).max_decoding_message_size(largest).max_encoding_message_size(usize::MAX);
@@ -169,20 +169,20 @@ where
         stop.cancelled().await;
         tokio::time::sleep(limits.drain).await;
     };
-    // The authorizer's loop ends with the store. Serving goes on, as no rights change any more.
+    // The authorizer's loop stops with the store. The server keeps running, because permissions can no longer change.
     let guarding = async {
         authorizer.run().await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         result = run_together(server, accepting) => result,
-        // Streams that never end must not keep the daemon from stopping.
+        // Endless streams must not prevent the daemon from stopping.
         () = drained => Ok(()),
         () = guarding => Ok(()),
     }
 }
 
-/// Runs a server beside the listener that feeds it, until both have ended or one has failed.
+/// Runs a server together with the listener that feeds it, until both have stopped or one has failed.
 pub(crate) async fn run_together(
     server: impl Future<Output = Result<(), tonic::transport::Error>>,
     accepting: impl Future<Output = io::Result<()>>,

@@ -1,6 +1,7 @@
-//! Answers the requests that the ingress gets for the dashboard's domain.
+//! Serves the requests that the ingress receives for the dashboard domain.
 //!
-//! Pages and the HTTP API pass the same authorizer as on the API's port. No request here reaches a gRPC service by itself.
+//! Pages and the HTTP API go through the same authorizer as on the API port. No request here reaches a gRPC service
+//! directly.
 
 mod gate;
 
@@ -28,7 +29,7 @@ use crate::dashboard::Dashboard;
 use crate::{Api, logins, serve};
 use gate::{COOKIE, Wish};
 
-/// The dashboard as the ingress serves it. Cheap to clone.
+/// The dashboard as served through the ingress. Cheap to clone.
 #[derive(Clone)]
 pub struct Site {
     api: Api,
@@ -37,17 +38,17 @@ pub struct Site {
 }
 
 impl Site {
-    /// [`Site::guard`] must run while it answers.
+    /// Creates the site. [`Site::guard`] must run while it serves requests.
     pub fn new(api: Api) -> Site {
         Site { authorizer: serve::authorizer(&api), services: serve::services(&api), api }
     }
 
-    /// Ends the streams of callers who have lost their rights, until the store stops.
+    /// Closes the streams of callers that have lost their permissions, until the store stops.
     pub async fn guard(&self) {
         self.authorizer.run().await;
     }
 
-    /// The gRPC API as a client has it that has come through the ingress with this `Authorization`.
+    /// Returns the gRPC API as seen by a client that connected through the ingress with this `Authorization` header.
     pub fn services_for(&self, authorization: HeaderValue, client: IpAddr) -> jaco_client::OwnServices {
         let with_credentials = move |mut call: Request<Body>| {
             call.extensions_mut().insert(client_at(client));
@@ -57,7 +58,7 @@ impl Site {
         jaco_client::OwnServices::new(self.authorizer.layer(self.services.clone()).map_request(with_credentials))
     }
 
-    /// Answers a request that has come over HTTPS from this address.
+    /// Serves a request that arrived over HTTPS from this address.
     pub async fn answer(self, request: Request<Bytes>, client: IpAddr) -> Response<Body> {
         let (head, body) = request.into_parts();
         if let Some(asset) = jaco_web::asset(head.uri.path()) {
@@ -101,7 +102,7 @@ impl Site {
         let request = request.extension(LoginCookie(cookie)).extension(HasLogin).body(body);
         let no_page = || UserError::new(ErrorCode::Usage, "this is no address of a page");
         let request = request.map_err(|_| no_page())?;
-        // The cookie must open nothing but pages.
+        // The cookie must grant access to pages only.
         if !jaco_web::serves(request.uri().path()) {
             return Err(no_page());
         }

@@ -1,4 +1,4 @@
-//! Serves `Deploy.WatchStatus`: sends the status at once, and again whenever it has changed.
+//! Serves `Deploy.WatchStatus`: sends the status immediately, and again whenever it changes.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::time::Duration;
@@ -19,20 +19,22 @@ use crate::caller::Identity;
 use crate::limits::shares::Share;
 use crate::read::non_empty;
 
-/// All changes within this time after the first one lead to a single message. Thirty replicas that start together cause a burst of
-/// changes, and people cannot see updates that are faster than this. Meanwhile the nodes also update their routes and names, which a
-/// script uses as soon as `--wait` has ended. In a large cluster their pace is added.
+/// Changes within this window after the first one are coalesced into one message. Thirty replicas that start together
+/// cause a burst of changes, and people cannot perceive faster updates. The window also lets the nodes update their
+/// routes and DNS names, which a script may use as soon as `--wait` returns. In a large cluster, the nodes' update
+/// interval is added.
 const GATHER: Duration = Duration::from_millis(50);
 
-/// How often a watch checks whether this node has lost its majority, or has one again. No record changes with that.
+/// How often a watch checks whether this node has lost or regained its quorum, which changes no record.
 const MAJORITY_CHECK: Duration = Duration::from_secs(1);
-/// How often it looks at the problems, which also come and go with time, disks and requests.
+/// How often a watch checks the problems, which also change with time, disk usage and requests.
 const PROBLEMS_CHECK: Duration = Duration::from_secs(10);
 
 impl Api {
-    /// The status as of now, and every later one that differs.
+    /// Streams the current status, and then every change.
     ///
-    /// Errors: those of `Status`, also later, when the deployment is gone; `request_too_large` for too many watches.
+    /// Errors: those of `Status`, including later if the deployment is deleted; `request_too_large` if there are too
+    /// many watches.
     pub(crate) async fn open_status_watch(
         &self,
         caller: &Identity,
@@ -41,7 +43,7 @@ impl Api {
         let share = self.call_limits().watches.take(caller)?;
         let watcher = self.parts().store.watch_client(WatchFrom::Now);
         let mut watcher = watcher.map_err(|error| error.user_error())?;
-        // A watcher begins with the present state, and the first status is at least as new.
+        // A watcher starts with the current state, and the first status is at least as recent.
         watcher.try_next();
         let mut first = self.read_status(&request, caller).await?;
         let sent = Digest::of(&mut first);
@@ -73,14 +75,14 @@ struct StatusWatch {
     sent: Digest,
     rendered_at: Instant,
     problems_checked_at: Instant,
-    /// When time alone may change the outcome of a deployment.
+    /// When a deployment's outcome may change through the passage of time alone.
     review_at_ms: Option<u64>,
     _share: Share,
 }
 
 impl StatusWatch {
-    /// The next status that differs from the last one; `None` when the store has stopped. It is rendered only when the client is ready
-    /// for it.
+    /// Returns the next status that differs from the last one, or `None` if the store has stopped. The status is
+    /// rendered only when the client is ready for it.
     async fn next(&mut self) -> Result<Option<v1::StatusResponse>, UserError> {
         while self.change().await.is_some() {
             let mut status = self.api.read_status(&self.request, &self.caller).await?;
@@ -94,7 +96,8 @@ impl StatusWatch {
         Ok(None)
     }
 
-    /// Waits for a change that the status may show, and for those that come with it. `None`: the store has stopped.
+    /// Waits for a change that may affect the status, and for the changes that accompany it. Returns `None` if the
+    /// store has stopped.
     async fn change(&mut self) -> Option<()> {
         let mut is_changed = false;
         let mut must_gather = false;
@@ -143,7 +146,7 @@ fn review_at_ms(status: &v1::StatusResponse) -> Option<u64> {
     status.deployments.iter().filter_map(|deployment| deployment.outcome.as_ref()?.review_at_ms).min()
 }
 
-/// Whether the status of this deployment may look different after the event. An empty name means all deployments.
+/// Returns whether the event may change the status of this deployment. An empty name means all deployments.
 fn is_shown(event: &Event, deployment: &str) -> bool {
     let batch = match event {
         Event::Snapshot(_) => return true,
@@ -168,7 +171,8 @@ fn is_shown(event: &Event, deployment: &str) -> bool {
     })
 }
 
-/// Whether requests may go elsewhere after the event. They do not after the report that an old container is gone, which ends most changes.
+/// Returns whether the event may change where requests are routed. The report that an old container is gone, which
+/// completes most changes, does not.
 fn may_change_traffic(event: &Event) -> bool {
     let keeps_traffic = |change: &Change| match (change.before::<ReplicaObserved>(), change.after::<ReplicaObserved>())
     {
@@ -182,7 +186,7 @@ fn may_change_traffic(event: &Event) -> bool {
     }
 }
 
-/// Identifies the content of a status. A watch keeps this instead of a copy, which may have megabytes.
+/// A hash of a status. A watch stores this instead of a copy, which may be megabytes in size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Digest {
     content: u64,
@@ -191,7 +195,8 @@ struct Digest {
 }
 
 impl Digest {
-    /// The log index and the time without a majority are left out, because they grow while the deployments stay the same.
+    /// Hashes a status. The log index and the time without a quorum are excluded, because they grow while the
+    /// deployments stay the same.
     fn of(status: &mut v1::StatusResponse) -> Digest {
         let index = std::mem::take(&mut status.index);
         let stale_ms = status.stale_ms.take();
@@ -206,7 +211,8 @@ impl Digest {
         }
     }
 
-    /// Without their times: that of a lost majority differs by a millisecond from one look to the next.
+    /// Hashes the problems without their timestamps, because the time of a lost quorum varies by a millisecond between
+    /// checks.
     fn of_problems(problems: &[v1::Problem]) -> u64 {
         let mut hasher = DefaultHasher::new();
         problems.iter().for_each(|problem| hasher.write(problem.what.as_bytes()));

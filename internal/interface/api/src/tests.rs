@@ -1,4 +1,4 @@
-//! Tests the handlers behind a real Unix socket, with a store without consensus and a fake daemon.
+//! Tests the handlers over a real Unix socket, with an in-memory store and a fake daemon.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -51,7 +51,7 @@ mod tokens;
 mod volume_names;
 mod volumes;
 
-/// A server on a socket of its own.
+/// A test server on its own socket.
 struct Server {
     store: Arc<MemoryStore>,
     channel: Channel,
@@ -63,7 +63,7 @@ struct Server {
     serving: tokio::task::JoinHandle<Result<(), ServeError>>,
 }
 
-/// The parts of an API over this store.
+/// Returns the dependencies of an API that uses this store.
 fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Parts {
     let clock = Arc::new(ManualClock::new(1_000_000));
     Parts {
@@ -107,7 +107,7 @@ impl Server {
         let fake = Arc::new(FakeDaemon::default());
         let api = Api::new(parts(&store, &fake, limits));
         let stop = CancellationToken::new();
-        #[allow(clippy::disallowed_methods)] // The test owns it, and awaits it in `end`.
+        #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `end`.
         let serving = tokio::spawn(serve_unix(api.clone(), listener, stop.clone()));
         let channel = tonic::transport::Endpoint::try_from(format!("unix://{}", path.display()))
             .unwrap()

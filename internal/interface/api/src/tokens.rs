@@ -1,6 +1,7 @@
-//! Serves `Tokens`: issues, lists and revokes operators' tokens and client certificates, and the links that log a browser in.
+//! Serves `Tokens`: issues, lists and revokes operator tokens and client certificates, and issues dashboard login
+//! links.
 //!
-//! The client makes the secrets; this node receives only hashes and certificate requests.
+//! The client generates the secrets. This node receives only hashes and certificate signing requests.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, format!("{field}: {reason}")).with("field", field)
 }
 
-/// Checks the name of a new identity.
+/// Validates the name of a new identity.
 ///
 /// Errors: `reserved_identity`, `validation_failed`.
 fn operator_name(text: &str) -> Result<OperatorName, UserError> {
@@ -36,7 +37,7 @@ fn operator_name(text: &str) -> Result<OperatorName, UserError> {
         .map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()).with("field", "identity"))
 }
 
-/// Checks the request for a new token.
+/// Validates the request for a new token.
 fn new_token(request: &v1::IssueTokenRequest) -> Result<(NewToken, Option<CertificateRequest>), UserError> {
     let identity = operator_name(&request.identity)?;
     let hash: TokenHash = request.token_hash.parse().map_err(|error| invalid("token_hash", error))?;
@@ -79,7 +80,7 @@ impl Api {
         issued.await
     }
 
-    /// Commits a change of logins, which is planned from a view and the time.
+    /// Commits a change to dashboard sessions, which `plan` builds from a view and the current time.
     pub(crate) async fn commit_login(
         &self,
         mut plan: impl FnMut(&View, u64) -> Result<Option<Transaction>, UserError>,

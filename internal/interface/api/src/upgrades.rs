@@ -1,4 +1,4 @@
-//! Serves `Upgrades`.
+//! Serves `Upgrades`: requests node upgrades, and records their progress.
 
 use jaco_controlplane::UpgradeStep;
 use jaco_proto::v1;
@@ -44,7 +44,7 @@ impl Upgrades for Api {
         answer(async {
             let request = request.into_inner();
             let v1::UpgradeOutcome { from, to, code, message } = request.outcome.unwrap_or_default();
-            // A newer `jaco` may know more codes.
+            // A newer `jaco` may send codes that this version does not know.
             let code = (!code.is_empty()).then(|| ErrorCode::parse(&code).unwrap_or(ErrorCode::UpgradeFailed));
             let outcome = UpgradeOutcome { from, to, code, message };
             self.upgrade_step(UpgradeStep::Finish { id: request.id, outcome }, &identity).await

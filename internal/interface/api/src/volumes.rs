@@ -1,4 +1,4 @@
-//! Serves `Volumes`: lists the volumes of all nodes, and takes each command to the node with its volume.
+//! Serves `Volumes`: lists the volumes of all nodes, and forwards each command to the node that has the volume.
 
 mod command;
 mod copies;
@@ -27,7 +27,7 @@ impl Volumes for Api {
         let caller = operator(&request)?;
         let view = self.view_for(&caller).map_err(|error| to_status(&error))?;
         let mut list = self.list_copies(&view).await;
-        // The nodes report all that they have, and the paths of hosts belong to no deployment.
+        // The nodes report everything they have, and host paths belong to no deployment.
         for volumes in [&mut list.volumes, &mut list.replaced, &mut list.paths] {
             volumes.retain(|volume| caller.deployments.allows(&volume.deployment));
         }

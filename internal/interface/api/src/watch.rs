@@ -1,4 +1,4 @@
-//! Serves `Watch`: streams the records of the store, first all of them and then every change.
+//! Serves `Watch`: streams a snapshot of the cluster state, followed by every change.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -16,7 +16,7 @@ use crate::answer_stream::{Answer, answer};
 use crate::caller::operator;
 use crate::limits::shares::Share;
 
-/// Maximum number of records in one message of a resync, and of bytes of their bodies.
+/// The maximum number of records in one resync message, and the maximum total size of their bodies.
 const RESYNC_ENTITIES: usize = 256;
 const RESYNC_BYTES: usize = 256 * 1024;
 
@@ -50,7 +50,7 @@ impl Watch for Api {
 struct Filter {
     kinds: BTreeSet<u32>,
     deployment: Option<String>,
-    /// Whether the subscriber calls over the control socket.
+    /// Whether the subscriber is connected to the control socket.
     local: bool,
 }
 
@@ -69,7 +69,7 @@ impl Filter {
     }
 
     fn accepts(&self, kind: u32, record: &Record) -> bool {
-        // A kind that a newer version wrote may hold secrets.
+        // A kind that was written by a newer version may contain secrets.
         let visibility = Kind::from_number(kind).map_or(Visibility::Hidden, |kind| kind.rules().visibility);
         let is_visible = match visibility {
             Visibility::Hidden => false,
@@ -88,13 +88,13 @@ impl Filter {
 struct Subscription {
     watcher: Watcher,
     filter: Filter,
-    /// The part of a snapshot that was not sent yet.
+    /// The part of a snapshot that has not been sent yet.
     resync: Option<Resync>,
     _share: Share,
 }
 
 impl Subscription {
-    /// The next message. It is built only when the client is ready for it.
+    /// Returns the next message, which is built only when the client is ready for it.
     async fn next(&mut self) -> Option<v1::SubscribeResponse> {
         loop {
             if let Some(resync) = self.resync.take() {
@@ -129,17 +129,17 @@ impl Subscription {
     }
 }
 
-/// The part of a snapshot that was not sent yet. A view shares its records with the store, so a client that reads slowly costs next to
-/// nothing.
+/// The part of a snapshot that has not been sent yet. A view shares its records with the store, so a slow client costs
+/// almost nothing.
 struct Resync {
     view: View,
     cursor: v1::Cursor,
-    /// Kind and key of the first record that was not sent.
+    /// The kind and key of the first unsent record.
     from: (u32, Arc<str>),
 }
 
 impl Resync {
-    /// The next message, and what is left after it.
+    /// Returns the next message, and the rest of the snapshot.
     fn message(self, filter: &Filter) -> (v1::SubscribeResponse, Option<Resync>) {
         let mut entities = Vec::new();
         let mut bytes = 0;

@@ -1,11 +1,13 @@
-//! Identifies and authorises the caller of every call, before a handler runs and while an answer streams.
+//! Authenticates and authorizes the caller of every call, before the handler runs and while the response streams.
 //!
-//! The authorizer also enforces the caller's limits ([`CallLimits`]), before any of the request is read.
+//! The authorizer also enforces the caller's limits ([`CallLimits`]) before any of the request body is read.
 //!
-//! - A call is judged by the node's newest view. A revocation that this node has applied takes effect with the next call.
-//! - The caller of an open stream is judged again when the record of an operator or a node changes, every minute (certificates expire),
-//!   and when this node has had no leader for five seconds (it may have missed a revocation).
-//! - Streams on the control socket are exempt: access to it depends on file permissions, which the cluster does not revoke.
+//! - A call is authorized against the node's latest view, so a revocation takes effect on the first call after this
+//!   node applies it.
+//! - An open stream is reauthorized when an operator or node record changes, every minute (certificates expire), and
+//!   when this node has had no leader for five seconds (it may have missed a revocation).
+//! - Streams on the control socket are exempt: socket access depends on file permissions, which the cluster does not
+//!   revoke.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,9 +32,9 @@ use crate::daemon::Consensus;
 use crate::limits::Limits;
 use crate::scrape::Page;
 
-/// Shortest time between two checks whether this node is cut off.
+/// The minimum interval between checks for whether this node is partitioned.
 const CUT_OFF_CHECK: Duration = Duration::from_secs(1);
-/// How often open streams are judged again even when nothing has changed.
+/// How often open streams are reauthorized even if nothing has changed.
 const RECHECK: Duration = Duration::from_secs(60);
 
 /// The authorizer of one listener. Cheap to clone.
@@ -51,7 +53,7 @@ struct Inner {
     streams: OpenStreams,
 }
 
-/// A call that its caller may make.
+/// A call that passed authorization.
 #[derive(Debug)]
 pub(crate) struct Authorized {
     pub(crate) caller: Caller,
@@ -77,12 +79,13 @@ impl Authorizer {
         Authorizer { inner: Arc::new(inner), call_limits: Arc::new(CallLimits::new(&Limits::default())) }
     }
 
-    /// The same authorizer with the limits that all listeners of a node share.
+    /// Returns this authorizer with the limits that all listeners of a node share.
     pub(crate) fn with_limits(self, call_limits: Arc<CallLimits>) -> Authorizer {
         Authorizer { call_limits, ..self }
     }
 
-    /// Judges open streams again whenever a caller may have lost its rights, until the store stops. Must run beside the listener.
+    /// Reauthorizes open streams whenever a caller may have lost its permissions, until the store stops. Must run
+    /// alongside the listener.
     pub(crate) async fn run(&self) {
         let mut watcher = self.inner.store.watch(WatchFrom::Now);
         let mut minute = tokio::time::interval(RECHECK);
@@ -105,7 +108,7 @@ impl Authorizer {
         }
     }
 
-    /// Judges a call before its handler sees it.
+    /// Authorizes a call before it reaches its handler.
     pub(crate) fn authorize<B>(&self, request: &http::Request<B>) -> Result<Authorized, Status> {
         let path = request.uri().path();
         let is_page = Page::of(request).is_some() || jaco_web::serves(path);
@@ -136,9 +139,10 @@ impl Authorizer {
         Ok(Authorized { caller, credentials, rule, need, streams_answer: calls::STREAMS.contains(&path) })
     }
 
-    /// Identifies the caller, and checks it against the rule.
+    /// Authenticates the caller and checks it against the rule.
     fn judge_caller(&self, credentials: &Credentials, rule: Rule) -> Result<Caller, UserError> {
-        // A certificate is not needed here, so a bad one is ignored: a removed node may join again with its old one.
+        // This rule requires no certificate, so an invalid one is ignored: a removed node may present its old one when
+        // it rejoins.
         if rule == Rule::Anyone && matches!(credentials, Credentials::Certificate(_) | Credentials::Nothing) {
             return Ok(self.caller_with(credentials).unwrap_or(Caller::Anonymous));
         }
@@ -154,13 +158,13 @@ impl Authorizer {
         Ok(caller)
     }
 
-    /// The caller with these credentials, by this node's newest view.
+    /// Looks up the caller with these credentials in this node's latest view.
     fn caller_with(&self, credentials: &Credentials) -> Result<Caller, UserError> {
         let Inner { store, tokens, clock, .. } = &*self.inner;
         identify(&store.view(), tokens, credentials, clock.now_ms())
     }
 
-    /// Judges a call and counts it against its caller's limits, even when it is refused.
+    /// Authorizes a call and counts it against its caller's limits, even if it is rejected.
     pub(super) fn enter<B>(&self, request: &http::Request<B>) -> Result<(Authorized, CallPermit), Status> {
         let authorized = self.authorize(request);
         let Some(client) = request.extensions().get::<TlsClient>() else {
@@ -174,13 +178,13 @@ impl Authorizer {
         Ok((authorized?, permit))
     }
 
-    /// The caller of a refused call. With a wrong or revoked token it counts as anonymous.
+    /// Returns the caller of a rejected call. A caller with an invalid or revoked token counts as anonymous.
     fn refused_caller<B>(&self, request: &http::Request<B>) -> Caller {
         Credentials::of(request).and_then(|credentials| self.caller_with(&credentials)).unwrap_or(Caller::Anonymous)
     }
 
-    /// Passes on a handler's answer. Over the network it counts against its caller's limits until the client has taken it, and a stream
-    /// ends when its caller loses the right to it.
+    /// Wraps a handler's response. Over the network, the response counts against the caller's limits until the client
+    /// has read it, and a stream is closed when its caller is no longer authorized.
     pub(super) fn guard_answer(
         &self,
         call: Authorized,
@@ -192,23 +196,23 @@ impl Authorizer {
             return answer;
         }
         let (head, body) = answer.into_parts();
-        // A refusal is complete with its head, and must not get a second status.
+        // An error response consists only of headers, and must not get a second status.
         let is_stream = call.streams_answer && !http_body::Body::is_end_stream(&body);
         let open = OpenAnswer::new(call.credentials, call.rule, body, permit);
         if is_stream {
             self.inner.streams.add(&open);
-            // The caller may have lost its rights while the handler opened the stream.
+            // The caller may have lost its permissions while the handler was opening the stream.
             self.recheck(&open);
         }
         http::Response::from_parts(head, open.into_body())
     }
 
-    /// Judges the caller of an open stream again.
+    /// Reauthorizes the caller of an open stream.
     fn judge_again(&self, credentials: &Credentials, rule: Rule) -> Result<(), UserError> {
         let caller = self.judge_caller(credentials, rule)?;
         let is_operator = matches!(caller, Caller::Operator(_));
         if is_operator && self.inner.majority.is_cut_off() {
-            // Not `no_leader`: the client would open the stream again and again, and each time it would end at once.
+            // Not `no_leader`: the client would keep reopening the stream, only to have it closed immediately.
             return Err(UserError::new(
                 ErrorCode::QuorumLost,
                 "this node has lost its leader, so it cannot tell whether this identity is still good: the stream ends",
@@ -217,7 +221,7 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Ends a stream whose caller has lost the right to it.
+    /// Closes a stream if its caller is no longer authorized.
     fn recheck(&self, answer: &OpenAnswer) {
         if let Err(reason) = self.judge_again(&answer.credentials, answer.rule) {
             answer.end(reason);

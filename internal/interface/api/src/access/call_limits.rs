@@ -1,6 +1,6 @@
-//! Limits the calls and streams that each caller may have open on this node, over all its listeners.
+//! Limits the concurrent calls and streams of each caller on this node, across all listeners.
 //!
-//! A call counts until the client has taken its answer.
+//! A call counts until the client has read its response.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(crate) struct CallLimits {
     limits: Limits,
     pub(crate) anonymous: Arc<AnonymousCallers>,
     calls: Shares,
-    /// Watches and followed audit logs.
+    /// Watches and `audit -f` streams.
     pub(crate) watches: Shares,
     pub(crate) log_streams: Shares,
     pub(crate) execs: Shares,
@@ -42,7 +42,7 @@ impl CallLimits {
         }
     }
 
-    /// Counts a call over the network against its connection, and against its identity or, for an anonymous caller, its address.
+    /// Counts a network call against its connection, and against its identity or, for an anonymous caller, its address.
     ///
     /// Errors: `request_too_large`.
     pub(crate) fn enter(&self, client: &TlsClient, caller: &Caller) -> Result<CallPermit, UserError> {
@@ -64,7 +64,7 @@ impl CallLimits {
         Ok(CallPermit { _call: call, _share: share, account: is_anonymous.then(|| self.anonymous.open_account()) })
     }
 
-    /// The body of a request, which fails when it is over the limits for calls with this rule.
+    /// Wraps a request body so that it fails if it exceeds the limits for calls with this rule.
     pub(crate) fn limit(&self, body: Body, rule: Rule, permit: &CallPermit) -> Body {
         let bytes = match rule {
             Rule::Anyone => self.limits.anonymous.request_bytes,
@@ -83,13 +83,14 @@ impl CallLimits {
         Body::new(RequestBody::new(body, RequestLimits { bytes, time: self.limits.request_time, account }))
     }
 
-    /// The body of a streaming request, which fails when one of its messages is over the limit of a whole request.
+    /// Wraps a streaming request body so that it fails if any message exceeds the request size limit.
     pub(crate) fn limit_stream(&self, body: Body) -> Body {
         Body::new(RequestStream::new(body, self.limits.request_bytes, self.limits.request_time))
     }
 }
 
-/// What a call counts for, held until the client has taken the answer. Empty for the control socket, whose callers control the node anyway.
+/// The permits that a call holds until the client has read the response. Empty for the control socket, whose callers
+/// control the node anyway.
 #[derive(Default)]
 pub(crate) struct CallPermit {
     _call: Option<Call>,

@@ -1,25 +1,26 @@
-//! Lists every call of the API: who may make it, what it needs of the cluster, and whether it streams.
+//! Lists every API call: who may make it, what it requires from the cluster, and whether it streams.
 
 /// Which callers may make a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Everybody. The handler checks a secret in the request, or tells an anonymous caller next to nothing.
+    /// Anyone. The handler verifies a secret in the request, or reveals almost nothing to an anonymous caller.
     Anyone,
     /// Callers on the control socket.
     Socket,
     /// Nodes, even with an expired certificate.
     Node,
-    /// No caller: only the port for nodes answers this call.
+    /// No caller: this call is served only on the node-to-node port.
     Nobody,
-    /// Viewers. Answered from the state that this node has applied, so it needs no leader.
+    /// Viewers. Served from this node's applied state, so it requires no leader.
     Read,
-    /// Viewers, but only on a node that has a leader: without one it may have missed a revocation. Logs and logins need that.
+    /// Viewers, but only on a node that has a leader, because otherwise it may have missed a revocation. Used for logs
+    /// and dashboard logins.
     WithLeader,
-    /// Every role, also that for sandboxes. As [`Rule::Read`] otherwise.
+    /// Every role, including `sandbox`. Otherwise like [`Rule::Read`].
     ReadOwn,
-    /// The same, but as [`Rule::WithLeader`].
+    /// Every role, including `sandbox`. Otherwise like [`Rule::WithLeader`].
     OwnWithLeader,
-    /// The role for sandboxes, and deployers.
+    /// The `sandbox` role, and deployers.
     UseSandboxes,
     /// Deployers.
     Deploy,
@@ -27,20 +28,20 @@ pub(crate) enum Rule {
     Administer,
 }
 
-/// What a call does for an identity that is limited to some deployments, and whose role allows the call.
+/// How a call treats a scoped token whose role allows the call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Limited {
-    /// It is refused before its handler runs.
+    /// The call is rejected before its handler runs.
     Refused,
-    /// The request names a deployment, which the handler gives to `Identity::check_deployment` before anything else.
+    /// The request names a deployment, which the handler first passes to `Identity::check_deployment`.
     Named,
-    /// The handler answers as if no other deployment existed.
+    /// The handler responds as if no other deployment existed.
     Filtered,
-    /// The call concerns no deployment.
+    /// The call does not involve any deployment.
     Open,
 }
 
-/// Every call of the API, sorted by path. A call that is missing here is not answered, and a test fails.
+/// Every API call, sorted by path. A call that is missing here is not served, and a test fails.
 pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Alerts/Add", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Alerts/List", Rule::Read, Limited::Refused),
@@ -193,12 +194,12 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Watch/Subscribe", Rule::Read, Limited::Refused),
 ];
 
-/// The rule of a call; `None` for a call that does not exist.
+/// Returns the rule for a call, or `None` if the call does not exist.
 pub(crate) fn rule(path: &str) -> Option<Rule> {
     row(path).map(|(_, rule, _)| *rule)
 }
 
-/// Whether an identity that is limited to some deployments is refused this call. That holds for every path without a row.
+/// Returns whether scoped tokens are rejected for this call, as they are for every path that is not in the table.
 pub(crate) fn refuses_limited(path: &str) -> bool {
     row(path).is_none_or(|(.., limited)| *limited == Limited::Refused)
 }
@@ -207,18 +208,18 @@ fn row(path: &str) -> Option<&'static (&'static str, Rule, Limited)> {
     CALLS.get(CALLS.binary_search_by_key(&path, |(name, ..)| name).ok()?)
 }
 
-/// What a call needs of the cluster.
+/// What a call requires from the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// Nothing: the call neither reads nor changes the cluster's state.
+    /// Nothing: the call neither reads nor changes the cluster state.
     Nothing,
-    /// The state that this node has applied. Without a majority it may be old, and the answer says so.
+    /// This node's applied state. Without a quorum it may be stale, and the response is marked accordingly.
     View,
-    /// A majority: the call changes something, or must see every acknowledged change.
+    /// A quorum: the call makes a change, or must see every acknowledged change.
     Majority,
 }
 
-/// What the call with this path and rule needs of the cluster. The rule decides, but for the calls that are named here.
+/// Returns what a call requires from the cluster. This follows from its rule, except for the calls listed here.
 pub(crate) fn need(path: &str, rule: Rule) -> Need {
     match path {
         "/jaco.v1.Cluster/Join"
@@ -241,7 +242,7 @@ pub(crate) fn need(path: &str, rule: Rule) -> Need {
     }
 }
 
-/// The calls that stream their answer. Their callers are judged again while the stream is open.
+/// The calls with a streaming response. Their callers are reauthorized while the stream is open.
 pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Audit/Query",
     "/jaco.v1.Backups/Init",
@@ -267,7 +268,7 @@ pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Watch/Subscribe",
 ];
 
-/// The calls that stream their request, too.
+/// The calls that also have a streaming request.
 pub(crate) const UPLOADS: &[&str] = &[
     "/jaco.v1.Builds/Build",
     "/jaco.v1.Deploy/Exec",

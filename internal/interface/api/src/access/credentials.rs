@@ -9,25 +9,27 @@ use jaco_types::{ErrorCode, UserError};
 use crate::caller::{LoginCookie, SocketClient};
 use crate::connections::tls_listener::TlsClient;
 
-/// The credentials of a caller, without any secret: they are kept while a stream is open.
+/// A caller's credentials. They contain no secret, because they are kept for as long as a stream is open.
 #[derive(Debug, Clone)]
 pub(crate) enum Credentials {
-    /// A connection to the control socket whose other end the kernel has identified.
+    /// A control socket connection whose peer credentials the kernel reported.
     Socket,
     /// A bearer token.
     Bearer(TokenHash),
-    /// The cookie of a browser at the dashboard's domain.
+    /// The session cookie of a browser on the dashboard domain.
     Login(TokenHash),
-    /// A certificate that the cluster's authority signed.
+    /// A certificate signed by the cluster CA.
     Certificate(Arc<RemoteIdentity>),
     /// Neither a token nor a certificate.
     Nothing,
 }
 
 impl Credentials {
-    /// The credentials of a request. A bearer token has precedence over a certificate, as it was given for this very call.
+    /// Reads the credentials of a request. A bearer token takes precedence over a certificate, because it was sent for
+    /// this specific call.
     ///
-    /// Errors: `token_invalid` for a malformed header; on the control socket, `request_too_large` and `permission_denied`.
+    /// Errors: `token_invalid` for a malformed header; on the control socket, `request_too_large` and
+    /// `permission_denied`.
     pub(crate) fn of<B>(request: &http::Request<B>) -> Result<Credentials, UserError> {
         if let Some(client) = request.extensions().get::<SocketClient>() {
             return socket(client);
@@ -43,7 +45,7 @@ impl Credentials {
         }
     }
 
-    /// Whether they are a node's certificate that has expired.
+    /// Returns whether the credentials are an expired node certificate.
     pub(crate) fn are_of_expired_node(&self) -> bool {
         let Credentials::Certificate(identity) = self else { return false };
         matches!(**identity, RemoteIdentity::Node { expired: true, .. })
@@ -61,7 +63,7 @@ fn socket(client: &SocketClient) -> Result<Credentials, UserError> {
     Ok(Credentials::Socket)
 }
 
-/// The token in `authorization: Bearer <64 hex>`.
+/// Parses the token in `authorization: Bearer <64 hex>`.
 fn bearer(headers: &HeaderMap) -> Result<Option<OperatorToken>, UserError> {
     let Some(value) = headers.get(header::AUTHORIZATION) else { return Ok(None) };
     let invalid = || {

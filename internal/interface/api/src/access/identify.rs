@@ -1,4 +1,4 @@
-//! Finds the operator or the node that has some credentials, in a view of the store. Pure.
+//! Authenticates a caller by looking up its credentials in a view of the cluster state. Pure.
 
 use jaco_controlplane::{Standing, standing};
 use jaco_identity::{RemoteIdentity, TokenHash};
@@ -28,7 +28,7 @@ pub(super) fn identify(
     }
 }
 
-/// The identity of every caller on the control socket, which has all rights.
+/// Returns the identity that all control socket callers share, which has every permission.
 pub(crate) fn identity_of_socket() -> Identity {
     Identity {
         name: LOCAL.into(),
@@ -44,7 +44,8 @@ fn by_login(view: &View, cookie: &TokenHash, now_ms: u64) -> Result<Caller, User
     let login = logins::find(view, cookie, now_ms)?;
     match logins::token_of(view, login)? {
         Some(token) => operator_of(token),
-        // The link was issued on the control socket. But the browser is not on the node, so the limits and checks of the network apply.
+        // The login link was issued on the control socket, but the browser is remote, so the limits and checks for
+        // network callers apply.
         None => Ok(Caller::Operator(Identity { local: false, ..identity_of_socket() })),
     }
 }
@@ -83,7 +84,7 @@ fn operator_with_key(view: &View, identity: &OperatorName, public_key: &str) -> 
         UserError::new(ErrorCode::TokenInvalid, format!("there is no identity {identity} in this cluster"))
             .with("identity", identity)
     })?;
-    // A revoked token takes all its certificates with it, and the error then names the token.
+    // Revoking a token also revokes all its certificates. In that case, the error names the token.
     let is_only_key_revoked = token.revoked_at_ms.is_none() && !token.certificate_keys.contains(public_key);
     if is_only_key_revoked {
         return Err(revoked("client certificate", identity));
@@ -117,7 +118,8 @@ fn revoked(what: &str, identity: &OperatorName) -> UserError {
     UserError::new(ErrorCode::TokenRevoked, format!("this {what} of {identity} was revoked")).with("identity", identity)
 }
 
-/// Checks that the holder of a node's certificate is a node of the cluster, as far as this node's own copy of the store knows.
+/// Checks that the holder of a node certificate is a cluster member, according to this node's copy of the cluster
+/// state.
 ///
 /// Errors: `node_removed`, `node_unknown`, `cluster_incarnation_mismatch`.
 pub(crate) fn check_node(view: &View, node: NodeId, public_key: &str, incarnation: u64) -> Result<(), UserError> {

@@ -1,4 +1,5 @@
-//! Puts the authorizer in front of the services of a listener, and words a refusal for the kind of client that has asked.
+//! Puts the authorizer in front of a listener's services, and formats each rejection for the kind of client that sent
+//! the request.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -48,7 +49,7 @@ where
         if request.method() != http::Method::HEAD {
             return self.answer(request);
         }
-        // The server would send a body, which breaks the stream of HTTP/2.
+        // Otherwise the server would send a body, which breaks the HTTP/2 stream.
         let answer = self.answer(request);
         Box::pin(async move { Ok(answer.await?.map(|_| Body::empty())) })
     }
@@ -74,7 +75,7 @@ where
         let is_grpc = !jaco_web::serves(path);
         let request = request.map(|body| {
             if !is_grpc {
-                // These limits are for the frames of gRPC. The dashboard and the HTTP API have their own.
+                // These limits apply to gRPC frames. The dashboard and the HTTP API have their own.
                 body
             } else if streams_request {
                 self.authorizer.call_limits.limit_stream(body)
@@ -88,7 +89,7 @@ where
     }
 }
 
-/// The answer to a refused request: for a browser or a client of the HTTP API, for a scraper, or for a client of gRPC.
+/// Builds the response to a rejected request, for a browser or HTTP API client, a metrics scraper, or a gRPC client.
 fn refusal(request: &http::Request<Body>, status: Status) -> http::Response<Body> {
     let path = request.uri().path();
     if jaco_web::serves(path) {

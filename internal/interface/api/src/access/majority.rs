@@ -1,7 +1,8 @@
-//! Decides what a node answers while it has no contact with a majority.
+//! Decides how a node responds while it has no contact with a quorum.
 //!
-//! For the first five seconds there may just be an election: calls that need a majority fail with `no_leader`, and clients try again. After
-//! that the node is cut off. It refuses such calls at once, with `quorum_lost`, and marks every read as possibly old.
+//! For the first five seconds, the cause may just be an election: calls that require a quorum fail with `no_leader`,
+//! and clients retry. After that, the node is considered partitioned. It rejects such calls immediately with
+//! `quorum_lost`, and marks every read as possibly stale.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,18 +16,19 @@ use tonic::body::Body;
 use crate::access::calls::Need;
 use crate::daemon::Consensus;
 
-/// How long a node may have no contact with a majority before it counts as cut off: no election takes longer. Until then operators'
-/// streams go on, and no read is marked as old.
+/// How long a node can be without quorum contact before it is considered partitioned. No election takes longer. Until
+/// then, operators' streams stay open, and reads are not marked as stale.
 pub const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 
-/// How long this node has been cut off, milliseconds; `None` when it is not. What it reads may then be old.
+/// Returns the milliseconds since the last quorum contact if this node is partitioned, in which case its reads may be
+/// stale.
 pub(crate) fn stale_ms(consensus: &dyn Consensus) -> Option<u64> {
     let silence = consensus.since_majority();
     (silence > CUT_OFF_AFTER).then(|| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Whether there is a leader, and this node had contact with a majority a moment ago. Both are needed: a node that is cut off goes on
-/// naming the leader that it followed last.
+/// Returns whether there is a leader and this node had recent quorum contact. Both are required, because a partitioned
+/// node still reports the last leader that it followed.
 pub fn has_quorum(leadership: Leadership, since_majority: Duration) -> bool {
     let knows_leader = match leadership {
         Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) } => true,
@@ -35,7 +37,7 @@ pub fn has_quorum(leadership: Leadership, since_majority: Duration) -> bool {
     knows_leader && since_majority <= CUT_OFF_AFTER
 }
 
-/// This node's contact with a majority of the cluster.
+/// Tracks this node's contact with a quorum.
 pub(super) struct Majority {
     pub(super) store: Arc<dyn Store>,
     pub(super) consensus: Arc<dyn Consensus>,
@@ -50,12 +52,12 @@ impl Majority {
         stale_ms(&*self.consensus).is_some()
     }
 
-    /// The node is not cut off before this time has passed.
+    /// Returns the minimum time until this node can be considered partitioned.
     pub(super) fn until_cut_off(&self) -> Duration {
         CUT_OFF_AFTER.saturating_sub(self.consensus.since_majority())
     }
 
-    /// Refuses a call that needs a majority on a node that is cut off, before any work is done for it.
+    /// Rejects a call that requires a quorum if this node is partitioned, before any work is done.
     pub(super) fn check(&self, need: Need) -> Result<(), UserError> {
         if need == Need::Majority && self.has_cluster() && self.is_cut_off() {
             return Err(ProposeError::QuorumLost.user_error());
@@ -67,7 +69,7 @@ impl Majority {
         self.store.view().cluster().is_some()
     }
 
-    /// Marks a read as possibly old, and corrects the error of a call that found no majority.
+    /// Marks a read as possibly stale, or corrects the error of a call that failed for lack of a quorum.
     pub(super) fn finish(&self, need: Need, mut answer: http::Response<Body>) -> http::Response<Body> {
         match need {
             Need::Nothing => answer,
@@ -89,7 +91,7 @@ impl Majority {
         }
     }
 
-    /// The refusal of a call that is not answered without a leader.
+    /// Returns the error for a call that is not served without a leader.
     pub(super) fn without_leader(&self) -> UserError {
         let code = if self.is_cut_off() { ErrorCode::QuorumLost } else { ErrorCode::NoLeader };
         UserError::new(
@@ -100,8 +102,8 @@ impl Majority {
     }
 }
 
-/// The right error for a call that found no majority: `quorum_lost` on a node that is cut off, `no_leader` before, when
-/// there may just be an election. `None` when the error is right already. Pure.
+/// Corrects the error of a call that failed for lack of a quorum: `quorum_lost` if this node is partitioned, or
+/// `no_leader` while the cause may just be an election. Returns `None` if the error is already correct. Pure.
 fn corrected(error: &UserError, is_cut_off: bool) -> Option<UserError> {
     match (error.code, is_cut_off) {
         (ErrorCode::NoLeader, true) => Some(ProposeError::QuorumLost.user_error()),

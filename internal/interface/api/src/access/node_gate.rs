@@ -1,7 +1,7 @@
-//! Refuses calls on the port for nodes before their body is read, when the calling node may not make them.
+//! Rejects unauthorized calls on the node-to-node port before their body is read.
 //!
-//! Any certificate of the cluster opens a connection to this port. A removed node, or a thief with a copy of its disk, must not be able to
-//! make this node hold large messages in memory.
+//! Any cluster certificate can open a connection to this port. A removed node, or an attacker with a copy of its disk,
+//! must not be able to make this node buffer large messages.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -13,7 +13,7 @@ use tower::{Layer, Service};
 
 use crate::InternalApi;
 
-/// The gate of one listener.
+/// The authorization layer of a node-to-node listener.
 #[derive(Clone)]
 pub(crate) struct NodeGate(pub(crate) InternalApi);
 
@@ -25,7 +25,7 @@ impl<S> Layer<S> for NodeGate {
     }
 }
 
-/// The service behind its gate.
+/// A service wrapped by [`NodeGate`].
 #[derive(Clone)]
 pub(crate) struct Gated<S> {
     api: InternalApi,
@@ -47,7 +47,7 @@ where
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let clone = self.inner.clone();
-        // The instance that reported to be ready must take the call.
+        // The call must go to the instance that reported readiness, not to its clone.
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let api = self.api.clone();
         Box::pin(async move {

@@ -1,7 +1,8 @@
-//! Holds the answers that are being sent over the network, so that the authorizer can end them.
+//! Tracks the responses that are being sent over the network, so that the authorizer can abort them.
 //!
-//! The HTTP/2 library polls an answer only while its client reads. So an answer cannot watch its caller's rights by itself: a revoked
-//! client that stops reading would keep its command in a container, and could go on typing there.
+//! The HTTP/2 library polls a response only while its client is reading, so a response cannot monitor its caller's
+//! permissions by itself. A revoked client that stops reading would keep its exec session, and could continue to send
+//! input to it.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -20,19 +21,19 @@ use crate::access::call_limits::CallPermit;
 use crate::access::calls::Rule;
 use crate::access::credentials::Credentials;
 
-/// An answer that its client has not taken completely.
+/// A response that its client has not finished reading.
 pub(super) struct OpenAnswer {
     pub(super) credentials: Credentials,
     pub(super) rule: Rule,
     state: Mutex<State>,
-    /// Wakes the task that sends the answer.
+    /// Wakes the task that sends the response.
     sender: AtomicWaker,
 }
 
 enum State {
-    /// The answer counts against the limits of its caller.
+    /// The response counts against its caller's limits.
     Sending { body: Body, _permit: CallPermit },
-    /// The authorizer has ended it. The reason is kept until it was sent.
+    /// The authorizer aborted the response. The error is kept until it has been sent.
     Ended(Option<UserError>),
 }
 
@@ -46,7 +47,7 @@ impl OpenAnswer {
         Arc::new(OpenAnswer { credentials, rule, state, sender: AtomicWaker::new() })
     }
 
-    /// Drops the handler's body, which ends its work. The client gets the reason as the status of the call.
+    /// Drops the handler's body, which cancels its work. The client receives `reason` as the call's status.
     pub(super) fn end(&self, reason: UserError) {
         let mut state = lock(&self.state);
         if matches!(*state, State::Sending { .. }) {
@@ -85,14 +86,14 @@ impl http_body::Body for AnswerBody {
     }
 }
 
-/// The open answers of one listener that are streams.
+/// The open streaming responses of one listener.
 #[derive(Default)]
 pub(super) struct OpenStreams(Mutex<Vec<Weak<OpenAnswer>>>);
 
 impl OpenStreams {
     pub(super) fn add(&self, stream: &Arc<OpenAnswer>) {
         let mut streams = lock(&self.0);
-        // Closed streams leave before the list grows, so the limits of open calls bound its size.
+        // Closed streams are pruned before the list grows, so the limits on concurrent calls bound its size.
         if streams.len() == streams.capacity() {
             streams.retain(|stream| stream.strong_count() > 0);
         }

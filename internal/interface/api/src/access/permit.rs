@@ -1,4 +1,4 @@
-//! Decides whether an identified caller may make a call. Pure.
+//! Decides whether an authenticated caller may make a call. Pure.
 
 use jaco_types::{ErrorCode, Role, UserError};
 
@@ -54,12 +54,13 @@ fn denied(text: &str) -> UserError {
     UserError::new(ErrorCode::PermissionDenied, text)
 }
 
-/// Checks that the caller's limit to deployments allows this call. Pages for scrapers have no row, and show all deployments.
+/// Checks that the caller's token scope allows this call. Scrape endpoints show all deployments, and are not in the
+/// table of calls.
 ///
 /// Errors: `permission_denied`.
 pub(super) fn permit_limited(path: &str, caller: &Caller) -> Result<(), UserError> {
     if jaco_web::serves(path) {
-        // A page of the dashboard shows only what its own calls get, and each of those is checked.
+        // A dashboard page shows only the results of its own API calls, each of which is checked.
         return Ok(());
     }
     let Caller::Operator(identity) = caller else { return Ok(()) };
@@ -69,14 +70,16 @@ pub(super) fn permit_limited(path: &str, caller: &Caller) -> Result<(), UserErro
     Ok(())
 }
 
-/// Whether a copy of a node serves this call. Its view of the cluster would mislead, and any other call might start a container.
+/// Returns whether a cloned node serves this call. Its view of the cluster would be misleading, and any other call
+/// might start a container.
 pub(super) fn is_served_by_copy(path: &str, caller: &Caller) -> bool {
-    // An anonymous caller must not learn the addresses in the refusal.
+    // The rejection contains addresses, which an anonymous caller must not see.
     matches!(caller, Caller::Anonymous)
         || matches!(path, "/jaco.v1.Cluster/NodeReset" | "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel")
 }
 
-/// Whether a node without a leader answers this call. It may have missed a revocation, so it gives operators on the network reads only.
+/// Returns whether a node without a leader serves this call. It may have missed a revocation, so remote operators get
+/// read-only access.
 pub(super) fn is_answered_without_leader(rule: Rule, caller: &Caller) -> bool {
     match caller {
         Caller::Operator(Identity { local: false, .. }) => match rule {

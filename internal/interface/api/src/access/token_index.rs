@@ -1,7 +1,7 @@
-//! Finds an operator's token by its hash, without a search through all tokens.
+//! Indexes operator tokens by hash, so that a lookup does not scan all tokens.
 //!
-//! The index is rebuilt only when a token's record has changed, so callers cannot cause that work. Hashes need no comparison in constant
-//! time, as a hash does not reveal its token.
+//! The index is rebuilt only when a token record changes, so callers cannot trigger that work. Hashes need no
+//! constant-time comparison, because a hash does not reveal its token.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use jaco_identity::TokenHash;
 use jaco_state::View;
 use jaco_types::{OperatorName, Token};
 
-/// The index. A search brings it up to date with the given view.
+/// The token index. Each lookup first updates it to match the given view.
 #[derive(Default)]
 pub(crate) struct TokenIndex {
     built: Mutex<Arc<Built>>,
@@ -24,7 +24,7 @@ struct Built {
 }
 
 impl TokenIndex {
-    /// The token with this hash in this view.
+    /// Returns the token with this hash in this view.
     pub(crate) fn find<'a>(&self, view: &'a View, hash: &TokenHash) -> Option<&'a Token> {
         let built = self.built_of(view);
         view.get::<Token>(built.names.get(hash)?.as_str())
@@ -44,7 +44,7 @@ impl Built {
         let mut names: HashMap<TokenHash, OperatorName> = HashMap::with_capacity(view.count::<Token>());
         for token in view.list::<Token>() {
             let Ok(hash) = token.hash.parse() else { continue };
-            // A token may have several names. Once it is revoked under one of them, it counts as revoked.
+            // A token may have several names. If it is revoked under any of them, it counts as revoked.
             if token.revoked_at_ms.is_some() || !names.contains_key(&hash) {
                 names.insert(hash, token.identity.clone());
             }

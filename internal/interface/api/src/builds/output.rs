@@ -1,4 +1,4 @@
-//! Stores the output of a build among the logs of its service.
+//! Stores build output in the logs of its service.
 
 use futures_util::{StreamExt, stream};
 use jaco_logs::Subject;
@@ -12,7 +12,7 @@ use crate::daemon::Answers;
 const LINES_AT_ONCE: usize = 16;
 
 impl Api {
-    /// The same events. Each line is stored before it is passed on.
+    /// Passes the events through, and stores each line before it is forwarded.
     pub(super) fn storing_output(
         &self,
         deployment: DeploymentName,

@@ -1,7 +1,8 @@
-//! Closes connections when their server ends, and when they are idle.
+//! Closes connections when their server stops, and when they are idle.
 //!
-//! The HTTP/2 library serves each connection in a task of its own, which outlives the server: it would go on with parts of the daemon that
-//! have been replaced. And an idle connection would keep its permit for ever, as HTTP/2 has no deadline for it.
+//! The HTTP/2 library serves each connection in its own task, which outlives the server and would keep using daemon
+//! components that have been replaced. An idle connection would also hold its permit forever, because HTTP/2 has no
+//! idle timeout.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connections::usage::ConnectionUse;
 
-/// A connection that breaks when `end` is cancelled.
+/// Wraps a connection so that it is aborted when `end` is canceled.
 pub(crate) fn closed_by<S>(connection: S, end: &CancellationToken) -> Closable<S> {
-    // A child token has a lock of its own, so that connections do not contend for one.
+    // A child token has its own lock, so connections do not contend for a shared one.
     Closable::new(connection, end.child_token())
 }
 
-/// A connection that breaks when it loses its permit, and ends when it is idle.
+/// Wraps a connection so that it is aborted when it loses its permit, and closed when it is idle.
 pub(crate) fn closed_when_idle<S>(connection: S, usage: Arc<ConnectionUse>) -> Closable<S> {
     let mut next_check = Box::pin(tokio::time::sleep_until(Instant::now()));
     closed_by(connection, &usage.permit().end).until_idle(move |cx| {
@@ -47,7 +48,7 @@ mod tests {
         Arc::new(ConnectionUse::new(permit, timeouts))
     }
 
-    /// Seconds until the server reads the end of the connection.
+    /// Returns the seconds until the server reads EOF from the connection.
     async fn time_to_end(stream: &mut Closable<tokio::io::DuplexStream>) -> u64 {
         let begin = Instant::now();
         assert_eq!(stream.read(&mut [0; 8]).await.unwrap(), 0);

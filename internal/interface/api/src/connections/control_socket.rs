@@ -1,4 +1,4 @@
-//! Accepts connections on the control socket, with a limit on their number.
+//! Accepts connections on the control socket, up to a limit.
 
 use std::io;
 use std::pin::Pin;
@@ -16,10 +16,12 @@ use crate::caller::SocketClient;
 use crate::connections::closing::closed_by;
 use crate::connections::listening::{Listening, OUT_OF_DESCRIPTORS, is_out_of_descriptors};
 
-/// Maximum number of connections over the limit that are open at once, so that their calls can be refused. More wait in the kernel's queue.
+/// The maximum number of over-limit connections that are kept open so that their calls can be rejected. Additional
+/// connections wait in the listen backlog.
 const REFUSALS: usize = 64;
 
-/// Accepts connections until `stop`. Those over the limit are accepted, too, so that their calls are refused with a reason.
+/// Accepts connections until `stop`. Connections over the limit are accepted too, so that their calls can be rejected
+/// with a reason.
 pub(crate) fn listen(
     listener: UnixListener,
     limit: usize,

@@ -1,4 +1,4 @@
-//! Defines what a listener gives to its server, on the control socket as on a port.
+//! Defines the interface between a listener and its server, for both the control socket and TCP ports.
 
 use std::io;
 use std::time::Duration;
@@ -8,24 +8,24 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Connections that wait to be served.
+/// The maximum number of accepted connections that wait to be served.
 const WAITING: usize = 16;
 
-/// Pause after the process ran out of file descriptors. Meanwhile connections wait in the kernel's queue.
+/// The delay after the process runs out of file descriptors. Meanwhile, connections wait in the listen backlog.
 pub(super) const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(100);
 
-/// A listener that takes connections while `accepting` is polled.
+/// A listener that accepts connections while `accepting` is polled.
 pub(crate) struct Listening<C> {
-    /// The connections that it has taken.
+    /// The accepted connections.
     pub(crate) connections: ReceiverStream<C>,
-    /// Completes when the listener is stopped, or takes no connections any more.
+    /// Completes when the listener is stopped or can no longer accept connections.
     pub(crate) accepting: BoxFuture<'static, io::Result<()>>,
     /// Closes every connection when it is dropped.
     pub(crate) closer: DropGuard,
 }
 
 impl<C> Listening<C> {
-    /// `accept` gets the queue for its connections, and the token that must close them.
+    /// `accept` receives the queue for its connections, and the token that must close them.
     pub(super) fn new<F>(accept: impl FnOnce(mpsc::Sender<C>, CancellationToken) -> F) -> Self
     where
         F: Future<Output = io::Result<()>> + Send + 'static,
@@ -40,7 +40,8 @@ impl<C> Listening<C> {
     }
 }
 
-/// Whether this process or the system has too many open files. That passes, so it does not end a listener.
+/// Returns whether this process or the system has too many open files. The condition is temporary, so it does not stop
+/// a listener.
 pub(super) fn is_out_of_descriptors(error: &io::Error) -> bool {
     const ENFILE: i32 = 23;
     const EMFILE: i32 = 24;

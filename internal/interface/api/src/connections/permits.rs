@@ -1,9 +1,10 @@
-//! Limits the open connections of a port: in all, for each address and for each identity.
+//! Limits the open connections on a port: in total, per address and per identity.
 //!
-//! Every connection takes a permit. Until its caller is identified it only borrows the permit: when none is free, a new connection takes the
-//! oldest borrowed one. So a flood of silent connections replaces itself and locks nobody out. Once the caller is identified, by a
-//! certificate or a token, the connection keeps its permit, which counts for that identity. An identity that keeps as many permits as it may
-//! borrows the others. Some permits are reserved for peers with a certificate.
+//! Every connection takes a permit. Until its caller is authenticated, the permit is only borrowed: if none is free, a
+//! new connection evicts the oldest borrower. A flood of idle connections therefore evicts itself and locks nobody out.
+//! Once the caller is authenticated by a certificate or token, the connection keeps its permit, which then counts
+//! against that identity. An identity that has reached its limit borrows any additional permits. Some permits are
+//! reserved for peers with a certificate.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,10 +14,10 @@ use jaco_identity::RemoteIdentity;
 use jaco_types::{NodeId, client_network};
 use tokio_util::sync::CancellationToken;
 
-/// The party that a connection counts for.
+/// The party that a connection counts against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Holder {
-    /// A client without a certificate: its network address, for IPv6 its /64.
+    /// A client without a certificate, identified by its IP address, or by its /64 for IPv6.
     Address(IpAddr),
     /// An operator, by name.
     Operator(Arc<str>),
@@ -25,7 +26,7 @@ pub(crate) enum Holder {
 }
 
 impl Holder {
-    /// The holder of a connection whose handshake succeeded.
+    /// Returns the holder of a connection whose handshake succeeded.
     pub(crate) fn of(identity: &RemoteIdentity, address: IpAddr) -> Holder {
         match identity {
             RemoteIdentity::None => Holder::Address(client_network(address)),
@@ -35,16 +36,16 @@ impl Holder {
     }
 }
 
-/// The numbers of permits.
+/// The maximum numbers of permits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PermitLimits {
-    /// In all, without those of nodes: no operator and no anonymous caller can lock a node out.
+    /// The total. Nodes are excluded, so that neither operators nor anonymous callers can lock a node out.
     pub(crate) all: usize,
-    /// Of those, for peers without a certificate.
+    /// The part of the total that peers without a certificate can use.
     pub(crate) uncertified: usize,
-    /// For one address.
+    /// Per address.
     pub(crate) per_address: usize,
-    /// For one operator or node.
+    /// Per operator or node.
     pub(crate) per_identity: usize,
 }
 
@@ -67,18 +68,18 @@ struct Entry {
     first_holder: Holder,
     /// The holder that keeps the permit; `None` while it is borrowed.
     keeper: Option<Holder>,
-    /// Ends the connection when another one takes its permit.
+    /// Closes the connection when another one evicts it.
     end: CancellationToken,
 }
 
 impl Entry {
-    /// The holder that the permit counts for now.
+    /// Returns the holder that the permit currently counts against.
     fn holder(&self) -> &Holder {
         self.keeper.as_ref().unwrap_or(&self.first_holder)
     }
 }
 
-/// Whether a new connection gets a permit, and which one.
+/// Whether a new connection gets a permit, and which connection it evicts.
 #[derive(Debug, PartialEq, Eq)]
 enum PermitDecision {
     Free,
@@ -95,8 +96,8 @@ impl ConnectionPermits {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A permit for a new connection; `None` when there is none. The connection must close when the permit's `end` is
-    /// cancelled, which happens at the latest when `server` is.
+    /// Takes a permit for a new connection, or returns `None` if none is available. The connection must close when the
+    /// permit's `end` is canceled, which happens at the latest when `server` is canceled.
     pub(crate) fn take(&self, holder: Holder, server: &CancellationToken) -> Option<ConnectionPermit> {
         let mut taken = self.taken();
         match taken.judge(&self.limits, &holder) {
@@ -148,17 +149,17 @@ impl Taken {
     }
 }
 
-/// A connection's permit; free again when dropped.
+/// A connection's permit, which is released when dropped.
 pub(crate) struct ConnectionPermit {
     permits: ConnectionPermits,
     id: u64,
-    /// Cancelled when another connection takes the permit, and when the server ends.
+    /// Canceled when another connection evicts this one, or when the server stops.
     pub(crate) end: CancellationToken,
 }
 
 impl ConnectionPermit {
-    /// Keeps the permit for this identified caller, so that no other connection can take it. Has no effect when the caller keeps as many
-    /// permits as it may already.
+    /// Assigns the permit to this authenticated caller, so that the connection cannot be evicted. Has no effect if the
+    /// caller has already reached its limit.
     pub(crate) fn keep(&self, caller: Holder) {
         let mut taken = self.permits.taken();
         let kept = taken.count(|holder| *holder == caller);
@@ -170,7 +171,7 @@ impl ConnectionPermit {
         }
     }
 
-    /// Makes the permit a borrowed one again, as after a revocation.
+    /// Marks the permit as borrowed again, for example after a revocation.
     pub(crate) fn lend(&self) {
         if let Some(entry) = self.permits.taken().entries.get_mut(&self.id) {
             entry.keeper = None;

@@ -1,6 +1,6 @@
-//! Accepts TLS connections from the network, with limits on their number and on the time of a handshake.
+//! Accepts TLS connections, with limits on their number and a handshake timeout.
 //!
-//! Garbage, slow clients and floods must cost a closed connection and nothing else.
+//! Garbage input, slow clients and floods must cost no more than a closed connection.
 
 use std::io;
 use std::net::IpAddr;
@@ -24,18 +24,19 @@ use crate::connections::usage::{ConnectionUse, Timeouts};
 /// The limits of one port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortLimits {
-    /// Connections at once, without those of nodes. A quarter is reserved for clients with a certificate.
+    /// The maximum number of concurrent connections, excluding nodes. A quarter is reserved for clients with a
+    /// certificate.
     pub connections: usize,
-    /// Connections of one address (for IPv6: of one /64) without a certificate.
+    /// The maximum number of connections without a certificate per address (per /64 for IPv6).
     pub per_address: usize,
-    /// Connections of one node, or of one operator with a client certificate.
+    /// The maximum number of connections per node, or per operator with a client certificate.
     pub per_identity: usize,
-    /// Handshakes at once, at most half of them from one address. One more replaces the oldest: an honest client completes its handshake
-    /// within moments.
+    /// The maximum number of concurrent handshakes, at most half of them from one address. An additional handshake
+    /// evicts the oldest, because a legitimate client completes its handshake quickly.
     pub handshakes: usize,
-    /// Time after which a connection is closed if it has had no call with a valid token or certificate.
+    /// The time after which a connection is closed if it has made no authenticated call.
     pub unidentified: Duration,
-    /// Time after the last call until the connection is closed.
+    /// The idle timeout, measured from the last call.
     pub idle: Duration,
 }
 
@@ -62,37 +63,38 @@ impl PortLimits {
         }
     }
 
-    /// The limits for connections in their handshake: none of them has shown a certificate yet.
+    /// Returns the limits for connections that are still in their handshake, none of which has presented a certificate
+    /// yet.
     fn handshake_permits(&self) -> PermitLimits {
         let half = self.handshakes.div_ceil(2);
         PermitLimits { all: self.handshakes, uncertified: self.handshakes, per_address: half, per_identity: 0 }
     }
 }
 
-/// The other end of a connection, for the handlers.
+/// The peer of a TLS connection, as handlers see it.
 #[derive(Clone)]
 pub(crate) struct TlsClient {
-    /// The identity in its certificate, if it has shown one.
+    /// The identity in the client certificate, if one was presented.
     pub(crate) identity: Arc<RemoteIdentity>,
-    /// The address that the connection comes from.
+    /// The client's IP address.
     pub(crate) address: IpAddr,
-    /// Counts the connection's calls; absent in tests without a connection.
+    /// Counts the connection's calls. `None` in tests that have no connection.
     pub(crate) usage: Option<Arc<ConnectionUse>>,
 }
 
-/// The parts that a new connection of one port needs.
+/// The state needed to set up a new connection on a port.
 #[derive(Clone)]
 struct Reception {
     acceptor: Acceptor,
     limits: PortLimits,
     permits: ConnectionPermits,
     connections: mpsc::Sender<TlsConnection>,
-    /// Ends every connection.
+    /// Closes every connection.
     closed: CancellationToken,
 }
 
-/// Accepts connections until `stop`, and hands over those whose handshake succeeded. Unfinished handshakes are dropped at the end. Each
-/// connection must end with its permit.
+/// Accepts connections until `stop`, and yields those whose handshake succeeded. Unfinished handshakes are dropped on
+/// shutdown. Each connection must close when it loses its permit.
 pub(crate) fn listen(
     listener: TcpListener,
     acceptor: Acceptor,
@@ -133,7 +135,7 @@ async fn accept(listener: TcpListener, reception: Reception, stop: CancellationT
 }
 
 impl Reception {
-    /// Does the handshake of a connection and gives it a permit.
+    /// Performs the TLS handshake and takes a permit for the connection.
     async fn receive(self, stream: TcpStream, address: IpAddr, handshake: ConnectionPermit) {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%address, %error, "a connection was gone before its handshake");
@@ -167,7 +169,7 @@ impl Reception {
     }
 }
 
-/// A connection after its handshake. It keeps its permit until it is closed.
+/// A connection that has completed its handshake. It holds its permit until it is closed.
 pub(crate) struct TlsConnection {
     stream: TlsStream<TcpStream>,
     client: TlsClient,

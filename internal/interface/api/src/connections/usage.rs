@@ -1,8 +1,10 @@
-//! Decides how long a network connection is kept open, by the calls on it that the authorizer reports.
+//! Decides how long a network connection stays open, based on the calls that the authorizer reports for it.
 //!
-//! - Until a caller is identified, a connection is kept for seconds only, and carries few calls at once.
-//! - After that it is kept as long as calls of identified callers run, and some minutes longer.
-//! - When no such call runs, an anonymous call puts the connection back to the beginning. That happens after a revocation.
+//! - Until a caller is authenticated, the connection stays open for only a few seconds, and allows few concurrent
+//!   calls.
+//! - After that, it stays open while authenticated calls are running, and for a few minutes afterward.
+//! - If no authenticated call is running, an anonymous call resets the connection to unauthenticated. This happens
+//!   after a revocation.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,19 +15,19 @@ use tokio::time::Instant;
 use crate::connections::permits::{ConnectionPermit, Holder};
 use crate::limits::over_limit;
 
-/// An anonymous call may keep its connection open for this many times the usual time: a join waits for a majority.
+/// The factor by which a running anonymous call extends the timeout, because a join waits for a quorum.
 const EXTENSION: u32 = 4;
 
-/// How long a connection is kept.
+/// How long a connection stays open.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Timeouts {
-    /// Until a caller is identified.
+    /// The timeout until a caller is authenticated.
     pub(crate) unidentified: Duration,
-    /// After the last call of an identified caller.
+    /// The timeout after the last authenticated call.
     pub(crate) idle: Duration,
 }
 
-/// The use of one connection. Shared by the connection's stream and the authorizer.
+/// Tracks the calls on one connection. Shared by the connection's stream and the authorizer.
 pub(crate) struct ConnectionUse {
     permit: ConnectionPermit,
     timeouts: Timeouts,
@@ -34,14 +36,14 @@ pub(crate) struct ConnectionUse {
 
 #[derive(Debug, Clone, Copy)]
 struct State {
-    /// Since when no caller has been identified.
+    /// When the connection was opened or last became unauthenticated.
     begin: Instant,
     identified: bool,
-    /// Running calls of identified callers.
+    /// The number of running authenticated calls.
     calls: usize,
-    /// Running calls of anonymous callers.
+    /// The number of running anonymous calls.
     anonymous_calls: usize,
-    /// When the last call of an identified caller ended.
+    /// When the last authenticated call finished.
     idle_since: Instant,
 }
 
@@ -60,7 +62,8 @@ impl ConnectionUse {
         &self.permit
     }
 
-    /// Counts a call until it is dropped. `most_anonymous` is the limit of calls at once until a caller is identified.
+    /// Counts a call until the result is dropped. `most_anonymous` limits the concurrent calls until a caller is
+    /// authenticated.
     ///
     /// Errors: `request_too_large`.
     pub(crate) fn begin_call(
@@ -89,7 +92,7 @@ impl ConnectionUse {
         Ok(Call { connection: self.clone(), is_identified })
     }
 
-    /// When to check again whether the connection is in use; `None` when it must be closed.
+    /// Returns when to check again whether the connection is in use, or `None` if it must be closed.
     pub(crate) fn next_check(&self, now: Instant) -> Option<Instant> {
         self.state().next_check(self.timeouts, now)
     }
@@ -161,7 +164,7 @@ mod tests {
         drop(call(None));
         assert_eq!(connection.next_check(Instant::now()), Some(Instant::now() + TIMEOUTS.idle), "its watch goes on");
         drop(watch);
-        // The token was revoked. A call follows every ten seconds, and each is refused.
+        // The token was revoked. The client calls every ten seconds, and each call is rejected.
         let revoked = Instant::now();
         while connection.next_check(Instant::now()).is_some() {
             drop(call(None));

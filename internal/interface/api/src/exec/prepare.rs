@@ -1,4 +1,4 @@
-//! Finds the node of an exec, checks the requester's rights, and describes the exec for the audit log. Pure.
+//! Finds the node for an exec session, checks the requester's permissions, and builds the audit event. Pure.
 
 use jaco_controlplane::{AllowedBinds, check_projects_level, judge_exec, judge_host_access, one_off_node};
 use jaco_proto::v1;
@@ -13,7 +13,7 @@ use super::target;
 use crate::daemon::{PermittedExec, Subject};
 use crate::read::find_deployment;
 
-/// Longest program name or path in the audit log, characters.
+/// The maximum length of an executable name or path in the audit log, in characters.
 const LETTERS: usize = 200;
 
 pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> Result<PermittedExec, UserError> {
@@ -50,13 +50,14 @@ fn refuse_sleeping_preview(view: &View, target: &str) -> Result<(), UserError> {
     Ok(())
 }
 
-/// Where an exec runs.
+/// Where an exec session runs.
 struct Place {
     node: NodeId,
     subject: Subject,
 }
 
-/// Places a new container of a service. The requester needs the rights on the host that an apply of the deployment would need.
+/// Selects the node for a one-off container. The requester needs the same host access permissions as for applying the
+/// deployment.
 fn place_one_off(view: &View, by: &Requester, target: &str) -> Result<Place, UserError> {
     let (name, service) = target.split_once('/').unwrap_or((target, ""));
     by.deployments.check(&by.identity, name)?;
@@ -73,7 +74,7 @@ fn place_one_off(view: &View, by: &Requester, target: &str) -> Result<Place, Use
     Ok(Place { node, subject })
 }
 
-/// The service with this name. The name may be empty if the deployment has only one.
+/// Finds the service with this name. The name may be empty if the deployment has only one service.
 fn find_service<'a>(
     spec: &'a DeploymentSpec,
     deployment: &str,
@@ -90,8 +91,8 @@ fn find_service<'a>(
     })
 }
 
-/// The audit event. It has no arguments and no variables, as they may hold passwords. Some users quote a whole command line as the program,
-/// so the program's name ends at the first space.
+/// Builds the audit event. Arguments and environment variables are omitted, because they may contain passwords. Some
+/// users quote a whole command line as the executable, so its name is truncated at the first space.
 pub(super) fn audit(view: &View, exec: &PermittedExec, host: &str) -> Transaction {
     let program = |command: &[String]| {
         command.first().and_then(|program| program.split_whitespace().next()).unwrap_or_default().to_owned()

@@ -1,4 +1,4 @@
-//! Finds the container that a user names. Pure.
+//! Resolves a user-supplied target to a container. Pure.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,11 @@ use jaco_types::{Deployment, ErrorCode, ReplicaObserved, ReplicaState, ServiceNa
 
 use crate::read::{check_service, find_deployment};
 
-/// Finds a replica and the engine's id of its container. The target is a replica's id, `deployment/service`, or a deployment with one
-/// service; of several replicas, one in the state `running` is preferred.
+/// Finds a replica and its Docker container ID. The target is a replica ID, `deployment/service`, or a deployment with
+/// a single service. If there are several replicas, a `running` one is preferred.
 ///
-/// Errors: `replica_not_found`, `deployment_not_found`, `unknown_service`; `validation_failed` for a deployment with several services;
-/// `conflict` when nothing runs.
+/// Errors: `replica_not_found`, `deployment_not_found`, `unknown_service`; `validation_failed` for a deployment with
+/// several services; `conflict` if nothing is running.
 pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObserved, &'a str), UserError> {
     if let Some(replica) = view.get::<ReplicaObserved>(target) {
         return running(replica).ok_or_else(|| {
@@ -53,8 +53,8 @@ pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
     })
 }
 
-/// A replica with its present container: its own, or the outgoing one until its own exists. A replica that still waits for its health
-/// check counts, as that is when users want to look inside.
+/// Returns the replica with its current container, or the outgoing container until the new one exists. A replica that
+/// is still waiting for its health check counts, because that is when users want to look inside.
 fn running(replica: &ReplicaObserved) -> Option<(&ReplicaObserved, &str)> {
     let may_run = match replica.state {
         ReplicaState::Running

@@ -1,4 +1,4 @@
-//! Keeps a node from leaving with the last copy of an image that no registry has.
+//! Prevents removing a node that has the last copy of an image that is in no registry.
 
 use jaco_image_store::needed_images;
 use jaco_proto::v1;
@@ -9,7 +9,9 @@ use crate::Api;
 type Answers<'a> = [(&'a Node, Result<v1::NodeImages, UserError>)];
 
 impl Api {
-    /// Errors: `conflict`. The other nodes make their copies by themselves, so it passes soon.
+    /// Checks that the node does not have the only copy of a required image.
+    ///
+    /// Errors: `conflict`. The other nodes replicate images automatically, so the condition clears soon.
     pub(crate) async fn refuse_last_copies(&self, hostname: &str) -> Result<(), UserError> {
         let view = self.view()?;
         let own = needed_images(&view).into_iter().filter(|(_, needed)| needed.image.repository.is_none());

@@ -1,4 +1,4 @@
-//! Lists the images that the kept revisions name by digest. Pure.
+//! Lists the images that the retained revisions refer to by digest. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ fn is_pinned_tag(service: &ServiceSpec) -> bool {
     service.container.digest.is_some() && service.image_source == ImageSource::Registry
 }
 
-/// The pinned tags of the active revisions.
+/// Returns the pinned tags of the active revisions.
 pub(super) fn active_tags(view: &View) -> BTreeSet<String> {
     let active =
         view.kept_services().filter(|(revision, _, service)| is_active(view, revision) && is_pinned_tag(service));

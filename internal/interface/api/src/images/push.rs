@@ -1,4 +1,5 @@
-//! Serves `Images.Push`: takes the missing layers of an image, has it copied to the voters, and gives it its tag or its ticket.
+//! Serves `Images.Push`: receives an image's missing layers, replicates it to the voters, and assigns it a tag or a
+//! build ticket.
 
 use std::sync::Arc;
 
@@ -20,14 +21,14 @@ use crate::long_calls::requester;
 /// A fingerprint has 64 digits.
 const MAX_FINGERPRINT_BYTES: usize = 64;
 
-/// What becomes of the image.
+/// What the pushed image is for.
 enum Purpose {
     Tag(String),
     Build { deployment: DeploymentName, fingerprint: String },
 }
 
 impl Api {
-    /// The work runs in the stream of answers, so it ends when the client goes.
+    /// Starts a push. The work runs inside the response stream, so it stops when the client disconnects.
     pub(super) async fn open_push(
         &self,
         caller: &Identity,
@@ -78,7 +79,7 @@ impl Api {
                 Some(v1::BuildTicket { node_id: parts.node.0, id })
             }
             Purpose::Tag(tag) => {
-                // The upload may have taken long, so the rights are read again.
+                // The upload may have taken a long time, so check the permissions again.
                 let view = self.current_view().await?;
                 let by = requester(&view, identity)?;
                 let now_ms = parts.images()?.now_ms();
@@ -91,7 +92,7 @@ impl Api {
     }
 }
 
-/// Nothing is pulled here, so an image with the wrong form is bad input.
+/// Converts an upload error. Nothing is pulled here, so a malformed image is invalid input.
 fn refusal(error: ImageError) -> UserError {
     match error {
         ImageError::Invalid(text) => UserError::new(ErrorCode::ValidationFailed, text),

@@ -1,4 +1,4 @@
-//! Limits anonymous callers: the calls in a row of each address, and the bytes of all their requests together.
+//! Limits anonymous callers: the call rate per address, and the total size of their in-flight requests.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,17 +10,18 @@ use tokio::time::Instant;
 
 use crate::limits::{AnonymousLimits, over_limit};
 
-/// Maximum number of addresses that are remembered. A caller with more addresses than these escapes the limit on calls.
+/// The maximum number of tracked addresses. A caller with more addresses than this can evade the rate limit.
 const ADDRESSES: usize = 16_384;
-/// The first bytes of each request, which do not count: a small one such as a join finds room even when others send much.
+/// The first bytes of each request do not count, so that a small request such as a join succeeds even if others send a
+/// lot of data.
 const FREE_BYTES: usize = 4096;
 
-/// What anonymous callers use of this node.
+/// Tracks the resources that anonymous callers use on this node.
 pub(crate) struct AnonymousCallers {
     limits: AnonymousLimits,
-    /// By address: when it may make a full burst of calls again. Absent when it may now.
+    /// For each address, when its full burst is available again. An address with no entry has its full burst.
     calls: Mutex<HashMap<IpAddr, Instant>>,
-    /// Bytes of their requests that are in memory, without the free ones.
+    /// The bytes of their requests that are in memory, excluding the exempt bytes.
     bytes: AtomicUsize,
 }
 
@@ -29,9 +30,9 @@ impl AnonymousCallers {
         AnonymousCallers { limits, calls: Mutex::default(), bytes: AtomicUsize::new(0) }
     }
 
-    /// Counts a call without a valid token or certificate.
+    /// Counts an unauthenticated call against the rate limit.
     ///
-    /// Errors: `request_too_large` when this address has made too many.
+    /// Errors: `request_too_large` if this address has made too many calls.
     pub(crate) fn count_call(&self, address: IpAddr, now: Instant) -> Result<(), UserError> {
         let address = client_network(address);
         let AnonymousLimits { burst, interval, .. } = self.limits;
@@ -54,7 +55,7 @@ impl AnonymousCallers {
         Ok(())
     }
 
-    /// Starts to count the bytes of one request.
+    /// Starts counting the bytes of one request.
     pub(crate) fn open_account(self: &Arc<Self>) -> Arc<Account> {
         Arc::new(Account { callers: self.clone(), bytes: AtomicUsize::new(0) })
     }
@@ -65,23 +66,23 @@ impl AnonymousCallers {
     }
 }
 
-/// The bytes that one request of an anonymous caller holds until it is answered.
+/// The bytes that one anonymous request holds until its response is sent.
 pub(crate) struct Account {
     callers: Arc<AnonymousCallers>,
     bytes: AtomicUsize,
 }
 
-/// How many bytes of a request count.
+/// Returns how many bytes of a request count against the limit.
 fn counted(bytes: usize) -> usize {
     bytes.saturating_sub(FREE_BYTES)
 }
 
 impl Account {
-    /// Counts bytes that arrived.
+    /// Counts received bytes.
     ///
-    /// Errors: `request_too_large` when all anonymous callers together hold too many.
+    /// Errors: `request_too_large` if the total for all anonymous callers exceeds the limit.
     pub(crate) fn add(&self, bytes: usize) -> Result<(), UserError> {
-        // Only one task reads a request, so its count does not change in between.
+        // Only one task reads a request, so its count cannot change between the load and the store.
         let before = self.bytes.load(Ordering::Relaxed);
         let more = counted(before + bytes) - counted(before);
         let most = self.callers.limits.bytes;

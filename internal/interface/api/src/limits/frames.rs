@@ -1,4 +1,4 @@
-//! Reads the frames of a gRPC request, for the limits on requests with one message and with many.
+//! Parses gRPC message framing, for the limits on unary and streaming requests.
 
 use bytes::Bytes;
 use http_body::Frame;
@@ -6,16 +6,16 @@ use jaco_proto::to_status;
 use jaco_types::UserError;
 use tonic::Status;
 
-/// Bytes before each gRPC message: whether it is compressed, and its length in four bytes.
+/// The size of the prefix before each gRPC message: a compression flag and a four-byte length.
 pub(super) const HEAD: usize = 5;
 
-/// The length of the message after this head; `None` until the head is complete.
+/// Returns the message length in this prefix, or `None` until the prefix is complete.
 pub(super) fn announced_length(head: &[u8]) -> Option<usize> {
     let [_is_compressed, length @ ..] = <[u8; HEAD]>::try_from(head).ok()?;
     Some(u32::from_be_bytes(length) as usize)
 }
 
-/// Passes a frame on, unless `check` refuses its data.
+/// Passes a frame through, unless `check` rejects its data.
 pub(super) fn checked(
     frame: Frame<Bytes>,
     check: impl FnOnce(&[u8]) -> Result<(), UserError>,
@@ -33,13 +33,13 @@ pub(super) mod testing {
 
     use super::*;
 
-    /// A body with these pieces that never ends.
+    /// Returns a body that yields these chunks and never ends.
     pub(crate) fn endless_body(pieces: Vec<Vec<u8>>) -> Body {
         let frames = stream::iter(pieces).map(|piece| Ok::<_, Status>(Frame::data(Bytes::from(piece))));
         Body::new(http_body_util::StreamBody::new(frames.chain(stream::pending())))
     }
 
-    /// A head that announces `length`, and this many bytes after it.
+    /// Returns a prefix that declares `length`, followed by this many bytes.
     pub(crate) fn message(length: u32, bytes: usize) -> Vec<u8> {
         [&[0][..], &length.to_be_bytes(), &vec![7; bytes]].concat()
     }

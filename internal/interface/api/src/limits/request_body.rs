@@ -1,6 +1,6 @@
-//! Limits a request while it arrives: its announced length, the bytes that really come, and the time they take.
+//! Limits a unary request while it is being received: its declared length, its actual size, and the time it takes.
 //!
-//! These checks come before the RPC library, which would hold all bytes in memory.
+//! These checks run before the RPC library, which would buffer all bytes in memory.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -20,24 +20,24 @@ use crate::limits::anonymous::Account;
 use crate::limits::frames::{HEAD, announced_length, checked};
 use crate::limits::over_limit;
 
-/// The limits of one request.
+/// The limits for one request.
 pub(crate) struct RequestLimits {
-    /// Longest message, bytes.
+    /// The maximum message size, in bytes.
     pub(crate) bytes: usize,
-    /// Longest time until the request has arrived.
+    /// The timeout for receiving the request.
     pub(crate) time: Duration,
     /// Counts the bytes of an anonymous caller.
     pub(crate) account: Option<Arc<Account>>,
 }
 
-/// The body of a request with one message, which ends with an error when it is over a limit.
+/// The body of a unary request, which fails if it exceeds a limit.
 pub(crate) struct RequestBody {
     body: Body,
     limits: RequestLimits,
     deadline: Pin<Box<Sleep>>,
-    /// The first bytes, until the message's length is known.
+    /// Buffers the message prefix until the length is known.
     head: Vec<u8>,
-    /// Bytes that may still arrive. Until the message's length is known, this assumes the longest one.
+    /// The bytes that may still arrive. Until the length is known, this assumes the maximum message size.
     left: usize,
 }
 
@@ -53,7 +53,7 @@ impl RequestBody {
         over_limit(format!("the request has {size} bytes and the limit is {limit}"), limit, "bytes").with("size", size)
     }
 
-    /// Counts bytes that arrived, and checks them against the limits.
+    /// Counts received bytes, and checks them against the limits.
     fn account(&mut self, data: &[u8]) -> Result<(), UserError> {
         if self.head.len() < HEAD {
             let missing = HEAD - self.head.len();
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
     use crate::limits::frames::testing::{endless_body, message};
 
-    /// Reads until the first error. Returns the bytes before it, and the limit that it names.
+    /// Reads until the first error. Returns the number of bytes read, and the limit that the error names.
     async fn read(pieces: Vec<Vec<u8>>) -> (usize, String) {
         let limits = RequestLimits { bytes: 100, time: Duration::from_secs(10), account: None };
         let mut body = RequestBody::new(endless_body(pieces), limits);

@@ -1,4 +1,4 @@
-//! Limits a streaming request: the size of each message, and the time until the first one has arrived.
+//! Limits a streaming request: the size of each message, and the time until the first message arrives.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -16,17 +16,17 @@ use tonic::body::Body;
 use crate::limits::frames::{HEAD, announced_length, checked};
 use crate::limits::over_limit;
 
-/// The body of a request with many messages, which ends with an error when one is over a limit.
+/// The body of a streaming request, which fails if a message exceeds a limit.
 pub(crate) struct RequestStream {
     body: Body,
-    /// Longest message, bytes.
+    /// The maximum message size, in bytes.
     most: usize,
     time: Duration,
-    /// Absent once the first message has arrived.
+    /// `None` once the first message has arrived.
     deadline: Option<Pin<Box<Sleep>>>,
-    /// The bytes before the present message, until its length is known.
+    /// Buffers the current message's prefix until its length is known.
     head: Vec<u8>,
-    /// Bytes of the present message that have not arrived yet.
+    /// The bytes of the current message that have not arrived yet.
     left: usize,
 }
 
@@ -36,7 +36,7 @@ impl RequestStream {
         RequestStream { body, most, time, deadline, head: Vec::with_capacity(HEAD), left: 0 }
     }
 
-    /// Counts bytes that arrived, and checks the length of each message.
+    /// Counts received bytes, and checks the length of each message.
     fn account(&mut self, mut data: &[u8]) -> Result<(), UserError> {
         while !data.is_empty() {
             if self.left == 0 {
@@ -74,7 +74,8 @@ impl http_body::Body for RequestStream {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match Pin::new(&mut self.body).poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => Poll::Ready(Some(checked(frame, |data| self.account(data)))),
-            // The RPC library would report a cancelled request as its regular end, and a command would take half an input for a whole one.
+            // The RPC library would report a canceled request as a normal end of stream, and a command would treat
+            // truncated input as complete.
             Poll::Ready(Some(Err(status))) if status.code() == tonic::Code::Cancelled => {
                 Poll::Ready(Some(Err(Status::aborted(status.message()))))
             }
@@ -104,7 +105,7 @@ mod tests {
     use super::*;
     use crate::limits::frames::testing::{endless_body, message};
 
-    /// Reads for a minute. Returns the bytes that arrived, and the unit of the limit that ended the request.
+    /// Reads for a minute. Returns the number of bytes received, and the unit of the limit that ended the request.
     async fn read(pieces: Vec<Vec<u8>>) -> (usize, Option<String>) {
         let mut body = RequestStream::new(endless_body(pieces), 100, Duration::from_secs(10));
         let mut frames =

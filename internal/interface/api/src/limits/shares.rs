@@ -1,4 +1,4 @@
-//! Limits what each identity may have open at once, so that none uses up what others need.
+//! Limits the concurrent calls and streams of each identity, so that no identity can starve the others.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,11 +8,11 @@ use jaco_types::UserError;
 use crate::caller::Identity;
 use crate::limits::over_limit;
 
-/// One kind of thing that identities open, such as log streams, with its limit for each identity. Cheap to clone.
+/// Enforces the per-identity limit for one kind of resource, such as log streams. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Shares {
     most: usize,
-    /// The name of the kind, as in the error's `details.unit`.
+    /// The resource name, as it appears in the error's `details.unit`.
     unit: &'static str,
     taken: Arc<Mutex<HashMap<Arc<str>, usize>>>,
 }
@@ -26,7 +26,8 @@ impl Shares {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts one more for this identity, until the share is dropped. The control socket has no limit of its own.
+    /// Takes a permit for this identity, which counts until it is dropped. The control socket has no per-identity
+    /// limit.
     ///
     /// Errors: `request_too_large`.
     pub(crate) fn take(&self, identity: &Identity) -> Result<Share, UserError> {
@@ -50,7 +51,7 @@ impl Shares {
     }
 }
 
-/// One of the things that an identity has open; given back when dropped.
+/// An identity's permit for one resource, which is released when dropped.
 pub(crate) struct Share {
     of: Option<(Shares, Arc<str>)>,
 }

@@ -1,4 +1,4 @@
-//! Identifies the node that calls on the port for nodes, and checks that it belongs to the cluster.
+//! Authenticates callers on the node-to-node port, and checks that they belong to the cluster.
 
 use std::net::IpAddr;
 
@@ -12,14 +12,14 @@ use super::InternalApi;
 use crate::access::identify::check_node;
 use crate::connections::tls_listener::TlsClient;
 
-/// The node that calls, as the certificate of its connection names it.
+/// The calling node, as identified by its connection's certificate.
 pub(super) struct CallingNode {
     pub(super) id: NodeId,
-    /// SHA-256 of the key that the node proved to hold, lower-case hex.
+    /// The SHA-256 hash of the key that the node proved to hold, in lowercase hex.
     public_key: String,
-    /// The incarnation of the cluster in which its certificate was issued.
+    /// The cluster incarnation in which its certificate was issued.
     incarnation: u64,
-    /// The address that the node calls from.
+    /// The node's source address.
     address: IpAddr,
 }
 
@@ -44,11 +44,11 @@ impl CallingNode {
     }
 }
 
-/// The sender of consensus messages. It is judged again at each message of a stream, which would otherwise go on after
+/// The sender of Raft messages. It is reauthorized for each message in a stream, which would otherwise continue after
 /// the node was removed.
 pub(super) struct Sender {
     pub(super) node: CallingNode,
-    /// Whether another node has confirmed the sender, so that it may be missing in the store.
+    /// Whether another node has confirmed the sender, in which case it may be missing from the store.
     is_confirmed: bool,
 }
 
@@ -71,7 +71,7 @@ impl InternalApi {
         }
     }
 
-    /// The node that makes this call, if it belongs to the cluster.
+    /// Returns the calling node, if it belongs to the cluster.
     pub(super) fn caller<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         self.present_node(request.extensions())
     }
@@ -82,8 +82,9 @@ impl InternalApi {
         Ok(node.id)
     }
 
-    /// The node that opens a session. A removed node may do that, as it learns there that it was removed: the leader refuses it inside
-    /// the session, with its term as proof that it leads, and any other node names the leader.
+    /// Returns the node that opens a session. A removed node may do so, because that is how it learns of its removal:
+    /// the leader rejects it inside the session, with its term as proof of leadership, and any other node names the
+    /// leader.
     pub(super) fn present_or_removed_node(&self, extensions: &http::Extensions) -> Result<NodeId, Status> {
         let node = CallingNode::of(extensions)?;
         match node.check(&self.parts.store.view()) {
@@ -93,13 +94,14 @@ impl InternalApi {
         }
     }
 
-    /// Identifies the sender of a consensus message. This node's store may lag, so it asks the others about a node that it does not know.
+    /// Authenticates the sender of a Raft message. This node's store may lag, so it asks other nodes to confirm an
+    /// unknown sender.
     pub(super) async fn sender(&self, extensions: &http::Extensions) -> Result<Sender, Status> {
         let node = CallingNode::of(extensions)?;
         let checked = node.check(&self.parts.store.view());
         let Err(error) = checked else { return Ok(Sender { node, is_confirmed: false }) };
         let is_unknown = error.code == ErrorCode::NodeUnknown;
-        // Boxed, since the future of every call would otherwise include its size.
+        // Boxed, because it would otherwise increase the size of every call's future.
         if is_unknown && Box::pin(self.parts.known_nodes.confirm(node.id, &node.public_key, node.address)).await {
             return Ok(Sender { node, is_confirmed: true });
         }

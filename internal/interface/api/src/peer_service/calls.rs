@@ -1,4 +1,4 @@
-//! Passes each call of another node on to the part that answers it. Every method checks its caller first.
+//! Dispatches each node-to-node call to its handler. Every method checks its caller first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ impl InternalApi {
     }
 }
 
-/// A broken connection ends the messages. No call takes that for their proper end.
+/// Returns the request's messages, which end if the connection breaks. No handler treats that as a successful end of
+/// stream.
 fn messages<T: Send + 'static>(request: Request<Streaming<T>>) -> futures_util::stream::BoxStream<'static, T> {
     tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok).boxed()
 }
@@ -49,7 +50,7 @@ impl Internal for InternalApi {
         let sender = self.sender(request.extensions()).await?;
         let node = sender.node.id;
         let store = Arc::clone(&self.parts.store);
-        // A broken connection ends the messages.
+        // A broken connection ends the message stream.
         let mut incoming = request.into_inner();
         let messages = futures_util::stream::poll_fn(move |context| {
             incoming.poll_next_unpin(context).map(|message| {

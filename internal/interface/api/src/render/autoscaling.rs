@@ -1,10 +1,10 @@
-//! Renders how the autoscaler has chosen the numbers of replicas.
+//! Renders the autoscaler's settings and its latest decision for each service.
 
 use jaco_proto::v1;
 use jaco_state::{AuditRecord, View};
 use jaco_types::{Deployment, ServiceName};
 
-/// The autoscaled services of a deployment. A view without the audit log gives no last change.
+/// Returns a deployment's autoscaled services. The last change is omitted if the view has no audit log.
 pub(crate) fn autoscaling(view: &View, deployment: &Deployment) -> Vec<v1::Autoscaling> {
     let services = view.active_spec(&deployment.name).into_iter().flat_map(|spec| &spec.services);
     let rendered = services.filter_map(|(name, service)| {
@@ -18,7 +18,7 @@ pub(crate) fn autoscaling(view: &View, deployment: &Deployment) -> Vec<v1::Autos
             min: settings.min,
             max: settings.max,
             targets: targets.into_iter().filter_map(|(key, target)| Some((key.to_owned(), target?))).collect(),
-            // Otherwise an apply has changed the limits since.
+            // If the counts differ, an apply has changed the limits since.
             last_change: last_change(view, deployment, name).filter(|change| change.to == replicas),
         })
     });

@@ -1,4 +1,4 @@
-//! Renders the certificates of domains.
+//! Renders the certificate status of domains.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Domain, ErrorCode, ManagedCertificate, UserError};
 
-/// An apply names this many domains without a certificate. `status` has all.
+/// The maximum number of domains without a certificate that an apply lists. `status` shows all of them.
 const MAX_REMARKS: usize = 5;
 
 pub(crate) fn certificates(view: &View, now_ms: u64) -> Vec<v1::Certificate> {
@@ -26,7 +26,7 @@ pub(crate) fn certificates(view: &View, now_ms: u64) -> Vec<v1::Certificate> {
     statuses(view, now_ms).into_iter().map(render).collect()
 }
 
-/// Notes about the domains of a spec that get no certificate until an operator acts.
+/// Returns notes about the domains in a spec that cannot get a certificate until an operator intervenes.
 pub(crate) fn certificate_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let domains: BTreeMap<_, _> = spec.routes.iter().map(|route| (&route.domain, route.tls)).collect();
     let remarks = domains.into_iter().filter_map(|(domain, tls)| {

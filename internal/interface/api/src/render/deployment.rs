@@ -15,7 +15,7 @@ use super::network::mesh_detail;
 use super::outcome::outcome;
 use super::ports::{add_taken_ports, client_address_detail};
 
-/// A deployment with its status, without its replicas.
+/// Renders a deployment with its status, but without its replicas.
 pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::Deployment {
     let mut status_details = record.status_details.clone();
     add_taken_ports(view, &record.name, &mut status_details);
@@ -35,7 +35,7 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
         status_details,
         services: revision.map(|r| r.spec.services.keys().map(ToString::to_string).collect()).unwrap_or_default(),
         attempt: record.attempt,
-        // That is how a preview sleeps, and nothing that its user has written.
+        // A preview uses autoscaling internally to sleep. The user did not configure it.
         autoscaling: if preview.is_some() { Vec::new() } else { autoscaling(view, record) },
         preview,
         unplaced_replicas: revision.map(|revision| unplaced_replicas(view, record, &revision.spec)).unwrap_or_default(),
@@ -47,7 +47,7 @@ fn unplaced_replicas(view: &View, record: &Deployment, spec: &DeploymentSpec) ->
         service.placement != Placement::Global && service.job.is_none() && service.stopped.is_none()
     };
     let mut unplaced = BTreeMap::new();
-    // A one-shot service that a rollback has skipped counts as completed.
+    // A one-shot service that a rollback skipped counts as completed.
     let wanted = spec.services.iter().filter(|(name, _)| !record.outcomes.skipped.contains_key(*name));
     for (name, service) in wanted.filter(|(_, service)| is_numbered(service)) {
         let ids =
@@ -59,7 +59,7 @@ fn unplaced_replicas(view: &View, record: &Deployment, spec: &DeploymentSpec) ->
     unplaced
 }
 
-/// The services of one revision, in name order.
+/// Renders the services of one revision, sorted by name.
 pub(crate) fn services(deployment: &Deployment, revision: &DeploymentRevision) -> Vec<v1::Service> {
     revision
         .spec
@@ -94,7 +94,7 @@ fn service(name: &str, spec: &ServiceSpec) -> v1::Service {
     }
 }
 
-/// Warnings about replicas with data whose node the `hosts` of this spec leave out.
+/// Returns warnings about stateful replicas whose node is not in this spec's `hosts`.
 pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let remark = |replica: &ReplicaDesired| {
         let service = spec.services.get(&replica.service)?;
@@ -125,12 +125,12 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         .collect()
 }
 
-/// Warnings about services that share a volume or a path of the node.
+/// Returns warnings about services that share a volume or a host path.
 pub(crate) fn shared_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     jaco_controlplane::shared_data_warnings(view, spec).into_iter().map(warning).collect()
 }
 
-/// Warnings about services with data whose number of replicas changes.
+/// Returns warnings about stateful services whose replica count changes.
 pub(crate) fn scaling_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     jaco_controlplane::scaling_warnings(view, spec).into_iter().map(warning).collect()
 }
@@ -139,7 +139,7 @@ fn warning(text: String) -> v1::Remark {
     jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::ValidationFailed, text))
 }
 
-/// Warnings about the volumes that the active revision mounts and this spec does not, such as one that was renamed.
+/// Returns warnings about volumes that the active revision mounts but this spec does not, for example after a rename.
 pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let Some(active) = view.active_spec(&spec.name) else { return unused_restores(view, spec) };
     let mut remarks = Vec::new();
@@ -167,7 +167,7 @@ fn is_mounted(by: &DeploymentSpec, volume: &str) -> bool {
     by.services.values().any(|service| by.mounts_volume(service, volume))
 }
 
-/// Warnings about the volumes that a restore has made for a first apply, if that mounts others.
+/// Returns warnings about volumes that were restored for a first apply, but that the apply does not mount.
 fn unused_restores(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let is_unused = |copy: &&jaco_types::VolumeCopy| {
         let was_chosen = copy.was_chosen() && copy.writers.is_empty() && !copy.is_superseded() && !copy.is_external();
@@ -185,7 +185,8 @@ fn unused_restores(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     view.list::<jaco_types::VolumeCopy>().filter(is_unused).map(remark).collect()
 }
 
-/// The warning about an anonymous volume or a file that the active revision mounts, if this spec does not.
+/// Returns a warning about an anonymous volume or writable file mount that the active revision uses but this spec does
+/// not.
 fn unnamed_data_remark(
     active: &DeploymentSpec,
     spec: &DeploymentSpec,
@@ -214,7 +215,7 @@ fn unnamed_data_remark(
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
 }
 
-/// The stored revisions of a deployment, newest first.
+/// Renders a deployment's stored revisions, newest first.
 pub(crate) fn history(view: &View, record: &Deployment) -> Vec<v1::Revision> {
     let prefix = format!("{}/", record.name);
     let mut revisions: Vec<v1::Revision> = view

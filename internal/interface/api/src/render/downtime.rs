@@ -1,10 +1,11 @@
-//! Announces the services that will take no requests for a while during a rollout. Pure.
+//! Warns about services that will be temporarily unavailable during a rollout. Pure.
 
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentSpec, ErrorCode, Placement, ReplaceOrder, ServiceName, ServiceSpec, UserError};
 
-/// `view` is from before the change, and `spec` is the new revision with its pins and restarts.
+/// Returns the downtime warnings. `view` is the state before the change, and `spec` is the new revision, including its
+/// pinned digests and restarts.
 pub(crate) fn downtime_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let (Some(deployment), Some(active)) = (view.get::<Deployment>(spec.name.as_str()), view.active_spec(&spec.name))
     else {
@@ -54,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    /// The remarks on a new image for a service with a volume and a port.
+    /// Returns the warnings for an image update of a service with a volume and a port.
     fn announced(change: fn(&mut ServiceSpec)) -> String {
         let spec = |image| {
             let mut web = service(image, 1);

@@ -1,11 +1,12 @@
-//! Says when the data that runs leave behind piles up. Nothing but an operator deletes it. Pure.
+//! Reports when data left behind by jobs and temporary containers (`jaco run`, standby replicas) piles up. Only an
+//! operator can delete it. Pure.
 
 use jaco_state::View;
 use jaco_types::{DataOwner, DeploymentSpec, VolumeCopy};
 
 const MANY: usize = 20;
 
-/// The detail of a deployment's status.
+/// Returns the `left_data` detail of a deployment's status.
 pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
     let is_of_run = |owner: &&DataOwner| {
         owner.index.is_run() || spec.services.get(&owner.service).is_some_and(|service| service.job.is_some())

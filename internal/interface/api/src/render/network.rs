@@ -11,7 +11,7 @@ use jaco_types::{
     Subnet, UserError, rule,
 };
 
-/// All networks, or the one with this name together with its replicas.
+/// Renders all networks, or the network with this name and its replicas.
 pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksResponse, UserError> {
     let cluster = view.cluster().ok_or_else(crate::uninitialized)?;
     let mut found = BTreeMap::new();
@@ -75,7 +75,7 @@ fn replicas_in(view: &View, subnet: &Subnet) -> BTreeMap<String, String> {
     replicas.collect()
 }
 
-/// The warning about a pool that is filling up.
+/// Returns a warning if the address pool is nearly exhausted.
 pub(crate) fn pool_remark(view: &View) -> Option<v1::Remark> {
     let text = PoolUsage::of(view.cluster()?.ipam_pool, view.list(), view.list()).warning()?;
     Some(jaco_proto::remark_to_wire(
@@ -84,7 +84,7 @@ pub(crate) fn pool_remark(view: &View) -> Option<v1::Remark> {
     ))
 }
 
-/// Whether the connection is allowed, and the address to try.
+/// Returns whether the connection is allowed, and the address to test.
 pub(crate) fn connection(
     view: &View,
     from: &ReplicaObserved,
@@ -136,7 +136,8 @@ fn networks_of(view: &View, replica: &ReplicaObserved) -> Result<Vec<JoinedNetwo
     }
 }
 
-/// The status detail that names the nodes of a deployment whose mesh fails. Their replicas run, but other nodes may not reach them.
+/// Returns the status detail that lists a deployment's nodes with a mesh failure. Their replicas are running, but may
+/// be unreachable from other nodes.
 pub(super) fn mesh_detail(view: &View, deployment: &DeploymentName) -> Option<(String, String)> {
     let hosts: Vec<String> = view
         .list::<NodeStatus>()
@@ -148,7 +149,7 @@ pub(super) fn mesh_detail(view: &View, deployment: &DeploymentName) -> Option<(S
         .then(|| (MESH_DETAIL.to_owned(), format!("fails on {}; run `jaco doctor` there", hosts.join(", "))))
 }
 
-/// The host name of a node, or its id when it has left the cluster.
+/// Returns a node's host name, or its ID if it has left the cluster.
 pub(super) fn hostname(view: &View, node: NodeId) -> String {
     view.get::<Node>(&node.to_string()).map_or_else(|| node.to_string(), |node| node.hostname.to_string())
 }

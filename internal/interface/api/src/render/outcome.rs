@@ -1,6 +1,7 @@
-//! Judges how the latest change of a deployment has ended. `--wait` and every other client take this outcome.
+//! Determines the outcome of a deployment's latest change, which `--wait` and all other clients use.
 //!
-//! The deployment's status alone is not enough: it does not tell a wait from a failure, and says nothing of containers that are to go.
+//! The deployment status alone is not enough: it does not distinguish waiting from failure, and does not cover
+//! containers that are still to be removed.
 
 #[cfg(test)]
 mod tests;
@@ -19,33 +20,35 @@ use super::replica::is_current;
 use super::scheduling::warning;
 use crate::replica_reports::is_unobserved;
 
-/// A node that cannot open a published port has reported it by this time after the change.
+/// A node that cannot open a published port reports that within this time after the change.
 const PORTS_TRIED_MS: u64 = 2_000;
-/// The nodes have looked for the paths of binds by this time after the change.
+/// The nodes check the bind mount paths within this time after the change.
 const PATHS_TRIED_MS: u64 = 5_000;
-/// How long a failing replica that depends on other services is waited for. Those services may not have been ready.
+/// How long to wait for a failing replica that has dependencies, because those may not have been ready yet.
 const SECOND_CHANCE_MS: u64 = 30_000;
 
-/// What the records say about a change at one moment.
+/// The state of a change at one point in time, according to the records.
 enum Judgement {
     Waiting,
-    /// Without news the wait ends at this time.
+    /// Waiting until this time, unless the state changes first.
     WaitingUntil(u64),
-    /// With notes about containers on lost nodes, and about routes with more errors.
+    /// The change is complete. Contains notes about containers on lost nodes, and routes with an increased error rate.
     Reached(Vec<String>),
     Failed(UserError),
 }
 
-/// How far a replica has come with the change.
+/// A replica's progress in the change.
 enum Standing<'a> {
     Done,
-    /// It waits for a dependency, or runs until the rollout replaces it. That ends only if the others get on.
+    /// The replica waits for a dependency, or runs until the rollout replaces it. Either depends on the progress of
+    /// other replicas.
     Held,
     Working,
     Failed(&'a ReplicaObserved),
 }
 
-/// After an apply or a rollback all that are not stopped; after a command for some services only those that it has changed.
+/// Returns the sandbox templates to check: after an apply or rollback, all that are not stopped; after a command for
+/// specific services, only those that it changed.
 fn templates_to_check(view: &View, deployment: &Deployment) -> Vec<String> {
     let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
     let Some(active) = view.get::<DeploymentRevision>(&key) else { return Vec::new() };
@@ -61,7 +64,7 @@ fn templates_to_check(view: &View, deployment: &Deployment) -> Vec<String> {
     names
 }
 
-/// The outcome of the latest change. `details` are those of the deployment's status, as clients see them.
+/// Returns the outcome of the latest change. `details` are the deployment's status details, as clients see them.
 pub(super) fn outcome(
     view: &View,
     deployment: &Deployment,
@@ -119,7 +122,7 @@ impl<'a> Change<'a> {
         {
             return Judgement::Failed(error);
         }
-        // Spares and old copies are the cluster's own business, and runs have their jobs.
+        // Standby replicas and outdated copies are internal to the cluster, and job runs are tracked by their jobs.
         let replicas = self.view.replicas_of(name).filter(|replica| replica.role == ReplicaRole::Current);
         let standings: Vec<_> = replicas.map(|replica| self.standing(replica, active)).collect();
         if let Some(judgement) = self.replica_failure(&standings, active) {
@@ -130,7 +133,7 @@ impl<'a> Change<'a> {
         {
             return Judgement::Failed(error);
         }
-        // The nodes look again after a change, so the scheduler may have judged by what they found before it.
+        // The nodes check again after a change, so the scheduler may have decided based on their earlier results.
         if let Some(error) = self.status_error(ErrorCode::BindSourceMissing) {
             return self.after(active.applied_at_ms, PATHS_TRIED_MS, Judgement::Failed(error));
         }
@@ -149,8 +152,8 @@ impl<'a> Change<'a> {
         self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Judgement::Reached(notes))
     }
 
-    /// The judgement, once a time has passed. `since_ms` comes from another node's clock, which must not prolong the wait if it is far
-    /// ahead.
+    /// Returns `judgement` once the period has passed. `since_ms` comes from another node's clock, which must not
+    /// prolong the wait if it is far ahead.
     fn after(&self, since_ms: u64, length_ms: u64, judgement: Judgement) -> Judgement {
         if self.now_ms.abs_diff(since_ms) < length_ms {
             Judgement::WaitingUntil(since_ms + length_ms)
@@ -166,9 +169,11 @@ impl<'a> Change<'a> {
         let Some(seen) = seen.filter(|seen| !is_held && (!is_lost || seen.state == ReplicaState::Completed)) else {
             return if is_held && !is_lost { Standing::Held } else { Standing::Working };
         };
-        // A node reports the new attempt when it has looked at the container again. Work that is done needs no such look.
+        // A node reports the new attempt after it has inspected the container again. A completed replica needs no such
+        // check.
         let is_fresh = seen.attempt >= self.deployment.attempt || is_lost;
-        // It runs, but the port of its route has stayed closed. After a crash it is on trial anew, and may still pass.
+        // The container is running, but its route's port never opened. After a crash, health verification restarts and
+        // may still pass.
         if is_fresh
             && seen.state == ReplicaState::Running
             && seen.trial == Some(TrialState::Failed)
@@ -194,7 +199,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The judgement when replicas have failed for good, and no other is still on its way.
+    /// Returns the result if replicas have failed permanently and no other replica is still in progress.
     fn replica_failure(&self, standings: &[Standing<'_>], active: &DeploymentRevision) -> Option<Judgement> {
         let mut failed = Vec::new();
         for standing in standings {
@@ -218,7 +223,8 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Whether a rollout has not been decided yet. A failure that is announced before it would miss the way back.
+    /// Returns whether a rollout is still undecided. A failure that is reported before the decision would not mention
+    /// the rollback.
     fn is_undecided(&self, service: Option<&ServiceName>) -> bool {
         self.view.of_deployment::<Rollout>(&self.deployment.name).any(|rollout| {
             rollout.state == RolloutState::InProgress
@@ -227,7 +233,8 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Notes about the containers that are to go, and that lost nodes cannot remove. `None` while another node still has one.
+    /// Returns notes about the obsolete containers that lost nodes cannot remove, or `None` while any other node still
+    /// has one.
     fn old_containers(&self) -> Option<Vec<String>> {
         let name = &self.deployment.name;
         let is_to_go = |seen: &&ReplicaObserved| {
@@ -262,7 +269,7 @@ impl<'a> Change<'a> {
         Judgement::Failed(error)
     }
 
-    /// The error for a deployment whose status has this reason, and a message about it.
+    /// Returns the error for a deployment whose status has this reason and a message.
     fn status_error(&self, reason: ErrorCode) -> Option<UserError> {
         self.details.get("reason").filter(|given| *given == reason.as_str())?;
         Some(self.error(self.details.get("message")?).with("cause", reason))

@@ -1,4 +1,4 @@
-//! Reports the published ports of a deployment that nodes cannot open.
+//! Reports a deployment's published ports that nodes cannot open.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +10,11 @@ use jaco_types::{
 
 use super::network::hostname;
 
-/// Maximum number of ports that a message names; a range may have thousands.
+/// The maximum number of ports listed in a message. A range may have thousands.
 const NAMED: usize = 5;
 
-/// Adds to a deployment's status details which of its ports are taken, and where. If no node has a port open, that
-/// becomes the `reason` of the status.
+/// Adds the ports that are already in use, and their nodes, to a deployment's status details. If a port is not open on
+/// any node, that becomes the status `reason`.
 pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details: &mut BTreeMap<String, String>) {
     let own: Vec<&PortRoute> = view.list::<PortRoute>().filter(|port| port.deployment == *deployment).collect();
     if own.is_empty() {
@@ -48,7 +48,8 @@ pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details:
     }
 }
 
-/// The status detail that names the nodes on which a service with `keep_client_address` cannot keep it, because it has no replica there.
+/// Returns the status detail that lists the nodes where `keep_client_address` has no effect, because the service has no
+/// replica there.
 pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
     let services = spec.services.iter().filter(|(_, service)| service.keep_client_address && !service.ports.is_empty());
     let texts = services.filter_map(|(service, _)| {

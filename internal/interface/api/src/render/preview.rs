@@ -1,10 +1,11 @@
-//! Renders what a deployment has as a preview.
+//! Renders the preview-specific fields of a deployment.
 
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, RouteSpec};
 
-/// `None` if the spec is no preview's. Before its first apply it has no record, and would expire by `now_ms`.
+/// Returns `None` if the spec is not a preview. Before its first apply, a preview has no record, so its expiry is
+/// calculated from `now_ms`.
 pub(crate) fn preview(view: &View, spec: &DeploymentSpec, now_ms: u64) -> Option<v1::Preview> {
     let mark = spec.preview.as_ref()?;
     let url = |route: &RouteSpec| format!("{}://{}{}", route.tls.scheme(), route.domain, route.path);

@@ -1,4 +1,4 @@
-//! Renders replicas: the state that the scheduler wants, together with the state that the node reports.
+//! Renders replicas by combining the scheduler's desired state with the state that the node reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ impl ReplicaFilter<'_> {
     }
 }
 
-/// The nodes that run these replicas, or must run them.
+/// Returns the nodes that run these replicas, or should run them.
 pub(crate) fn nodes_of(view: &View, filter: ReplicaFilter<'_>) -> BTreeSet<NodeId> {
     let desired = view
         .list::<ReplicaDesired>()
@@ -39,12 +39,12 @@ pub(crate) fn nodes_of(view: &View, filter: ReplicaFilter<'_>) -> BTreeSet<NodeI
     desired.map(|replica| replica.node).chain(observed.map(|replica| replica.node)).collect()
 }
 
-/// Every selected replica that is desired or still reported by its node, sorted by id.
+/// Renders every selected replica that is desired or still reported by its node, sorted by ID.
 pub(crate) fn replicas(view: &View, filter: ReplicaFilter<'_>, reports: &Reports) -> Vec<v1::Replica> {
     let mut list = Vec::new();
     let mut services = BTreeMap::new();
     for desired in view.list::<ReplicaDesired>() {
-        // The runs of jobs are listed with their jobs.
+        // Job runs are listed with their jobs.
         if filter.accepts(&desired.id, &desired.deployment, &desired.service)
             && (!desired.is_run() || filter.id.is_some())
         {
@@ -64,11 +64,12 @@ pub(crate) fn replicas(view: &View, filter: ReplicaFilter<'_>, reports: &Reports
     list
 }
 
-/// What the replicas of one service and revision have in common. It is found once, as a dependency's state takes a look at all replicas.
+/// The data that all replicas of one service and revision share. It is computed once, because a dependency's state
+/// requires scanning all replicas.
 struct ServiceFacts<'a> {
-    /// The spec that they must run.
+    /// The spec that they should run.
     spec: Option<&'a ServiceSpec>,
-    /// Of the service's spec in the active revision.
+    /// The hash of the service's spec in the active revision.
     active_hash: Option<SpecHash>,
     depends_on: Vec<v1::DependsOn>,
 }
@@ -82,7 +83,7 @@ impl<'a> ServiceFacts<'a> {
     }
 }
 
-/// Whether the observation describes the container that is desired now.
+/// Returns whether the observed state describes the currently desired container.
 pub(super) fn is_current(desired: &ReplicaDesired, observed: &ReplicaObserved) -> bool {
     observed.generation == desired.generation && observed.node == desired.node
 }
@@ -140,7 +141,7 @@ fn port(port: &PublishedPort) -> String {
     format!("{}->{}{protocol}", port.host_port, port.target)
 }
 
-/// A replica that is no longer desired, and whose container is being stopped.
+/// Renders a replica that is no longer desired, and whose container is being stopped.
 fn leaving_replica(view: &View, observed: &ReplicaObserved, report: &v1::ReplicaReport) -> v1::Replica {
     let host = view.get::<Node>(&observed.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
     let mut replica = v1::Replica {
@@ -250,7 +251,7 @@ fn awaits_health(view: &View, deployment: &DeploymentName, service: &ServiceName
     observed.any(ReplicaObserved::awaits_health)
 }
 
-/// The state nearest to `running` among a service's current observations.
+/// Returns the state closest to `running` among a service's observed replicas.
 fn best_state(view: &View, deployment: &DeploymentName, service: &ServiceName) -> Option<ReplicaState> {
     view.replicas_of(deployment)
         .filter(|desired| desired.service == *service)

@@ -13,7 +13,8 @@ use jaco_types::{
 
 use crate::replica_reports::is_unobserved;
 
-/// The routes of a domain or of all, in match order within each domain: longest path first, the catch-all last.
+/// Renders the routes of one domain or all domains, in match order within each domain: longest path first, and the
+/// catch-all last.
 pub(crate) fn routes(view: &View, domain: Option<&str>) -> Vec<v1::Route> {
     let mut list: Vec<&Route> =
         view.list::<Route>().filter(|route| domain.is_none_or(|domain| route.domain.as_str() == domain)).collect();
@@ -41,7 +42,7 @@ fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route
         };
         let runs = observed.state == ReplicaState::Running && !is_unobserved(view, desired);
         ready += u32::from(runs && observed.generation == desired.generation);
-        // Until the new container runs, the outgoing one goes on answering.
+        // The outgoing container keeps serving until the new one is running.
         if runs || observed.outgoing.is_some() {
             hosts.insert(desired.hostname.as_str());
         }
@@ -64,7 +65,8 @@ fn render(view: &View, route: &Route, replicas: &[&ReplicaDesired]) -> v1::Route
     }
 }
 
-/// A warning that names the nodes that are down. Their replicas run elsewhere or wait, and a table of replicas does not show why.
+/// Returns a warning that lists the nodes that are down. Their replicas are rescheduled or pending, and the replica
+/// table does not show why.
 pub(crate) fn lost_nodes_remark(view: &View) -> Option<v1::Remark> {
     let lost: Vec<&str> =
         view.list::<Node>().filter(|node| view.is_lost(node.id)).map(|node| node.hostname.as_str()).collect();
@@ -84,7 +86,7 @@ pub(crate) fn lost_nodes_remark(view: &View) -> Option<v1::Remark> {
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
 }
 
-/// The options that are set, in words.
+/// Formats the route options that are set.
 fn options(options: &RouteOptions) -> BTreeMap<String, String> {
     fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
         items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
@@ -130,7 +132,7 @@ fn options(options: &RouteOptions) -> BTreeMap<String, String> {
     all.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key.to_owned(), text)).collect()
 }
 
-/// Notes about routes that name the host's side of a published port, where the container's port belongs.
+/// Returns notes about routes that specify the host port of a published port instead of the container port.
 pub(crate) fn host_port_remarks(spec: &DeploymentSpec) -> impl Iterator<Item = v1::Remark> {
     spec.routes.iter().filter_map(|route| {
         let ports = &spec.services.get(&route.service)?.ports;

@@ -1,4 +1,4 @@
-//! Renders rollouts, jobs, and the explanation of a replica.
+//! Renders rollouts, jobs, and the scheduling explanation for a replica.
 
 use jaco_controlplane::Explanation;
 use jaco_proto::v1;
@@ -7,10 +7,11 @@ use jaco_types::{Deployment, Job, JobRun, Node, ReplicaDesired, Rollout, Service
 
 use super::autoscaling::autoscaling;
 
-/// Responses are watched for a minute after a rollout, and a node that dies then needs some time to count as down.
+/// Responses are monitored for a minute after a rollout, and a node that fails during that time takes a while to be
+/// marked as down.
 const WATCHED_AFTERWARDS_MS: u64 = 120_000;
 
-/// The latest rollout of each service. An aborted one comes before those of the way back.
+/// Renders the latest rollout of each service. An aborted rollout comes before those of its rollback.
 pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Rollout> {
     let aborted = deployment.outcomes.last_abort.as_deref();
     // Until the planner's next pass, the records still describe the aborted revision.
@@ -32,7 +33,7 @@ pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl I
     })
 }
 
-/// A warning concerns only the revision that is active.
+/// Returns the warning about an increased error rate, which applies only to the active revision.
 pub(super) fn warning(view: &View, deployment: &Deployment, rollout: &Rollout) -> Option<String> {
     if rollout.target_revision != deployment.active_revision {
         return None;

@@ -27,7 +27,7 @@ pub(super) fn all(view: &View) -> Value {
     groups.into()
 }
 
-/// The address and the path of the metrics of a replica on this node.
+/// Returns the metrics address and path of a replica on this node.
 pub(super) fn of_replica(view: &View, own: NodeId, id: &str) -> Result<(SocketAddr, String), UserError> {
     let replica = view.get::<ReplicaDesired>(id).filter(|replica| replica.node == own);
     replica.and_then(|replica| endpoint(view, replica)).ok_or_else(|| {

@@ -1,8 +1,8 @@
-//! Decides what a request at the dashboard's domain is, and which credentials it may use. Pure.
+//! Classifies a request to the dashboard domain, and decides which credentials it may use. Pure.
 //!
-//! Deployed programs often have domains beside this one, and a browser counts those as the same site. So `SameSite` is not enough: a
-//! change must name this very host as its `Origin`. A page takes only the cookie and the HTTP API only a token, so that the one does not
-//! open the other.
+//! Deployed applications often use sibling domains, which a browser treats as the same site. `SameSite` is therefore
+//! not enough: a state-changing request must have this exact host as its `Origin`. Pages accept only the cookie and the
+//! HTTP API accepts only a token, so that neither credential grants access to the other.
 
 use http::request::Parts;
 use http::{Method, header};
@@ -10,13 +10,13 @@ use jaco_identity::{OperatorToken, TokenHash};
 use jaco_types::{ErrorCode, UserError};
 use jaco_web::HTTP_API_PREFIX;
 
-/// With this prefix, a browser takes the cookie only over HTTPS, and from no other host.
+/// With the `__Host-` prefix, a browser accepts the cookie only over HTTPS, and only from this host.
 pub(super) const COOKIE: &str = "__Host-jaco";
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Wish {
     HttpApi,
-    /// With the hash of its cookie, if it has one.
+    /// A page request, with the hash of its cookie, if any.
     Page(Option<TokenHash>),
     LoginPage,
     LogIn,
@@ -41,7 +41,7 @@ pub(super) fn decide(request: &Parts, serves_api: bool) -> Result<Wish, UserErro
 }
 
 fn cookie_of(request: &Parts) -> Option<TokenHash> {
-    // HTTP/2 may have a field for each cookie. Those of other programs may hold any bytes.
+    // HTTP/2 may send each cookie in its own field. Cookies from other applications may contain arbitrary bytes.
     let fields = request.headers.get_all(header::COOKIE).into_iter();
     let mut cookies = fields.flat_map(|field| field.as_bytes().split(|byte| *byte == b';'));
     let value = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE.as_bytes())?.strip_prefix(b"="))?;

@@ -1,4 +1,4 @@
-//! Tests the authorizer. This file has the cluster and the requests that the tests share.
+//! Tests the authorizer. This file contains the cluster and request fixtures that the tests share.
 
 mod identities;
 mod majority;
@@ -23,7 +23,7 @@ fn key(digits: &str) -> String {
     digits.repeat(32)
 }
 
-/// A cluster with a token and a client certificate for each role, named after the role.
+/// Returns a cluster with a token and a client certificate for each role, named after the role.
 fn cluster() -> (TestStore, BTreeMap<Role, OperatorToken>) {
     let store = cluster_store(&["node-a"]);
     let mut tokens = BTreeMap::new();
@@ -95,7 +95,7 @@ fn node(id: u64, digits: &str, expired: bool) -> RemoteIdentity {
     }
 }
 
-/// The code of a refusal, `None` when the call may go on.
+/// Returns the error code of a rejected call, or `None` if the call is allowed.
 fn refusal(authorizer: &Authorizer, request: &http::Request<()>) -> Option<ErrorCode> {
     authorizer.authorize(request).err().map(|status| from_status(&status).code)
 }

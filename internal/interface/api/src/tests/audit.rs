@@ -15,7 +15,7 @@ fn types(events: &[v1::AuditEvent]) -> Vec<&str> {
     events.iter().map(|event| event.r#type.as_str()).collect()
 }
 
-/// A server whose audit log has an event of each kind of change to a deployment.
+/// Returns a server whose audit log has an event for each kind of deployment change.
 async fn with_events() -> Server {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
@@ -48,7 +48,7 @@ async fn events_are_selected_by_type_and_age_and_an_unknown_type_is_refused() {
     };
     assert_eq!(types(&query(&server, of(&["ROLLBACK", "delete"])).await), ["rollback", "delete"]);
     assert!(query(&server, of(&["node_down"])).await.is_empty());
-    // The clock of the test's store is far in the past.
+    // The test store's clock is far in the past.
     let recent = v1::AuditQueryRequest { since_ms: Some(1_000), ..Default::default() };
     assert!(query(&server, recent).await.is_empty());
     let error = AuditClient::new(server.channel.clone()).query(of(&["apply", "aplly"])).await.unwrap_err();

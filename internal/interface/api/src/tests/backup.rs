@@ -26,7 +26,7 @@ async fn take(server: &Server) -> (Vec<u8>, v1::BackupDone) {
 #[tokio::test]
 async fn a_backup_is_the_state_at_one_index_and_leaves_an_event() {
     let server = Server::cluster().await;
-    // Fills several pieces with data that does not compress.
+    // Fills several chunks with incompressible data.
     for group in 0..8u64 {
         server.write(|transaction| {
             for number in 0..1000u64 {

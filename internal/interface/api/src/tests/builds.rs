@@ -1,8 +1,8 @@
-//! Tests which builds an apply needs, and that it takes no image on the client's word.
+//! Tests which builds an apply needs, and that it never trusts an image supplied by the client.
 
 use super::*;
 
-/// A builder that finds no program, and so never makes its folders.
+/// Returns a builder that finds no executable, and therefore never creates its directories.
 pub(super) fn builder() -> jaco_builds::Builder {
     let folder = tempfile::tempdir().unwrap();
     let [directory, private, socket] = ["builds", "private", "docker.sock"].map(|name| folder.path().join(name));
@@ -62,7 +62,7 @@ async fn services_with_the_same_inputs_need_one_build_and_an_unknown_ticket_give
     server.end().await;
 }
 
-/// The plan of a project in which the Dockerfile of `app` names the tag of `tagged`.
+/// Returns the build plan of a project in which the Dockerfile of `app` refers to the tag of `tagged`.
 async fn plan(server: &Server, services: &str, files_of_base: &str) -> Result<Vec<v1::NeededBuild>, ErrorCode> {
     let input = |files: &str| v1::BuildInput { context_digest: files.into(), ..Default::default() };
     let app = v1::BuildInput { bases: [("tag".to_owned(), "tagged".to_owned())].into(), ..input("app") };

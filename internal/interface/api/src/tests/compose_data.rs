@@ -1,11 +1,12 @@
-//! Tests a first apply beside the volumes of docker compose, from the request to the answer.
+//! Tests a first apply with existing Docker Compose volumes, from request to response.
 
 use jaco_types::{ClusterMeta, VolumeCopy};
 use v1::ComposeData;
 
 use super::*;
 
-/// Two nodes. On `node-a` compose has a volume `data` of each project, and containers from `/srv/notes` of those in `from_folder`.
+/// Starts two nodes. On `node-a`, each project has a Compose volume `data`, and the projects in `from_folder` have
+/// containers started from `/srv/notes`.
 async fn beside(projects: &[&str], from_folder: &[&str]) -> Server {
     let server = Server::cluster().await;
     let cluster = server.store.view().cluster().unwrap().clone();
@@ -43,7 +44,7 @@ fn dry(request: v1::ApplyRequest) -> v1::ApplyRequest {
     v1::ApplyRequest { dry_run: true, ..request }
 }
 
-/// The refusal, or what the answer says about compose's data.
+/// Returns the error, or what the response reports about the Compose data.
 async fn outcome(server: &Server, request: v1::ApplyRequest) -> String {
     match server.deploy().apply(request).await {
         Ok(answer) => {
@@ -143,7 +144,7 @@ async fn the_plan_of_a_dry_run_starts_a_service_on_the_node_of_its_copy() {
     let path = "/data".into();
     let anonymous = v1::ComposeVolume { project, service, path, name: "0f".into(), ..Default::default() };
     server.fake.of_compose.lock().unwrap().push(anonymous);
-    // Without data, the service after `app` goes to the other node.
+    // Without data, the service after `app` is scheduled on the other node.
     for (service, keys) in [("cache", "image: a"), ("db", "image: a, volumes: ['data:/data']")] {
         let host = async |choice| {
             let compose_yaml = format!("services: {{app: {{image: a}}, {service}: {{{keys}}}}}\nvolumes: {{data: }}");
@@ -239,7 +240,7 @@ async fn an_earlier_copy_stands_in_neither_for_another_node_nor_for_a_mistyped_n
 
 #[tokio::test]
 async fn a_project_that_moves_in_keeps_its_images_unless_a_pull_is_asked_for() {
-    // Without volumes it needs no copy first.
+    // Without volumes, no copy is needed first.
     let copy =
         v1::ApplyRequest { compose_yaml: "services: {db: {image: 'db:1'}}".into(), ..notes(ComposeData::Unspecified) };
     let always = copy.compose_yaml.replace("image:", "pull_policy: always, image:");

@@ -1,4 +1,4 @@
-//! Tests a node without a majority: it marks reads as possibly old, and refuses calls that need a majority.
+//! Tests a partitioned node: it marks reads as possibly stale, and rejects calls that require a quorum.
 
 use jaco_proto::STALE_HEADER;
 use jaco_proto::v1::audit_client::AuditClient;
@@ -32,7 +32,7 @@ async fn a_read_without_a_majority_says_that_it_may_be_old() {
         assert_eq!(stale(&tokens.list(v1::ListTokensRequest {}).await.unwrap()), marked);
         let mut audit = AuditClient::new(server.channel.clone());
         assert_eq!(stale(&audit.query(v1::AuditQueryRequest::default()).await.unwrap()), marked);
-        // The status of the daemon itself is never old.
+        // The daemon's own status is never stale.
         let mut node = jaco_proto::v1::node_client::NodeClient::new(server.channel.clone());
         assert_eq!(stale(&node.status(v1::NodeStatusRequest::default()).await.unwrap()), None);
     }
@@ -77,7 +77,7 @@ async fn a_majority_missing_for_a_moment_is_reported_as_no_leader() {
         let error = delete(&server).await;
         assert_eq!(error.code, ErrorCode::NoLeader, "{error}");
     }
-    // Any other refusal is passed on as it is.
+    // Any other error is passed through unchanged.
     server.store.fail_next(ProposeError::DiskFull);
     assert_eq!(delete(&server).await.code, ErrorCode::DiskFull);
     server.end().await;

@@ -1,4 +1,4 @@
-//! Tests the dashboard through the API's port, as `jaco ui` asks it.
+//! Tests the dashboard through the API port, as `jaco ui` uses it.
 
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
@@ -56,7 +56,7 @@ impl Browser {
     }
 }
 
-/// Reads events until they have this text.
+/// Reads events until they contain this text.
 pub(super) async fn await_text(events: &mut Body, text: &str) {
     let read = async {
         let mut seen = String::new();
@@ -68,7 +68,7 @@ pub(super) async fn await_text(events: &mut Body, text: &str) {
     tokio::time::timeout(Duration::from_secs(20), read).await.expect(text);
 }
 
-/// A cluster with two revisions of `shop`, and an admin.
+/// Returns a cluster with two revisions of `shop`, and an admin's browser.
 async fn cluster() -> (Secured, Browser) {
     let server = Secured::cluster().await;
     let admin = browser(&server, "root-of-all", Role::Admin).await;
@@ -248,7 +248,7 @@ async fn an_abort_of_an_earlier_revision_is_refused() {
     server.end().await;
 }
 
-/// A cluster whose `shop` has the services `api` and `web`, and a browser at its socket.
+/// Returns a cluster where `shop` has the services `api` and `web`, and a browser on its control socket.
 async fn with_replicas(states: &[(&str, ReplicaRole, ReplicaState)]) -> (Server, Browser) {
     let server = Server::cluster().await;
     server.apply("deployment: shop\n", "services: {api: {image: 'a:1'}, web: {image: 'w:1'}}").await.unwrap();

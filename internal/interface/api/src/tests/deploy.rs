@@ -259,7 +259,7 @@ async fn services_are_changed_without_a_manifest() {
     change(Start, &[]).await.unwrap();
     assert_eq!(replicas(), 4);
 
-    // The next apply takes the number of replicas from the files again, and undoes no restart.
+    // The next apply takes the replica count from the files again, and does not undo a restart.
     let applied = server.apply(JACO, COMPOSE).await.unwrap();
     assert_eq!((applied.applied_revision, restarts()), (6, 1));
     assert_ne!(replicas(), 4);
@@ -277,7 +277,7 @@ async fn a_text_with_placeholders_for_secrets_is_refused() {
     server.end().await;
 }
 
-/// A node that hangs would hold up the apply.
+/// An unresponsive node would delay the apply.
 #[tokio::test]
 async fn a_first_apply_asks_for_the_data_of_compose_only_if_a_service_could_use_it() {
     let server = Server::cluster().await;
@@ -343,7 +343,7 @@ async fn a_moved_tag_comes_with_pull_and_restart_and_a_rollback_brings_the_old_i
     server.end().await;
 }
 
-/// A database on the volume `key`, which has these keys.
+/// Returns a compose file with a database on the volume `key`, which has the settings `keys`.
 fn database(key: &str, keys: &str) -> String {
     format!("services: {{db: {{image: 'db:1', volumes: ['{key}:/data']}}}}\nvolumes: {{{key}: {{{keys}}}}}\n")
 }

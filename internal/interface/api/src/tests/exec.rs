@@ -1,4 +1,4 @@
-//! Tests commands in containers: the rights they need, their audit events, and how they end.
+//! Tests exec sessions: the permissions that they require, their audit events, and how they end.
 
 use futures_util::StreamExt;
 use jaco_client::{Client, Deadline, Events};
@@ -13,7 +13,7 @@ fn soon() -> Deadline {
 }
 
 impl FakeDaemon {
-    /// Runs a command that echoes its input and exits with code 3, in every container but `broken`.
+    /// Runs a command that echoes its input and exits with code 3, in every container except `broken`.
     pub(super) fn echo(
         &self,
         command: &PermittedExec,
@@ -40,7 +40,7 @@ impl FakeDaemon {
     }
 }
 
-/// Counts a command until it ends.
+/// Counts a command as running until it is dropped.
 struct Running(Arc<AtomicU64>);
 
 impl Drop for Running {
@@ -49,7 +49,7 @@ impl Drop for Running {
     }
 }
 
-/// A deployment with these services, each with one replica in a container of its name.
+/// Stores a deployment with these services, each with one replica in a container named after the service.
 pub(super) fn deploy(store: &TestStore, name: &str, services: &[&'static str], state: ReplicaState) {
     let spec =
         jaco_testkit::deployment_spec(name, services.iter().map(|name| (*name, jaco_testkit::service("a:1", 1))));
@@ -192,7 +192,7 @@ async fn a_slow_reader_holds_the_writer_back() {
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
     let (sender, mut answers) = client.exec(start("shop/web"), soon()).await.unwrap();
     let mut sent = 0;
-    // Sends until the windows of both connections are full, and nothing moves any more.
+    // Sends until the flow control windows of both connections are full, and sending blocks.
     while let Ok(taken) = tokio::time::timeout(Duration::from_millis(300), sender.send(input(vec![7; 32 * 1024]))).await
     {
         taken.unwrap();
@@ -213,7 +213,7 @@ async fn a_slow_reader_holds_the_writer_back() {
     server.end().await;
 }
 
-/// A file that is sent to a command must not look complete when the connection breaks in the middle.
+/// A file that is sent to a command must not look complete if the connection breaks partway.
 #[tokio::test]
 async fn a_message_that_is_too_large_ends_the_exec_and_not_the_input() {
     let server = Secured::cluster().await;
@@ -233,7 +233,7 @@ async fn the_command_of_a_revoked_caller_ends_although_the_caller_reads_nothing(
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
     let (sender, _unread) = client.exec(start("shop/web"), soon()).await.unwrap();
-    // Once all windows are full, the server does not poll the answer any more.
+    // Once all flow control windows are full, the server stops polling the response.
     while let Ok(sent) = tokio::time::timeout(Duration::from_millis(300), sender.send(input(vec![7; 32 << 10]))).await {
         sent.unwrap();
     }

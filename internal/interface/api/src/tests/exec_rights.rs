@@ -1,4 +1,4 @@
-//! Tests which rights a command in a container needs.
+//! Tests which permissions an exec session requires.
 
 use jaco_controlplane::judge_exec;
 use jaco_state::{Store, Transaction, View};
@@ -8,7 +8,7 @@ use jaco_types::{
     VolumesFrom,
 };
 
-/// A view with one replica of each service, as its node reports it.
+/// Returns a view with one replica of each service, as its node reports it.
 fn running(spec: DeploymentSpec) -> (View, Vec<ReplicaObserved>) {
     let store = jaco_testkit::cluster_store(&["node-a"]);
     let node = store.view().list::<Node>().next().unwrap().clone();
@@ -80,7 +80,7 @@ fn rights_also_depend_on_the_services_whose_volumes_are_mounted() {
     }
 }
 
-/// A container of the previous revision may still run, and reach the host, after a harmless revision was applied.
+/// A container of the previous revision may still be running with host access after a harmless revision was applied.
 #[test]
 fn a_container_of_an_older_generation_needs_all_rights() {
     let (view, mut replicas) = running(deployment_spec("shop", [with("web", |_| ())]));

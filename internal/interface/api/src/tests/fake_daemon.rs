@@ -1,4 +1,4 @@
-//! Stands in for the rest of the daemon, with fixed answers.
+//! Fakes the rest of the daemon with canned responses.
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -10,33 +10,33 @@ use super::*;
 #[derive(Default)]
 pub(super) struct FakeDaemon {
     pub(super) vitals: Mutex<v1::Vitals>,
-    /// Gives the index of consensus, which is 7 without a store.
+    /// Provides the Raft log index, which is 7 if there is no store.
     pub(super) store: Option<Arc<MemoryStore>>,
     pub(super) level: Mutex<String>,
     pub(super) applies: AtomicU64,
-    /// How many commands run.
+    /// The number of running commands.
     pub(super) running: Arc<AtomicU64>,
-    /// Time since the node was in contact with a majority.
+    /// The time since the node's last contact with a quorum.
     pub(super) silence_ms: AtomicU64,
-    /// The address of the node that this machine is a copy of.
+    /// The address of the node that this host is a clone of.
     pub(super) original: Mutex<Option<String>>,
     pub(super) sightings: Mutex<Vec<(NodeId, jaco_consensus::Sighting)>>,
-    /// The digests of tags in their registries.
+    /// The digest of each tag in its registry.
     pub(super) tags: Mutex<std::collections::BTreeMap<String, String>>,
     /// The volumes of this node.
     pub(super) volumes: Mutex<Vec<v1::Volume>>,
-    /// Those that docker compose has made there.
+    /// The volumes that Docker Compose created on this node.
     pub(super) of_compose: Mutex<Vec<v1::ComposeVolume>>,
-    /// The projects that have containers from each folder.
+    /// For each directory, the projects that have containers started from it.
     pub(super) compose_folders: Mutex<std::collections::BTreeMap<String, std::collections::BTreeSet<String>>>,
-    /// Has the stored logs.
+    /// The directory for the stored logs.
     pub(super) folder: std::sync::OnceLock<tempfile::TempDir>,
-    /// The requests to other nodes with their names; in tests of commands, the commands.
+    /// The requests sent to other nodes, with the node names. In exec tests, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }
 
 impl FakeDaemon {
-    /// Answers for any node but `away`.
+    /// Responds for any node except `away`.
     fn reply(&self, request: &str, node: &Node, answer: &impl Message) -> Result<Bytes, UserError> {
         if node.hostname.as_str() == "away" {
             return Err(UserError::new(ErrorCode::Unreachable, "away does not answer"));
@@ -79,7 +79,7 @@ impl OtherNodes for FakeDaemon {
         Box::pin(async { answer })
     }
 
-    /// Notes the call, and gives no answer.
+    /// Records the call, and returns an empty stream.
     fn open<'a>(
         &'a self,
         node: &'a Node,

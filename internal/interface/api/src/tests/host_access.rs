@@ -1,4 +1,4 @@
-//! Tests who may apply services that reach the host, over the network and on the control socket.
+//! Tests who may apply services with host access, over the network and on the control socket.
 
 use jaco_client::{Client, Deadline};
 use jaco_types::{Deployment, Rights, Role};
@@ -15,7 +15,7 @@ fn request(line: &str, dry_run: bool) -> v1::ApplyRequest {
     v1::ApplyRequest { jaco_yaml: "deployment: shop\n".into(), compose_yaml, dry_run, ..Default::default() }
 }
 
-/// Lines of a service that reach the host, each with the keys that the refusal names.
+/// Service settings that grant host access, each with the keys that the error lists.
 const REACHING: &[(&str, &str)] = &[
     ("volumes: ['/:/host:ro']", "volumes"),
     ("volumes: ['/var/run/docker.sock:/docker.sock']", "volumes"),
@@ -29,7 +29,7 @@ const REACHING: &[(&str, &str)] = &[
 const HARMLESS: &str = "volumes: ['/etc/localtime:/etc/localtime:ro']";
 const PRIVILEGED: &str = "{privileged: true, labels: {jaco.io/allow-privileged: 'true'}}";
 
-/// Turns a mapping of several keys into one line of a service.
+/// Converts a mapping with several keys into one line of a service definition.
 fn service(line: &str) -> String {
     match line.strip_prefix('{').and_then(|line| line.strip_suffix('}')) {
         Some(keys) => format!("<<: {{{keys}}}"),

@@ -1,4 +1,4 @@
-//! Tests the HTTP API through the API's port.
+//! Tests the HTTP API through the API port.
 
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;

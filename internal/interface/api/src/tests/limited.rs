@@ -1,4 +1,5 @@
-//! Tests tokens that are limited to deployments: how they are issued, and a cluster in which `shop` is theirs and `blog` is not.
+//! Tests how scoped tokens are issued, and provides a cluster in which `shop` is within the token's scope and `blog` is
+//! not.
 
 mod calls;
 mod files;
@@ -28,7 +29,7 @@ fn issue(name: &str, role: v1::Role, deployments: &[&str]) -> (v1::IssueTokenReq
     (request, token)
 }
 
-/// A cluster with an admin, and a deployer that is limited to `shop`.
+/// A cluster with an admin, and a deployer that is scoped to `shop`.
 struct Scene {
     server: Secured,
     root: Client,
@@ -50,7 +51,7 @@ impl Scene {
         self.server.store.write(fill).unwrap();
     }
 
-    /// Makes an external network and a secret of the cluster with this name.
+    /// Creates an external network and a cluster secret with this name.
     async fn share(&self, name: &str) {
         let network = v1::ChangeNetworkRequest { name: name.into(), request_id: None };
         self.root.network_create(network, soon()).await.unwrap();
@@ -59,7 +60,8 @@ impl Scene {
     }
 }
 
-/// A deployment with the service `web`. The three texts are further keys of the service, of the compose file and of `jaco.yaml`.
+/// Returns a deployment with the service `web`. The three strings are additional keys for the service, the compose file
+/// and `jaco.yaml`.
 fn project(name: &str, [service, top, jaco]: [&str; 3]) -> v1::ApplyRequest {
     let image = if service.contains("image:") { "" } else { "image: 'a:1', " };
     v1::ApplyRequest {
@@ -114,7 +116,7 @@ async fn no_token_is_issued_whose_limit_would_not_hold() {
         v1::IssueTokenRequest { allows_privileged: true, ..request(v1::Role::Deployer, &["shop"]) },
         request(v1::Role::Deployer, &[]),
         request(v1::Role::Deployer, &["shop*"]),
-        // What a daemon sees of the request if it does not know limits.
+        // The request as seen by a daemon that does not support scoped tokens.
         v1::IssueTokenRequest { limit: None, ..request(v1::Role::Deployer, &["shop"]) },
     ] {
         let refusal = root.token_issue(wrong.clone(), soon()).await.unwrap_err();

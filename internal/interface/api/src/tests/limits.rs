@@ -1,4 +1,4 @@
-//! Tests each limit of the API's port with real connections. Other callers must still be served.
+//! Tests each limit of the API port with real connections. Other callers must still be served.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -27,7 +27,7 @@ async fn status(client: &Client) -> Result<v1::StatusResponse, UserError> {
     client.status(v1::StatusRequest::default(), soon()).await
 }
 
-/// A request that announces a length, sends some of it, and never ends.
+/// A request that declares a length, sends part of it, and never ends.
 struct Unending {
     bytes: Option<Vec<u8>>,
 }
@@ -44,7 +44,7 @@ impl http_body::Body for Unending {
     }
 }
 
-/// Begins to join, and returns the refusal.
+/// Sends an incomplete join request, and returns the error.
 async fn half_a_join(mut channel: Channel, announced: u32, sent: usize) -> UserError {
     let bytes = [&[0][..], &announced.to_be_bytes(), &vec![0; sent]].concat();
     let request = http::Request::post("http://node/jaco.v1.Cluster/Join")
@@ -80,7 +80,7 @@ async fn anonymous_callers_cannot_fill_memory_with_requests() {
     let mut refusals = std::collections::BTreeMap::new();
     let mut held = 0;
     while let Some(error) = joins.join_next().await {
-        // At every answer, other requests are still under way.
+        // At each response, other requests are still in flight.
         held = held.max(server.api.call_limits().anonymous.bytes_held());
         let error = error.unwrap();
         let (limit, unit) = limit(&error);
@@ -136,7 +136,7 @@ async fn the_largest_legal_apply_is_taken() {
     server.end().await;
 }
 
-/// Whether the other side has closed within the time.
+/// Returns whether the peer closes the connection within the timeout.
 async fn is_closed(stream: &mut TlsStream<TcpStream>) -> bool {
     let end = async { while stream.read(&mut [0; 1024]).await.is_ok_and(|bytes| bytes > 0) {} };
     tokio::time::timeout(Duration::from_secs(5), end).await.is_ok()
@@ -172,7 +172,7 @@ async fn anonymous_callers_on_all_places_lock_out_neither_operators_nor_nodes() 
         for _ in 0..4 {
             anonymous.push(server.tls_from(host).await);
         }
-        // As many connections do not even begin a handshake.
+        // The same number of connections never start a handshake.
         for _ in 0..4 {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();
             socket.bind(([127, 0, 0, host], 0).into()).unwrap();
@@ -212,7 +212,7 @@ async fn each_viewer_has_a_limit_of_streams_of_its_own() {
     let spec = jaco_testkit::deployment_spec("shop", [("web", jaco_testkit::service("web:1", 1))]);
     server.store.write(|transaction| jaco_testkit::deployed(spec).put_into(transaction)).unwrap();
     let (eve, kim) = (server.operator("eve", Role::Viewer), server.operator("kim", Role::Viewer));
-    // Over two connections, as the limit holds for the identity.
+    // Use two connections, because the limit applies per identity.
     let (eve, again, kim) = (server.client(&eve).await, server.client(&eve).await, server.client(&kim).await);
     let logs =
         || v1::LogsRequest { deployment: "shop".into(), service: "web".into(), follow: true, ..Default::default() };
@@ -273,7 +273,7 @@ async fn calls_with_wrong_tokens_are_limited_and_those_with_valid_ones_are_not()
     server.end().await;
 }
 
-/// Resident memory of this process, bytes.
+/// Returns this process's resident memory, in bytes.
 fn resident() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
@@ -294,7 +294,7 @@ async fn watches_that_nobody_reads_hold_no_copy_of_the_state() {
             }
         });
     }
-    // The client's window is small, so that the server has to hold the data.
+    // The client's window is small, so the server has to buffer the data.
     let endpoint = tonic::transport::Endpoint::try_from(format!("unix://{}", server.path.display())).unwrap();
     let endpoint = endpoint.initial_stream_window_size(4096).initial_connection_window_size(8 * 1024 * 1024);
     let mut client = WatchClient::new(endpoint.connect().await.unwrap());

@@ -1,4 +1,4 @@
-//! Tests the calls for logs: names, limits, the forms of the answers, and the audit of a purge.
+//! Tests the log calls: names, limits, response formats, and the audit event of a purge.
 
 use futures_util::{StreamExt, stream};
 use jaco_logs::{Logs, Reading};
@@ -8,7 +8,7 @@ use v1::logs_response::Event;
 
 use super::*;
 
-/// Each container has printed one line, with its id.
+/// Each container has logged one line, which contains its ID.
 impl jaco_logs::Engine for FakeDaemon {
     fn read(&self, container: &str, _: Reading) -> Answers<LogLine> {
         let line = LogLine { time_ns: 999_000_000_000, stream: LogStream::Stdout, text: format!("from {container}") };
@@ -51,7 +51,7 @@ pub(super) fn stored_logs(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>) -> L
     logs
 }
 
-/// Stores the line of one container of this service, which then goes.
+/// Stores the log line of one container of this service, and then removes the container.
 pub(super) async fn print(api: &Api, deployment: &str, service: &str, index: u32) {
     let deployment = deployment_name(deployment);
     let service = service_name(service);

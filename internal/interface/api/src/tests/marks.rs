@@ -1,4 +1,5 @@
-//! Tests what a copy of a node answers, and what the status says of nodes that were put back or copied.
+//! Tests how a cloned node responds, and what the status reports about nodes that were cloned or restored from a
+//! snapshot.
 
 use jaco_consensus::Sighting;
 use jaco_types::NodeMark;

@@ -9,7 +9,7 @@ use jaco_usage::{Sample, Used};
 use super::*;
 use crate::caller::Identity;
 
-/// With seven points the period reaches beyond the present, which is the time of all events here.
+/// With seven points, the period extends past the current time, which is the time of all events in these tests.
 fn since_start(deployment: &str) -> v1::UsageHistoryRequest {
     v1::UsageHistoryRequest { deployment: deployment.into(), points: 7, ..Default::default() }
 }

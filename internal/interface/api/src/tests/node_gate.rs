@@ -1,4 +1,4 @@
-//! Tests that the port for nodes refuses calls of unknown and removed nodes before it reads their body.
+//! Tests that the node-to-node port rejects calls from unknown and removed nodes before it reads their body.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -24,11 +24,11 @@ use tower::{Service, ServiceExt};
 use super::secured::{channel, connector, node_credential};
 use super::*;
 
-/// Bytes that a caller may send before the server reads any of them (the HTTP/2 window of `serve_nodes`).
+/// The bytes that a caller may send before the server reads any of them (the HTTP/2 window of `serve_nodes`).
 const UNREAD: usize = 1 << 20;
 const CHUNK: usize = 16 << 10;
 
-/// The parts behind the port. No call of these tests reaches them.
+/// A stub for the components behind the port, which no call in these tests reaches.
 struct Unused;
 
 impl PeerService for Unused {
@@ -55,7 +55,7 @@ impl Predecessor for Unused {
     }
 }
 
-/// The port of node 1.
+/// The node-to-node port of node 1.
 struct NodePort {
     store: TestStore,
     fake: Arc<FakeDaemon>,
@@ -94,18 +94,18 @@ impl NodePort {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
-        #[allow(clippy::disallowed_methods)] // The test owns it, and awaits it in `end`.
+        #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `end`.
         let serving = tokio::spawn(serve_nodes(api, listener, acceptor, PortLimits::default(), stop.clone()));
         NodePort { store, fake, authority, address, stop, serving }
     }
 
-    /// Connects with the certificate of a new node, whose record is in the store.
+    /// Returns a connector with the certificate of a new node, whose record is in the store.
     fn connector(&self, id: u64) -> Connector {
         let (credential, _) = node_credential(&self.authority, &self.store, (id, &format!("node-{id}")), 0);
         connector(&self.authority, Some(LiveCredential::new(credential)))
     }
 
-    /// A channel for calls of a new node.
+    /// Returns a channel for calls from a new node.
     async fn node(&self, id: u64) -> Channel {
         let connector = self.connector(id);
         let stream = TcpStream::connect(self.address).await.unwrap();
@@ -118,10 +118,10 @@ impl NodePort {
     }
 }
 
-/// A message of the greatest length allowed, followed by more without end.
+/// A message of the maximum length, followed by an endless stream of data.
 struct Endless {
     begun: bool,
-    /// Bytes that were sent so far.
+    /// The bytes sent so far.
     sent: Arc<AtomicUsize>,
 }
 
@@ -139,7 +139,7 @@ impl http_body::Body for Endless {
     }
 }
 
-/// Makes a call with an endless body. Returns the refusal, and the bytes that were sent by then.
+/// Makes a call with an endless body. Returns the error status, and the bytes sent until then.
 async fn call(channel: &Channel, method: &str) -> (Status, usize) {
     let sent = Arc::new(AtomicUsize::new(0));
     let request = http::Request::post(format!("http://node/jaco.v1.Internal/{method}"))
@@ -181,14 +181,15 @@ async fn calls_of_unknown_and_removed_nodes_are_refused_before_their_body_is_tak
     port.end().await;
 }
 
-/// When a terminal closes or its user is revoked, the input has no end, so the command must end with its answers.
+/// When a terminal closes or its user is revoked, the input never ends, so dropping the responses must terminate the
+/// command.
 #[tokio::test]
 async fn a_command_for_another_node_ends_when_its_answers_are_dropped() {
     let port = NodePort::start().await;
     super::exec::deploy(&port.store, "shop", &["web"], ReplicaState::Running);
     let members = jaco_client::NodeClient::new(port.connector(2));
     let running = || port.fake.running.load(Ordering::Relaxed);
-    // More commands than the connections that one node may have here.
+    // More commands than the connection limit for one node.
     for number in 0..PortLimits::default().per_identity + 1 {
         let start = v1::NodeExecStart {
             replica_id: "shop-web-0".to_owned(),

@@ -1,4 +1,4 @@
-//! Tests calls about this node's daemon, and those that it passes on to the daemons of other nodes.
+//! Tests the calls about this node's daemon, and those that it forwards to other nodes.
 
 use jaco_proto::v1::node_client::NodeClient;
 use jaco_testkit::ready_node;

@@ -1,4 +1,4 @@
-//! Tests that CPU-bound work leaves the runtime's threads to raft.
+//! Tests that CPU-bound work leaves the runtime's worker threads free for Raft.
 
 use jaco_client::Deadline;
 use jaco_types::{ClusterMeta, Role};

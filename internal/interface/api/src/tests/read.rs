@@ -1,6 +1,6 @@
 use super::*;
 
-/// A desired replica of `shop`/`web` and, with a state, its observation.
+/// Stores a desired replica of `shop`/`web` and, if a state is given, its observed state.
 fn replica(server: &Server, index: u32, state: Option<ReplicaState>) -> ReplicaDesired {
     let view = server.store.view();
     let revision = view.list::<DeploymentRevision>().last().unwrap().clone();

@@ -1,4 +1,4 @@
-//! Gives the API the records of sandboxes. `jaco-sandboxes` tests their containers.
+//! Provides sandbox records for the API tests. `jaco-sandboxes` tests the sandbox containers.
 
 use std::collections::BTreeSet;
 
@@ -64,12 +64,12 @@ pub(super) fn without_containers(store: &Arc<MemoryStore>) -> Sandboxes {
     })
 }
 
-/// The id of the sandbox of a deployment.
+/// Returns the ID of a deployment's sandbox.
 pub(super) fn id_in(deployment: &str) -> String {
     format!("{deployment:0<20}")
 }
 
-/// One that has stopped for this reason. Its token opens with no key.
+/// Returns a sandbox that stopped for this reason. No key can decrypt its token.
 pub(super) fn stopped_in(deployment: &str, reason: &str) -> Sandbox {
     Sandbox { stopped: Some(reason.into()), ..jaco_testkit::sandbox(&id_in(deployment), deployment) }
 }

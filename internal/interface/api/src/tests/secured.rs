@@ -1,4 +1,4 @@
-//! Runs a server with the API's TLS port for tests, in a cluster with its own certificate authority.
+//! Runs a test server on a TLS API port, in a cluster with its own CA.
 
 use std::net::SocketAddr;
 
@@ -29,7 +29,7 @@ pub(super) struct Secured {
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// The credential of a node that joined this many days ago, and its certificate request.
+/// Returns the credential and certificate signing request of a node that joined this many days ago.
 pub(super) fn node_credential(
     authority: &Authority,
     store: &TestStore,
@@ -51,7 +51,7 @@ pub(super) fn node_credential(
     (Credential::new(&certificate, &key, authority.certificate()).unwrap(), csr)
 }
 
-/// A connector that trusts the authority and uses this credential.
+/// Returns a connector that trusts the CA and uses this credential.
 pub(super) fn connector(authority: &Authority, credential: Option<Arc<LiveCredential>>) -> Connector {
     let options = ClientOptions {
         trust: Trust::Authority(authority.certificate().clone()),
@@ -62,7 +62,7 @@ pub(super) fn connector(authority: &Authority, credential: Option<Arc<LiveCreden
     Connector::new(options).unwrap()
 }
 
-/// A channel that uses this connection only.
+/// Returns a channel that uses only this connection.
 pub(super) async fn channel(connection: TlsStream<TcpStream>) -> Channel {
     let mut once = Some(hyper_util::rt::TokioIo::new(connection));
     let open = tower::service_fn(move |_| {
@@ -80,7 +80,7 @@ impl Secured {
     pub(super) async fn with_limits(limits: Limits, ports: PortLimits, handshake: Duration) -> Secured {
         let store = cluster_store(&["node-a"]);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
-        // The authority must be old enough to have signed certificates that have expired.
+        // The CA must be old enough to have signed certificates that have since expired.
         let founded_ms = clock.now_ms() - 200 * DAY_MS;
         let authority = Arc::new(Authority::generate(jaco_testkit::CLUSTER_ID, founded_ms).unwrap());
         let secret = SealSecretKey::generate().unwrap();
@@ -90,7 +90,7 @@ impl Secured {
         store
             .write(|transaction| {
                 transaction
-                    // Revisions are stored sealed from this level on.
+                    // From this feature level on, revisions are stored encrypted.
                     .put(ClusterMeta { feature_level: FEATURE_LEVEL, ..meta.clone() })
                     .put(data_key)
                     .put(jaco_types::Authority::only(authority.certificate().to_pem(), key))
@@ -105,7 +105,7 @@ impl Secured {
         })
         .unwrap();
         let fake = Arc::new(FakeDaemon { store: Some(store.store.clone()), ..FakeDaemon::default() });
-        // Short, so that no test waits for streams that it has left open.
+        // Short, so that no test waits for streams that it left open.
         let limits = Limits { drain: Duration::from_millis(20), ..limits };
         let mut parts = parts(&store.store, &fake, limits);
         let sealing = Sealing::new(NodeId(1), secret);
@@ -120,7 +120,7 @@ impl Secured {
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
         let api = Api::new(parts);
-        #[allow(clippy::disallowed_methods)] // The test owns it, and awaits it in `end`.
+        #[allow(clippy::disallowed_methods)] // The test owns the task, and awaits it in `end`.
         let serving = tokio::spawn(serve_tls(api.clone(), listener, acceptor, ports, stop.clone()));
         std::fs::write(folder.path().join("ca.crt"), authority.certificate().to_pem()).unwrap();
         Secured { store, fake, authority, address, folder, api, stop, serving }
@@ -130,12 +130,12 @@ impl Secured {
         Secured::start(PortLimits::default(), Duration::from_secs(5)).await
     }
 
-    /// An identity of this role with a new token.
+    /// Creates an identity with this role, and returns its token.
     pub(super) fn operator(&self, name: &str, role: Role) -> secrets::OperatorToken {
         self.operator_with(name, Rights { role, allows_privileged: false })
     }
 
-    /// An identity with these rights and a new token.
+    /// Creates an identity with these permissions, and returns its token.
     pub(super) fn operator_with(&self, name: &str, rights: Rights) -> secrets::OperatorToken {
         let token = secrets::new_token().unwrap();
         self.store
@@ -175,7 +175,7 @@ impl Secured {
         }
     }
 
-    /// The real client, with a bearer token.
+    /// Connects the real client with a bearer token.
     pub(super) async fn client(&self, token: &secrets::OperatorToken) -> Client {
         connect(RemoteChoice { token: Some(token.reveal().to_string()), ..self.remote() }).await.unwrap()
     }
@@ -184,12 +184,12 @@ impl Secured {
         connector(&self.authority, credential)
     }
 
-    /// A TLS connection on which no HTTP/2 has begun.
+    /// Opens a TLS connection on which HTTP/2 has not started yet.
     pub(super) async fn tls(&self) -> TlsStream<TcpStream> {
         self.tls_from(1).await
     }
 
-    /// The same from another address of this machine: 127.0.0.`host`.
+    /// Like `tls`, but from the local address 127.0.0.`host`.
     pub(super) async fn tls_from(&self, host: u8) -> TlsStream<TcpStream> {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, host], 0).into()).unwrap();
@@ -197,12 +197,13 @@ impl Secured {
         self.connector(None).connect(stream, ExpectedNode::Any).await.unwrap()
     }
 
-    /// A channel for calls without any credential.
+    /// Returns a channel for unauthenticated calls.
     pub(super) async fn anonymous(&self) -> Channel {
         channel(self.tls().await).await
     }
 
-    /// Has another node, whose certificate expired ten days ago, ask for a new one. `padding` follows its request.
+    /// Requests a new certificate as another node, whose certificate expired ten days ago. `padding` is appended to its
+    /// request.
     pub(super) async fn renew_expired(
         &self,
         padding: &[u8],

@@ -1,4 +1,4 @@
-//! Tests the dashboard at its domain, as the ingress asks it.
+//! Tests the dashboard on its domain, as the ingress calls it.
 
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};

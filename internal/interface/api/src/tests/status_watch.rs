@@ -1,4 +1,4 @@
-//! Tests `Deploy.WatchStatus`: which changes lead to a message, and how a watch ends.
+//! Tests `Deploy.WatchStatus`: which changes trigger a message, and how a watch ends.
 
 use jaco_client::Deadline;
 use jaco_types::Role;

@@ -40,7 +40,8 @@ async fn an_unknown_kind_is_refused() {
     server.end().await;
 }
 
-/// The HTTP/2 library serves a connection in a task of its own, which would go on with parts of the daemon that have ended.
+/// The HTTP/2 library serves each connection in its own task, which would keep using daemon components that have
+/// stopped.
 #[tokio::test]
 async fn no_connection_outlives_its_server() {
     let limits = Limits { drain: Duration::from_millis(50), ..Limits::default() };

@@ -1,4 +1,4 @@
-//! Tests the API's port: which callers it serves over the network, and that the others cost little.
+//! Tests the API port: which network callers it serves, and that all others use few resources.
 
 use jaco_client::{Deadline, RemoteChoice};
 use jaco_state::Leadership;
@@ -34,7 +34,7 @@ async fn a_token_permits_the_calls_of_its_role() {
     server.end().await;
 }
 
-/// Every record that a watch begins with, as text.
+/// Returns every record in a watch's initial snapshot, as text.
 async fn watched(client: &jaco_client::Client) -> String {
     let mut watch = client.subscribe(v1::SubscribeRequest::default(), soon()).await.unwrap();
     let mut text = String::new();
@@ -143,7 +143,8 @@ async fn a_revoked_token_is_refused_and_its_streams_end() {
 #[tokio::test]
 async fn streams_of_operators_end_when_the_leader_stays_away() {
     let server = Secured::cluster().await;
-    // The authorizer looks again when the node could be cut off, so the silence must not leap there from zero.
+    // The authorizer checks again only when the node could be partitioned, so the time without quorum contact must not
+    // jump there from zero.
     server.fake.silence_ms.store(4_000, Ordering::Relaxed);
     let viewer = server.client(&server.operator("eve", Role::Viewer)).await;
     let mut watch = viewer.subscribe(v1::SubscribeRequest::default(), soon()).await.unwrap();
@@ -194,7 +195,7 @@ async fn the_first_server_that_answers_is_used() {
     server.end().await;
 }
 
-/// Reads until the other side closes; how many bytes came.
+/// Reads until the peer closes the connection, and returns the number of bytes read.
 async fn until_closed(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> usize {
     let mut bytes = Vec::new();
     let closed = tokio::time::timeout(Duration::from_secs(8), stream.read_to_end(&mut bytes)).await;
@@ -208,7 +209,7 @@ async fn connections_with_garbage_or_without_data_are_closed() {
     let client = server.client(&server.operator("eve", Role::Viewer)).await;
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xff; 4096], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
         let mut stream = TcpStream::connect(server.address).await.unwrap();
-        // The other side may close before all of it is written.
+        // The peer may close the connection before everything is written.
         stream.write_all(garbage).await.ok();
         until_closed(&mut stream).await;
     }
@@ -225,7 +226,7 @@ async fn connections_with_garbage_or_without_data_are_closed() {
 async fn a_handshake_of_single_slow_bytes_is_closed_in_time() {
     let server = Secured::start(PortLimits::default(), Duration::from_millis(500)).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
-    // The beginning of a handshake record that announces more than ever comes.
+    // The start of a handshake record that declares more bytes than are ever sent.
     let mut tick = tokio::time::interval(Duration::from_millis(50));
     let closed = tokio::time::timeout(Duration::from_secs(8), async {
         for byte in [0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc].into_iter().chain(std::iter::repeat(0)) {
@@ -249,7 +250,7 @@ async fn a_flood_of_silent_connections_disturbs_nobody_for_long() {
     for _ in 0..500 {
         silent.push(TcpStream::connect(server.address).await.unwrap());
     }
-    // Open connections are served at once; a new one waits for the handshakes before it.
+    // Open connections are served immediately. A new one waits for the handshakes ahead of it.
     let answered = tokio::time::timeout(Duration::from_secs(2), status(&client)).await;
     answered.unwrap().unwrap();
     let end = tokio::time::Instant::now() + Duration::from_secs(30);

@@ -70,7 +70,7 @@ async fn no_token_can_be_issued_with_more_rights_than_its_issuer_has() {
     let ops = server.client(&server.operator_with("ops", Rights::ALL)).await;
     ops.token_issue(more("yours"), soon()).await.unwrap();
     assert!(server.store.view().get::<Token>("yours").unwrap().allows_privileged);
-    // An admin without the permission may still revoke a token that has it.
+    // An admin without the privileged permission can still revoke a token that has it.
     root.token_revoke(v1::RevokeTokenRequest { identity: "yours".into(), request_id: None }, soon()).await.unwrap();
     server.end().await;
 }

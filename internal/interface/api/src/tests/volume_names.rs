@@ -1,4 +1,4 @@
-//! Tests that a name with placeholders does not lead two deployments to one volume.
+//! Tests that volume names with placeholders cannot make two deployments share a volume.
 
 use jaco_types::{ClusterMeta, DeploymentName};
 
@@ -13,7 +13,7 @@ async fn start() -> Server {
     server
 }
 
-/// Applies a service `db` with these keys under `deploy`, and a volume with these keys.
+/// Applies a service `db` with these `deploy` keys, and a volume with these keys.
 async fn apply(server: &Server, deployment: &str, deploy: &str, volume: &str) -> Result<v1::ApplyResponse, UserError> {
     let compose = format!(
         "services: {{db: {{image: 'db:1', deploy: {{{deploy}}}, volumes: ['data:/data']}}}}\n\
@@ -22,7 +22,7 @@ async fn apply(server: &Server, deployment: &str, deploy: &str, volume: &str) ->
     server.apply(&format!("deployment: {deployment}\n"), &compose).await
 }
 
-/// The volume and its owner that a refusal names.
+/// Returns the volume and the owner that a conflict error names.
 fn conflict(error: &UserError) -> String {
     assert_eq!((error.code, error.details["kind"].as_str()), (ErrorCode::NameConflict, "volume_name"), "{error}");
     format!("{} of {}", error.details["key"], error.details["owner"])
@@ -83,7 +83,7 @@ async fn deployments_that_share_a_volume_already_stay_applicable_with_a_warning(
     let server = start().await;
     apply(&server, "shop", "", NUMBERED).await.unwrap();
     apply(&server, "blog", "", "name: other").await.unwrap();
-    // Only a daemon that does not compare the names stores this.
+    // Only a daemon that does not compare the expanded names could store this.
     let key = DeploymentRevision::key_of(&DeploymentName::new("blog").unwrap(), 1);
     let mut revision = server.store.view().get::<DeploymentRevision>(&key).unwrap().clone();
     for volume in Arc::make_mut(&mut revision.spec).volumes.values_mut() {

@@ -1,4 +1,4 @@
-//! Tests the way of a command to the node with its volume.
+//! Tests how a command is forwarded to the node that has its volume.
 
 use futures_util::TryStreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -13,7 +13,7 @@ fn refused<'a, T>() -> Call<'a, T> {
     Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "this node has no files")) })
 }
 
-/// It can only remove.
+/// The fake can list and remove volumes, but cannot access their files.
 impl Disk for FakeDaemon {
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
         Box::pin(async { Ok(self.volumes.lock().unwrap().clone()) })

@@ -1,6 +1,6 @@
-//! Checks a command on a volume, audits it, and takes it to the volume's node.
+//! Authorizes and audits a volume command, and forwards it to the volume's node.
 //!
-//! That node checks the rights again, as the first node's copy of the store may be old.
+//! That node checks the permissions again, because the first node's cluster state may be stale.
 
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_controlplane::{AllowedBinds, check_keeps_volumes, check_projects_level, find_node, judge_host_access};
@@ -19,7 +19,7 @@ use crate::long_calls::{Permits, requester};
 use crate::{Api, open};
 
 impl Api {
-    /// Starts an operator's command, on whichever node has the volume.
+    /// Starts an operator's command on the node that has the volume.
     pub(super) async fn command_volume(
         &self,
         caller: &Identity,
@@ -50,7 +50,7 @@ impl Api {
         })))
     }
 
-    /// Starts a command on a volume of this node, for an operator who called another node.
+    /// Starts a command on one of this node's volumes, for an operator who called another node.
     pub(super) async fn command_own_volume(
         &self,
         command: Command,
@@ -73,7 +73,7 @@ impl Api {
         Ok(events.map_err(|error| to_status(&error)).boxed())
     }
 
-    /// Returns the view by which the operator may give this command.
+    /// Authorizes a command, and returns the view used for the check.
     async fn permit(&self, command: &Command) -> Result<View, UserError> {
         let view = self.current_view().await?;
         check_projects_level(&view)?;
@@ -95,15 +95,16 @@ impl Api {
     }
 }
 
-/// The content of a volume can make a container run any command. So an admin needs the rights of the deployments that mount it as well.
+/// Checks that an operator may access a volume. A volume's content can make a container run any command, so an admin
+/// also needs the permissions that the deployments that mount it require.
 pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
     let by = requester(view, identity)?;
     if !by.rights.role.allows(Role::Admin) {
         let text = format!("{identity} has the role {}, and this needs the role admin", by.rights.role);
         return Err(UserError::new(ErrorCode::PermissionDenied, text));
     }
-    // The name becomes a part of paths, so one that could leave their directory is refused. Volumes and replicas have the same
-    // rule for names.
+    // The name becomes part of file paths, so reject any name that could escape the directory. Volumes and replicas
+    // have the same naming rules.
     jaco_types::ReplicaId::new(volume)?;
     for spec in specs_with(view, volume) {
         judge_host_access(spec, &by, &AllowedBinds::default())?;
@@ -111,9 +112,9 @@ pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
     Ok(())
 }
 
-/// The active specs of the deployment that owns a volume, and of those that mount it.
+/// Returns the active specs of the deployment that owns a volume, and of those that mount it.
 fn specs_with<'a>(view: &'a View, volume: &'a str) -> impl Iterator<Item = &'a DeploymentSpec> {
-    // The name of replaced content ends with the key of its volume.
+    // The name of replaced content ends with its volume's key.
     let is_meant = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
     let owner = view.list::<VolumeCopy>().find(|copy| is_meant(&copy.volume)).map(|copy| &copy.deployment);
     let active = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));

@@ -1,4 +1,5 @@
-//! Holds what the nodes have against the records of volumes: for the list, and for an operator's choice of the valid copy.
+//! Compares the volumes on the nodes with the volume records, to list them and to let an operator choose the valid
+//! copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +58,7 @@ impl Api {
         }
         list.volumes
             .sort_by_cached_key(|volume| (volume.deployment.clone(), volume.source.clone(), volume.host.clone()));
-        // Without a record no replica would go to a volume that a restore has made.
+        // Without a record, no replica would be scheduled on a volume that a restore created.
         if view.records_volumes() {
             list.not_made = not_made(view, &list);
         }
@@ -90,7 +91,7 @@ impl Api {
         };
         if let Some(node) = new_node {
             choice.take = Some(match namesake.iter().chain(view.copies_of(&volume)).find(|copy| copy.is_host_path()) {
-                // If the node lacks the path, the replicas wait there until it exists.
+                // If the path does not exist on the node, the replicas wait there until it does.
                 Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
                 None => {
                     let text = format!("{} does not answer, or has no volume {volume}", node.hostname);
@@ -115,7 +116,8 @@ impl Api {
     }
 }
 
-/// The paths of hosts that replicas have written to, with the services that need them. A path that was only read has no generation.
+/// Returns the host paths that replicas have written to, with the services that need them. A path that was only read
+/// has no generation.
 fn written_paths(view: &View) -> Vec<v1::Volume> {
     let paths = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX);
     let listed = |copy: &VolumeCopy| {
@@ -136,7 +138,7 @@ fn written_paths(view: &View) -> Vec<v1::Volume> {
     paths.filter(|copy| copy.is_host_path() && copy.was_chosen()).map(listed).collect()
 }
 
-/// The volumes that active revisions mount, and that the list has neither as present nor as missing.
+/// Returns the volumes that active revisions mount, but that are listed as neither present nor missing.
 fn not_made(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
     let listed: BTreeSet<&String> =
         list.volumes.iter().chain(&list.missing).map(|volume| &volume.engine_name).collect();
@@ -157,7 +159,8 @@ fn not_made(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
     volumes.into_values().collect()
 }
 
-/// Adds what the store knows of a copy. One that is there counts as used also if only a replica that was scaled away had it.
+/// Adds what the cluster state records about a copy. An existing copy counts as used even if its only user was a
+/// replica that was scaled away.
 fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) -> v1::Volume {
     volume.host = node_name(view, node);
     volume.hostname = view.hostname(node).map(ToString::to_string).unwrap_or_default();
@@ -180,7 +183,7 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
     if volume.is_older {
         return volume;
     }
-    // Another deployment may have taken the volume over by its name.
+    // Another deployment may have taken over the volume by using its name.
     let own = DeploymentName::new(&volume.deployment).ok().and_then(|name| view.active_spec(&name));
     let writers =
         copy.into_iter().flat_map(|copy| &copy.writers).filter_map(|writer| view.active_spec(&writer.deployment));
@@ -210,7 +213,7 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
     volume
 }
 
-/// The services whose replica has an anonymous volume or a file, also if they are stopped.
+/// Returns the services, including stopped ones, whose replica uses this anonymous volume or writable file mount.
 fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<String> {
     if copy.writers.is_empty() {
         return Vec::new();
@@ -227,7 +230,7 @@ fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<Strin
         copy.is_for(spec, name) && has_replica && (is_there || is_needed || is_awaited_by(view, spec, name, copy))
     });
     let mut users = Vec::from_iter(users.map(|(name, _)| name.to_string()));
-    // During a rollout the replica of a removed service may still run.
+    // During a rollout, the replica of a removed service may still be running.
     let has_it = |replica: &&ReplicaDesired| {
         view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_taken_by(spec, replica))
     };

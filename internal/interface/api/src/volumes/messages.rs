@@ -1,4 +1,4 @@
-//! Converts commands on volumes to and from the messages of the calls that carry them. Pure.
+//! Converts volume commands to and from their gRPC messages. Pure.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ pub(super) fn malformed() -> UserError {
     UserError::new(ErrorCode::ValidationFailed, "the first message does not say what to do with which volume")
 }
 
-/// A message of an archive.
+/// One message of an archive stream.
 pub(super) enum Part {
     Data(Vec<u8>),
     End,
 }
 
-/// A request whose later messages are an archive.
+/// A streaming request in which the messages after the first one carry an archive.
 pub(super) trait ArchiveMessage: Send + 'static {
-    /// `None` for any other message.
+    /// Returns the archive part, or `None` for any other message.
     fn into_part(self) -> Option<Part>;
 }
 
@@ -67,7 +67,8 @@ impl ArchiveMessage for v1::NodeExecRequest {
     }
 }
 
-/// The archive in the messages of a call. It is whole only with its end: a broken connection must not look like that.
+/// Extracts the archive from a call's messages. The archive is complete only if its end marker arrives, so that a
+/// broken connection does not look like success.
 pub(super) fn archive<M: ArchiveMessage>(
     messages: impl Stream<Item = Result<M, tonic::Status>> + Send + 'static,
 ) -> Pieces<'static> {
@@ -81,7 +82,7 @@ pub(super) fn archive<M: ArchiveMessage>(
     stream::try_unfold(messages.boxed(), next).boxed()
 }
 
-/// The parts of the archive of a restore. Those of an incomplete one have no end.
+/// Returns the parts of the archive for a restore. An incomplete archive has no end marker.
 fn parts(verb: &Verb, archive: Pieces<'static>) -> BoxStream<'static, Part> {
     let next = |archive: Option<Pieces<'static>>| async move {
         let mut archive = archive?;
@@ -196,7 +197,7 @@ pub(super) fn to_exec(event: v1::VolumeEvent) -> v1::ExecResponse {
         }
         volume_event::Event::Data(piece) => Some(exec_response::Event::Stdout(piece)),
         volume_event::Event::Done(_) => Some(exec_response::Event::ExitCode(0)),
-        // No action of `Exec` has several archives.
+        // No `Exec` action has more than one archive.
         volume_event::Event::NextArchive(_) => None,
     });
     v1::ExecResponse { event }

@@ -1,4 +1,4 @@
-//! Serves commands on volumes as clients and nodes before 0.0.3 send them: as actions of `Exec`.
+//! Serves volume commands from clients and nodes older than 0.0.3, which send them as `Exec` actions.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::{to_status, v1};
@@ -18,7 +18,7 @@ fn as_exec(events: Answers<v1::VolumeEvent>) -> AnswerStream<v1::ExecResponse> {
 }
 
 impl Api {
-    /// For an operator.
+    /// Runs a volume command for an operator.
     pub(crate) async fn exec_on_volume(
         &self,
         caller: &Identity,
@@ -35,7 +35,7 @@ impl Api {
         Ok(stream::iter([Ok(v1::ExecResponse { event: Some(started) })]).chain(as_exec(events)).boxed())
     }
 
-    /// For another node.
+    /// Runs a volume command for another node.
     pub(crate) async fn exec_on_own_volume(
         &self,
         identity: &str,

@@ -1,4 +1,4 @@
-//! Names the data of replicas that no command on volumes reaches, so that a backup can say what it leaves out. Pure.
+//! Lists the replica data that volume commands cannot access, so that a backup can report what it omits. Pure.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         {
             found.insert(format!("the anonymous volumes and changed project files of {} on {host}", replica.id));
         }
-        // The cluster lists a volume that it has made, also if this deployment calls it external.
+        // The cluster lists a volume that it created, even if this deployment declares it as external.
         let is_foreign = |key| {
             spec.volumes.get(key).is_some_and(|volume| volume.external)
                 && view.copy_on(&spec.engine_volume(key), replica.node).is_none_or(|copy| copy.is_external())
@@ -36,7 +36,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
             | Mount::Project(_) => None,
         }));
     }
-    // A stopped service has no replica, but the records say where it has written.
+    // A stopped service has no replica, but the records show where it has written.
     for copy in view.list::<VolumeCopy>().filter(|copy| copy.is_external() && copy.is_written) {
         if copy.writers.iter().any(|writer| view.present_writer(writer, copy).is_some()) {
             let (kind, name) =

@@ -1,4 +1,4 @@
-//! Tests the outcome of a change, from the records alone.
+//! Tests how the outcome of a change is derived from the records.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ impl Shop {
         }
     }
 
-    /// Stores a replica of `web`, which runs unless `change` says otherwise.
+    /// Stores a replica of `web`, which is running unless `change` modifies that.
     fn replica(&self, index: u32, change: impl FnOnce(&mut ReplicaObserved)) {
         let desired = self.desired(index);
         let mut seen = replica_observed(&desired, ReplicaState::Running);

@@ -1,4 +1,4 @@
-//! Tests how tokens and certificates identify a caller, and the error code of each of their faults.
+//! Tests authentication with tokens and certificates, and the error code for each kind of invalid credential.
 
 use jaco_types::Tombstone;
 

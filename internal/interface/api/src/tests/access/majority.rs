@@ -1,4 +1,4 @@
-//! Tests which calls a node refuses while it has no leader or no majority.
+//! Tests which calls a node rejects while it has no leader or no quorum.
 
 use jaco_state::Leadership;
 
@@ -26,7 +26,7 @@ fn a_node_without_a_leader_answers_operators_reads_only() {
     assert_eq!(refusal(&authorizer, &over_tls(path, RemoteIdentity::None, Some(&tokens[&Role::Admin]))), None);
 }
 
-/// A node that was cut off goes on naming the leader it last followed.
+/// A partitioned node still reports the last leader that it followed.
 #[test]
 fn a_node_that_has_not_heard_of_a_majority_for_long_counts_as_one_without_a_leader() {
     let (store, tokens) = cluster();

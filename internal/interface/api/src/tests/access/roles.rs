@@ -38,7 +38,7 @@ fn each_caller_may_make_only_the_calls_of_its_column() {
             let column = role.as_str();
             check(column, "bearer", over_tls(&path, RemoteIdentity::None, Some(&tokens[role])));
             check(column, "certificate", over_tls(&path, operator(column, KEY, u64::MAX), None));
-            // With a token, the certificate of the connection makes no difference.
+            // If a token is present, the connection's certificate is ignored.
             check(column, "bearer over a node's connection", over_tls(&path, node(1, KEY, false), Some(&tokens[role])));
         }
         check("node", "certificate", over_tls(&path, node(7, KEY, false), None));

@@ -1,9 +1,10 @@
-//! States who may make each call, apart from the rules that are tested against it.
+//! Specifies who may make each call, independently of the rules under test.
 
 use std::collections::BTreeMap;
 
-/// Who may make each call. `viewer`, `deployer` and `admin` hold for bearer tokens and for client certificates; `cut-off` is an admin's
-/// token on a node without a leader. The role `sandbox` may do what a stranger may, `Sandboxes`, and `Tokens/GetOwn`.
+/// Who may make each call. `viewer`, `deployer` and `admin` apply to both bearer tokens and client certificates.
+/// `stranger` is an anonymous caller, and `cut-off` is an admin token on a node without a leader. The `sandbox` role
+/// may make the anonymous calls, the `Sandboxes` calls, and `Tokens/GetOwn`.
 const TABLE: &str = "
                         socket viewer deployer admin node stranger cut-off
 Alerts/Add              yes    -      -        yes   -    -        -
@@ -157,7 +158,7 @@ Volumes/Restore         yes    -      -        yes   -    -        -
 Watch/Subscribe         yes    yes    yes      yes   -    -        yes
 ";
 
-/// By call, by column: whether it is allowed.
+/// Returns whether each call is allowed, keyed by call and column.
 pub(super) fn table() -> BTreeMap<String, BTreeMap<&'static str, bool>> {
     let mut lines =
         TABLE.lines().filter(|line| !line.is_empty()).map(|line| line.split_whitespace().collect::<Vec<_>>());

@@ -1,4 +1,5 @@
-//! Makes every call of the access table with a limited token. Everything that is not the token's has `blog` in its name.
+//! Makes every call in the access table with a scoped token. Everything outside the token's scope has `blog` in its
+//! name.
 
 use futures_util::{StreamExt, stream};
 use http::uri::PathAndQuery;
@@ -11,7 +12,7 @@ use super::*;
 use crate::access::calls::{CALLS, Limited};
 use crate::tests::sandboxes;
 
-/// Sends and receives messages as their bytes, so that one function can make any call.
+/// A codec that sends and receives raw bytes, so that one function can make any call.
 #[derive(Clone, Copy)]
 struct Raw;
 
@@ -49,7 +50,7 @@ impl Decoder for Raw {
     }
 }
 
-/// Makes a call with one message, and returns the first message of its answer as text.
+/// Makes a call with one message, and returns the first response message as text.
 async fn call(
     channel: &Channel,
     token: &secrets::OperatorToken,
@@ -68,7 +69,7 @@ async fn call(
     answer.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).map_err(|status| from_status(&status))
 }
 
-/// The requests of a call that are about the deployment of this name.
+/// Returns the requests for a call that refer to the deployment with this name.
 fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
     #[allow(clippy::needless_pass_by_value)] // Each message is built for this call.
     fn one(message: impl Message) -> Vec<Vec<u8>> {
@@ -128,7 +129,7 @@ fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
             .map(|name| one(v1::ListNetworksRequest { name }))
             .concat(),
         "Sandboxes/Create" => one(v1::CreateSandboxRequest { deployment, ..Default::default() }),
-        // The id is the first field of each request.
+        // The ID is the first field of each request.
         "Sandboxes/Extend" | "Sandboxes/Get" | "Sandboxes/Remove" | "Sandboxes/Stop" => {
             one(v1::SandboxRequest { id: sandboxes::id_in(name) })
         }
@@ -148,7 +149,7 @@ fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
     }
 }
 
-/// Both deployments run, and each has one of everything.
+/// Starts both deployments, each with one resource of every kind.
 async fn scene() -> Scene {
     let scene = Scene::start().await;
     for (number, name) in [(1, "shop"), (2, "blog")] {
@@ -217,7 +218,7 @@ async fn no_call_of_the_table_reaches_another_deployment() {
         match limited {
             Limited::Refused => assert_eq!(of_all.expect_err(path).code, ErrorCode::PermissionDenied, "{path}"),
             Limited::Named => assert!(is_tried, "{path} needs a request in `about`"),
-            // The tests of `files` make these calls.
+            // The tests in `files` cover these calls.
             Limited::Filtered if path.starts_with("/jaco.v1.Blobs/") => {}
             Limited::Filtered => {
                 let unfiltered = call(&channel, &unlimited, path, Vec::new()).await;
@@ -249,10 +250,10 @@ async fn every_call_about_its_own_deployment_is_answered_as_for_any_deployer() {
         for request in about(path, "shop") {
             let expected = match path {
                 "/jaco.v1.Scheduler/CommandRollout" => Some(ErrorCode::Conflict),
-                // These come as far as the builder and the image store, which this daemon lacks.
+                // These get as far as the builder and the image store, which this daemon does not have.
                 "/jaco.v1.Builds/Build" => Some(ErrorCode::BuildFailed),
                 "/jaco.v1.Images/Push" => Some(ErrorCode::ClusterUninitialized),
-                // These come as far as the template, the stopped sandbox, and its token.
+                // These get as far as the template, the stopped sandbox, and its token.
                 "/jaco.v1.Sandboxes/Create" => Some(ErrorCode::SandboxNotFound),
                 "/jaco.v1.Sandboxes/Exec" | "/jaco.v1.Sandboxes/Extend" => Some(ErrorCode::SandboxUnavailable),
                 "/jaco.v1.Sandboxes/Get" => Some(ErrorCode::Internal),
@@ -287,7 +288,7 @@ async fn commands_reach_no_foreign_service_or_volume_and_scrapers_no_page() {
     server.end().await;
 }
 
-/// `apply --wait` and `delete --wait` ask for the nodes, so that they do not wait for the old containers of a dead one.
+/// `apply --wait` and `delete --wait` list the nodes, so that they do not wait for the old containers on a dead node.
 #[tokio::test]
 async fn the_states_of_the_nodes_are_listed_without_their_details() {
     let Scene { server, root, ci, .. } = scene().await;

@@ -1,4 +1,4 @@
-//! Tests that a limited token uses only the project files whose content it has.
+//! Tests that a scoped token can use only the project files whose content it has.
 
 use jaco_types::BlobId;
 
@@ -39,7 +39,7 @@ fn mounting(name: &str, target: &str, found: v1::project_path::Found) -> v1::App
 #[tokio::test]
 async fn a_blob_is_used_only_after_its_content_was_sent_and_no_answer_tells_whether_the_node_has_it() {
     use v1::project_path::Found::{CopiedData, Directory, File, KeptSeed, Seed};
-    // The node has none of it, a part that ends within a piece, or all.
+    // The node has none of the blob, a part that ends in the middle of a chunk, or all of it.
     for known in [0, 2, CONTENT.len()] {
         let Scene { server, root, ci, .. } = Scene::start().await;
         assert_eq!(write(&root, 0, &CONTENT[..known]).await, Ok(known as u64));

@@ -1,4 +1,4 @@
-//! Tests what a preview of `shop` gets, and what a token for its previews may do.
+//! Tests what a preview of `shop` can access, and what a token for its previews may do.
 
 use jaco_types::{Deployment, DeploymentSpec, Mount, Preview, VolumeCopy};
 
@@ -11,7 +11,7 @@ fn preview(label: &str, keys: [&str; 3]) -> v1::ApplyRequest {
 }
 
 impl Scene {
-    /// `shop` runs with these further keys of `jaco.yaml`. Returns a client that is limited to its previews.
+    /// Deploys `shop` with these additional `jaco.yaml` keys. Returns a client that is scoped to its previews.
     async fn with_original(rules: &str) -> (Scene, Client) {
         let scene = Scene::start().await;
         scene.set_rules(rules).await;
@@ -299,7 +299,7 @@ async fn a_token_for_previews_reads_no_line_from_before_it_was_issued() {
                 batches.push(batch.lines.len());
             }
         }
-        // The last one has only the cursor.
+        // The last batch contains only the cursor.
         assert_eq!(batches, expected);
     }
 }

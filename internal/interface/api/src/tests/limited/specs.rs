@@ -1,4 +1,4 @@
-//! Tests what a limited token may put into the manifests of its own deployment.
+//! Tests what a scoped token may put in the manifests of its own deployment.
 
 use jaco_types::{VolumeCopy, VolumeName};
 
@@ -8,7 +8,8 @@ const NETWORK: &str = "networks: {shared: {external: true}}";
 const SECRET: &str = "secrets: {shared: {external: true}}";
 
 impl Scene {
-    /// The refusal of an apply, which is that of its dry run too, and names no other deployment that the request does not name.
+    /// Returns the error of an apply. Asserts that its dry run fails in the same way, and that the error names no other
+    /// deployment unless the request does.
     async fn refusal(&self, request: v1::ApplyRequest) -> UserError {
         let before = self.server.store.view().index();
         let texts = format!("{}{}", request.jaco_yaml, request.compose_yaml);
@@ -45,7 +46,7 @@ async fn what_is_shared_is_kept_once_an_admin_has_applied_it_and_never_added() {
     scene.admin_applies("blog", ["", "", &routes("news.test", "/")]).await;
     let (route, other_route) = (routes("news.test", "/shop"), routes("news.test", "/admin"));
     let named = |name: &str| format!("volumes: {{data: {{name: {name}}}}}");
-    // Each with something more of its kind, which the grant does not cover.
+    // Each case has an additional setting of the same kind, which the grant does not cover.
     let cases = [
         (
             "secrets",
@@ -229,7 +230,7 @@ async fn a_copy_on_a_node_is_run_only_if_an_admin_has_chosen_it() {
     let fallback = scene.refusal(project("shop", ["image: 'loaded:1'", "", ""])).await;
     assert!(fallback.code == ErrorCode::ImagePullFailed && fallback.message.contains("no such host"), "{fallback}");
 
-    // Its own apply of the name, which no node would run, grants nothing.
+    // The token's own apply of this name, which no node would run, grants nothing.
     scene.ci.apply(project("shop", ["image: 'loaded:1', pull_policy: always", "", ""]), soon()).await.unwrap();
     assert_eq!(scene.refused_field([&never("loaded:1"), "", ""]).await, "pull_policy");
 
