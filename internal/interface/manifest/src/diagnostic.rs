@@ -7,44 +7,45 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::yaml::Position;
 
-/// How serious a diagnostic is.
+/// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Accepted, but the user should know of it, such as a key without effect. An error with `--strict`.
+    /// The setting is accepted, but the user should know about it, such as a key with no effect. An error with
+    /// `--strict`.
     Note,
-    /// Accepted, but the result may differ from what the user expects. An error with `--strict`.
+    /// The setting is accepted, but may not work as the user expects. An error with `--strict`.
     Warning,
-    /// Refused.
+    /// The manifest is rejected.
     Error,
 }
 
-/// Maximum number of bytes of a dotted path.
+/// Maximum length of a dotted field path, in bytes.
 const MAX_FIELD: usize = 256;
 
-/// Maximum number of problems that one step of reading keeps: a hostile file must not fill memory with them, and nobody reads more.
+/// Maximum number of diagnostics that one parsing step keeps, so that a malicious file cannot exhaust memory.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
 
-/// One remark about a manifest.
+/// An error, warning or note about a manifest.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Diagnostic {
-    /// How serious it is.
+    /// The severity.
     pub severity: Severity,
-    /// Stable code; notes and warnings have one too, for programs.
+    /// A stable, machine-readable code. Notes and warnings have one too.
     pub code: ErrorCode,
-    /// What is wrong, and what to do about it.
+    /// What is wrong and how to fix it.
     pub message: String,
-    /// Position in the file; absent for a problem of the whole file.
+    /// The position in the file, or `None` if the diagnostic applies to the whole file.
     pub at: Option<Position>,
-    /// The service it concerns.
+    /// The affected service.
     pub service: Option<String>,
-    /// Dotted path of the key: `services.web.ports[0]`.
+    /// The dotted path of the key, such as `services.web.ports[0]`.
     pub field: Option<String>,
-    /// Further facts for programs, by name.
+    /// Additional machine-readable details.
     pub details: BTreeMap<String, String>,
 }
 
 impl Diagnostic {
-    /// A diagnostic without position and details.
+    /// Creates a diagnostic without a position or details.
     pub fn new(severity: Severity, code: ErrorCode, message: impl Into<String>) -> Self {
         Diagnostic {
             severity,
@@ -64,7 +65,7 @@ impl Diagnostic {
         self
     }
 
-    /// Sets the dotted path. A path of more than [`MAX_FIELD`] bytes is cut: keys may be as long as the file.
+    /// Sets the dotted path, truncated to [`MAX_FIELD`] bytes because a key can be as long as the file.
     #[must_use]
     pub fn field(mut self, field: impl Into<String>) -> Self {
         let mut field = field.into();
@@ -83,7 +84,7 @@ impl Diagnostic {
         self
     }
 
-    /// The error as users see it: code, message and details.
+    /// Converts the diagnostic to a user-facing error with its code, message and details.
     pub fn to_user_error(&self) -> UserError {
         let mut error = UserError::new(self.code, self.to_string());
         error.details = self.details.clone();
@@ -112,10 +113,12 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// The detail of a remark on what was chosen to be read. It is no finding in the files, so `--strict` lets it pass.
+/// The `details` key of an informational diagnostic, such as which file was selected. It reports no problem in the
+/// files, so `--strict` ignores it.
 pub(crate) const INFORMS: &str = "informs";
 
-/// All diagnostics of a manifest, in the order found. Reading goes on after an error, so that all problems are reported at once.
+/// All diagnostics of a manifest, in the order found. Parsing continues after an error, so that all problems are
+/// reported at once.
 #[derive(Debug, Default)]
 pub struct Diagnostics {
     list: Vec<Diagnostic>,
@@ -127,24 +130,24 @@ impl Diagnostics {
         self.list.push(diagnostic);
     }
 
-    /// All diagnostics, in the order found.
+    /// Iterates over the diagnostics in the order found.
     pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
         self.list.iter()
     }
 
-    /// Whether anything was refused.
+    /// Returns whether any diagnostic is an error.
     pub fn has_errors(&self) -> bool {
         self.list.iter().any(|d| d.severity == Severity::Error)
     }
 
-    /// `--strict`: notes and warnings become errors.
+    /// Turns notes and warnings into errors, for `--strict`.
     pub fn make_strict(&mut self) {
         for diagnostic in self.list.iter_mut().filter(|diagnostic| !diagnostic.details.contains_key(INFORMS)) {
             diagnostic.severity = Severity::Error;
         }
     }
 
-    /// The diagnostics as a list, in the order found.
+    /// Returns the diagnostics in the order found.
     pub fn into_vec(self) -> Vec<Diagnostic> {
         self.list
     }

@@ -10,10 +10,10 @@ use jaco_types::{DeploymentSpec, ServiceName, ServiceSpec};
 use serde::Serialize;
 use serde_json::Value;
 
-/// The differences between two revisions, in order of kind and name.
+/// The differences between two revisions, sorted by kind and name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct SpecDiff {
-    /// New objects.
+    /// Added objects.
     pub adds: Vec<Object>,
     /// Changed fields.
     pub updates: Vec<Update>,
@@ -23,40 +23,41 @@ pub struct SpecDiff {
     pub restarts: Vec<ServiceName>,
 }
 
-/// A part of a deployment that has a name.
+/// A named part of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Object {
     /// `service`, `job`, `network`, `volume`, `secret`, `config`, `route` or `deployment`.
     pub kind: &'static str,
-    /// Its name; for a route, its domain and path.
+    /// The object name. For a route, its domain and path.
     pub name: String,
 }
 
 /// A changed field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Update {
-    /// As in [`Object`].
+    /// The object kind, as in [`Object`].
     pub kind: &'static str,
-    /// As in [`Object`].
+    /// The object name, as in [`Object`].
     pub name: String,
-    /// Dotted path of the field: `image`, `environment.LOG_LEVEL`.
+    /// The dotted path of the field, such as `image` or `environment.LOG_LEVEL`.
     pub field: String,
-    /// The old value; absent when the field was not set.
+    /// The old value, or `None` if the field was not set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old: Option<String>,
-    /// The new value; absent when the field is not set any more.
+    /// The new value, or `None` if the field is no longer set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new: Option<String>,
 }
 
 impl SpecDiff {
-    /// Whether nothing differs.
+    /// Returns whether there are no differences.
     pub fn is_empty(&self) -> bool {
         self.adds.is_empty() && self.updates.is_empty() && self.removes.is_empty()
     }
 }
 
-/// The lines of the text output: `+ kind/name`, `~ kind/name field: old -> new`, `- kind/name`, or `No changes`.
+/// Prints one line per change: `+ kind/name`, `~ kind/name field: old -> new` or `- kind/name`. Prints `No changes` if
+/// there are none.
 impl fmt::Display for SpecDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_empty() {
@@ -77,20 +78,20 @@ impl fmt::Display for SpecDiff {
     }
 }
 
-/// A revision to compare.
+/// One of the two revisions to compare.
 #[derive(Debug, Clone, Copy)]
 pub struct Side<'a> {
-    /// Its spec.
+    /// The deployment spec.
     pub spec: &'a DeploymentSpec,
-    /// The compose text of the revision, which marks the values that contain variables; empty when it is not known.
+    /// The revision's compose YAML, which marks the interpolated values. Empty if unknown.
     pub compose_yaml: &'a str,
 }
 
-/// Compares the active revision, if there is one, with a new revision.
+/// Compares the active revision, if any, with a new revision.
 ///
-/// Values that may be secret are hidden: environment variables that are named like a secret or contain an interpolated value, free
-/// texts that contain such a value (an image or a port that a variable chose is shown), and secrets that [`jaco_types::secret`] finds
-/// within other texts.
+/// Values that may be secret are redacted: environment variables with a secret-like name or an interpolated value,
+/// free-form fields with an interpolated value, and secrets that [`jaco_types::secret`] detects inside other strings.
+/// An interpolated image or port is shown.
 pub fn diff(old: Option<Side<'_>>, new: Side<'_>) -> SpecDiff {
     let mut result = SpecDiff::default();
     let old_objects = old.map(objects).unwrap_or_default();
@@ -109,7 +110,8 @@ pub fn diff(old: Option<Side<'_>>, new: Side<'_>) -> SpecDiff {
     if let Some(old) = old {
         let replaced = |(name, after): &(&ServiceName, &ServiceSpec)| {
             old.services.get(*name).is_some_and(|before| {
-                // The spec of a manifest has no restarts, and an apply keeps the active count: a lower count is no change.
+                // A spec parsed from a manifest has a restart count of 0, and an apply keeps the active count, so a
+                // lower count is not a change.
                 let is_changed = before.container_hash() != after.container_hash() || after.restarts > before.restarts;
                 before.replicas > 0 && after.replicas > 0 && is_changed
             })
@@ -119,11 +121,11 @@ pub fn diff(old: Option<Side<'_>>, new: Side<'_>) -> SpecDiff {
     result
 }
 
-/// A field's value.
+/// The value of a field.
 struct FieldValue {
-    /// The full value, for the comparison.
+    /// The unredacted value, used for comparison.
     text: String,
-    /// The value as output shows it; `None` when it is hidden.
+    /// The value to display, or `None` if it is redacted.
     shown: Option<String>,
 }
 
@@ -145,7 +147,7 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     for (name, service) in &spec.services {
         let secrets = Secrets {
             variables: service.hidden_environment.iter().map(String::as_str).collect(),
-            // The command of a job may hold a password.
+            // A job's command may contain a password.
             fields: marked
                 .get(service.job.as_ref().and_then(|job| job.copy_of.as_ref()).unwrap_or(name).as_str())
                 .into_iter()
@@ -157,7 +159,8 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
         let (settings, files) = without_contents(spec, service);
         let mut fields = fields(&settings, &secrets);
         fields.extend(files);
-        // A spec leaves out the default placement. It is listed here, so that a change from or to it shows both values.
+        // A serialized spec omits the default placement. Add it, so that a change from or to the default shows both
+        // values.
         fields.insert("placement".to_owned(), visible(placement_text(&service.placement)));
         if let Some(limits) = &service.autoscale {
             fields.insert("replicas".to_owned(), visible(format!("{} to {}", limits.min, limits.max)));
@@ -166,7 +169,8 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
             fields
                 .insert("digest".to_owned(), FieldValue { text: digest.clone(), shown: Some(format!("{digest:.19}")) });
         }
-        // `restarts` counts `jaco restart`, which no file has; the list of restarted services shows its effect.
+        // `restarts` counts `jaco restart` calls and comes from no file. The list of restarted services shows its
+        // effect.
         fields.retain(|field, _| {
             !["hidden_environment", "restarts", "templates"].contains(&field.as_str())
                 && !field.starts_with("placement.")
@@ -205,11 +209,11 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     objects
 }
 
-/// Separates a service's settings from the digests of its files, so that an edited file is one short line.
+/// Separates a service's settings from the digests of its files, so that an edited file appears as one short line.
 fn without_contents(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpec, Fields) {
     let mut settings = service.clone();
     let mut files = Fields::new();
-    // They come with the image's digest.
+    // These fields follow from the image digest.
     settings.architectures.clear();
     settings.built_from = None;
     let digest = |blob: &jaco_types::BlobId| FieldValue {
@@ -249,10 +253,11 @@ fn placement_text(placement: &jaco_types::Placement) -> String {
     }
 }
 
-/// The values of a spec by dotted path. The paths leave out `container.`, as users write those keys directly under the service.
+/// Flattens a spec into values keyed by dotted path. Paths omit `container.`, because users write those keys directly
+/// under the service.
 fn fields(spec: &impl Serialize, secrets: &Secrets<'_>) -> Fields {
     let mut fields = Fields::new();
-    // Every spec can be written as JSON. If one could not, it would merely compare as a spec without fields.
+    // Serializing a spec cannot fail. If it did, the spec would only compare as having no fields.
     let value = serde_json::to_value(spec).unwrap_or_default();
     collect("", &value, secrets, &mut fields);
     fields
@@ -282,7 +287,7 @@ fn collect(path: &str, value: &Value, secrets: &Secrets<'_>, fields: &mut Fields
     }
 }
 
-/// A list of arguments without the secrets among them; any other value as it is.
+/// Redacts the secrets in an argument list. Returns any other value unchanged.
 fn without_secrets(value: &Value) -> Value {
     let Value::Array(items) = value else { return value.clone() };
     let before = std::iter::once(None).chain(items.iter().map(Value::as_str));
@@ -293,12 +298,12 @@ fn without_secrets(value: &Value) -> Value {
     Value::Array(shown.collect())
 }
 
-/// The values of a service that are hidden.
+/// The values of a service that must be redacted.
 #[derive(Default)]
 struct Secrets<'a> {
-    /// Names of hidden environment variables.
+    /// Names of the environment variables to redact.
     variables: BTreeSet<&'a str>,
-    /// Free-text fields that contain variables.
+    /// Free-form fields that contain interpolated values.
     fields: BTreeSet<&'static str>,
 }
 
@@ -315,7 +320,8 @@ impl Secrets<'_> {
     }
 }
 
-/// Free-text fields of a service, which may contain a password. The compose file and the spec use the same names for them.
+/// Free-form service fields, which may contain a password. They have the same names in the compose file and in the
+/// spec.
 const FREE_TEXTS: [&str; 10] = [
     "annotations",
     "command",
@@ -329,7 +335,7 @@ const FREE_TEXTS: [&str; 10] = [
     "working_dir",
 ];
 
-/// The free-text fields that contain variables, by service.
+/// Returns the free-form fields that contain interpolated values, by service.
 fn marked_texts(compose_yaml: &str) -> BTreeMap<String, BTreeSet<&'static str>> {
     let mut marked: BTreeMap<String, BTreeSet<&'static str>> = BTreeMap::new();
     for (service, key) in crate::source::marked_service_keys(compose_yaml) {
@@ -363,7 +369,7 @@ fn compare(object: &Object, old: &Fields, new: &Fields, updates: &mut Vec<Update
     }
 }
 
-/// A value on one line of output.
+/// Escapes a value if necessary, so that it fits on one output line.
 fn one_line(text: &str) -> String {
     if text.contains(['\n', '\r', '\t']) { format!("{text:?}") } else { text.to_owned() }
 }

@@ -1,9 +1,9 @@
-//! Parses files of variables: the dotenv format of docker compose, and its `format: raw`.
+//! Parses env files in Docker Compose's dotenv format and in its `format: raw`.
 //!
-//! A dotenv line is `NAME=value`, with an optional `export` before it and blanks around the `=`. An unquoted value ends at the end of
-//! the line, or at a `#` after a blank. Single quotes make a value literal, double quotes allow escapes, and in both a value may span
-//! lines. Except in single quotes, `$NAME` and `${NAME:-default}` refer to other variables. A line may also have a name alone, without
-//! a value.
+//! A dotenv line is `NAME=value`, with an optional `export` prefix and optional whitespace around the `=`. An unquoted
+//! value ends at the end of the line, or at a `#` that follows whitespace. Single-quoted values are literal,
+//! double-quoted values support escapes, and both may span lines. `$NAME` and `${NAME:-default}` reference other
+//! variables, except in single quotes. A line may also consist of a name without a value.
 
 mod reader;
 
@@ -17,44 +17,44 @@ use jaco_types::ErrorCode;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::yaml::Position;
 
-/// How the lines of a file are read.
+/// The syntax of an env file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Format {
-    /// Quotes, comments, escapes and references mean something.
+    /// Quotes, comments, escapes and variable references are interpreted.
     Dotenv,
     /// Everything after the first `=` is the value.
     Raw,
 }
 
-/// One variable of a file.
+/// A variable in an env file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Variable {
-    /// Its name.
+    /// The variable name.
     pub name: String,
-    /// Its value; `None` for a name alone.
+    /// The value, or `None` if the line has only a name.
     pub value: Option<String>,
-    /// The line of its name, from 1.
+    /// The 1-based line number of the name.
     pub line: usize,
 }
 
-/// The content of a file of variables.
+/// A parsed env file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EnvFile {
-    /// The variables in the order written; a later one of the same name replaces an earlier one.
+    /// The variables in file order. If a name appears twice, the later entry takes precedence.
     pub variables: Vec<Variable>,
-    /// References to variables that have no value: name and line.
+    /// The name and line of each reference to an unset variable.
     pub unset: Vec<(String, usize)>,
-    /// Variables whose closing quote is followed by text, which is ignored: name and line.
+    /// The name and line of each variable with ignored text after its closing quote.
     pub cut: Vec<(String, usize)>,
 }
 
-/// Maximum number of bytes of a file. The expanded values of its lines with references have the same limit, all together.
+/// Maximum size of an env file, in bytes. The same limit applies to the total size of its interpolated values.
 pub const LIMIT_BYTES: usize = 1 << 20;
 
-/// Reads a file. References are looked up with `outer` first, then among the variables above in the same file.
+/// Parses an env file. References are resolved with `outer` first, then from earlier lines of the same file.
 ///
 /// # Errors
-/// `parse_failed` with file and line for each line that cannot be read; `request_too_large` beyond [`LIMIT_BYTES`].
+/// `parse_failed`, with file and line, for each invalid line; `request_too_large` if [`LIMIT_BYTES`] is exceeded.
 pub fn parse(
     file: &str,
     text: &[u8],
@@ -64,7 +64,8 @@ pub fn parse(
     parse_after(file, text, format, outer, &|_| None)
 }
 
-/// The same for a file that follows others. A reference that is found nowhere else is looked up with `before`.
+/// Like [`parse`], for a file that follows other env files. `before` resolves the references that are found nowhere
+/// else.
 pub(crate) fn parse_after(
     file: &str,
     text: &[u8],
@@ -84,7 +85,7 @@ pub(crate) fn parse_after(
         Format::Dotenv => reader::dotenv(&text, outer, before),
         Format::Raw => reader::raw(&text),
     };
-    // Other encodings do no harm in comments.
+    // Invalid UTF-8 is harmless in comments.
     let result = result.and_then(|file| {
         let is_garbled = |variable: &&Variable| variable.value.as_ref().is_some_and(|value| value.contains('\u{FFFD}'));
         if is_utf8 {

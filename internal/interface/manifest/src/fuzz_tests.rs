@@ -1,4 +1,4 @@
-//! Fuzzes the parsers of a project. Each target checks a property that must hold for every input.
+//! Fuzzes the project parsers. Each target checks a property that must hold for every input.
 
 use crate::envfile::{self, Format};
 use crate::interpolate::{EXPANSION_BYTES, Template};
@@ -6,7 +6,7 @@ use crate::model::Options;
 use crate::yaml::{Budget, emit, load, same};
 use crate::{MapFiles, ProjectRequest, SourceNames, check, resolve};
 
-/// Begins the line above each file of a project; the file's path follows.
+/// The prefix of the line that starts each file of a project. The file's path follows it.
 const FILE: &str = "=== ";
 
 fn seeds(target: &str) -> Vec<Vec<u8>> {
@@ -15,7 +15,7 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
     paths.iter().map(|path| std::fs::read(path).unwrap()).collect()
 }
 
-/// A document that loads can be written, and then loads as the same tree.
+/// Any document that loads can be serialized, and loads back as the same tree.
 #[test]
 fn fuzz_yaml() {
     jaco_fuzz::fuzz(seeds("yaml"), |data| {
@@ -30,7 +30,7 @@ fn fuzz_yaml() {
     });
 }
 
-/// A text whose dollar signs are doubled expands to the text itself.
+/// A string with its dollar signs doubled expands to the original string.
 #[test]
 fn fuzz_interpolate() {
     jaco_fuzz::fuzz(seeds("interpolate"), |data| {
@@ -57,7 +57,7 @@ fn fuzz_envfile() {
     });
 }
 
-/// A project of several files: the daemon builds the same spec from the sent texts as the client from the files.
+/// For a multi-file project, the daemon builds the same spec from the sent documents as the client does from the files.
 #[test]
 fn fuzz_project() {
     jaco_fuzz::fuzz(seeds("project"), |data| {
@@ -89,7 +89,8 @@ fn fuzz_project() {
     });
 }
 
-/// The two texts that a daemon receives, separated by a line `=== `. There is no spec when there are errors.
+/// The input is the two documents that a daemon receives, separated by a `=== ` line. There is never a spec if there
+/// are errors.
 #[test]
 fn fuzz_received() {
     jaco_fuzz::fuzz(seeds("received"), |data| {

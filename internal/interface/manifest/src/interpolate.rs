@@ -1,9 +1,9 @@
-//! Replaces variables in the values of a loaded document.
+//! Interpolates variables in the values of a parsed YAML document.
 //!
-//! The forms are `$V ${V} ${V:-d} ${V-d} ${V:?m} ${V?m} ${V:+a} ${V+a}`, and `$$` for a dollar sign. Values are expanded once, after
-//! the YAML is parsed and before any field reads its type; keys are never expanded. An unset variable without a default becomes the
-//! empty string, with one warning for the whole project. A scalar that names a variable counts as quoted from then on, and is marked
-//! when it contains the value of a variable.
+//! The supported forms are `$V ${V} ${V:-d} ${V-d} ${V:?m} ${V?m} ${V:+a} ${V+a}`, and `$$` for a literal dollar sign.
+//! Values are interpolated once, after YAML parsing and before type checking. Keys are never interpolated. An unset
+//! variable without a default becomes an empty string and produces one warning per project. A scalar that references a
+//! variable is then treated as quoted, and is marked as interpolated if it contains a variable's value.
 
 mod template;
 
@@ -20,26 +20,26 @@ pub use template::{Expanded, Problem, Template};
 use crate::diagnostic::{Diagnostic, Diagnostics, MAX_PROBLEMS, Severity};
 use crate::yaml::{Node, Position, Value, quote};
 
-/// The variables of a project, by name.
+/// The project variables, by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// Maximum number of bytes that all expansions of one project may produce together: a short text can name a long value many times.
+/// Maximum total size of a project's interpolated values, in bytes. A short file can reference a long value many times.
 pub const EXPANSION_BYTES: usize = 8 << 20;
 
-/// Expands the documents of one project.
+/// Interpolates the documents of one project.
 #[derive(Debug)]
 pub struct Interpolator {
-    /// Variables that count where the project has none of their name.
+    /// Fallback variables, used if the project defines no variable with the same name.
     pub(crate) implicit: Variables,
-    /// The names that were asked for.
+    /// The names of the variables that were referenced.
     pub(crate) used: BTreeSet<String>,
-    /// Whether it is an error that the source of a mount begins with an unset variable.
+    /// Whether a mount source that starts with an unset variable is an error.
     pub(crate) guards_mounts: bool,
-    /// The file in which messages advise to set a variable.
+    /// The env file that messages suggest for setting a variable.
     pub(crate) advised_file: String,
-    /// Unset variables that have their warning already.
+    /// Unset variables that already produced a warning.
     warned: BTreeSet<String>,
-    /// Mistakes found so far; only the first [`MAX_PROBLEMS`] are reported.
+    /// The number of errors so far. Only the first [`MAX_PROBLEMS`] are reported.
     mistakes: usize,
     bytes_left: usize,
 }
@@ -59,7 +59,7 @@ impl Default for Interpolator {
 }
 
 impl Interpolator {
-    /// Expands every scalar value of `node`. A scalar with a mistake is reported and stays as it was.
+    /// Interpolates every scalar value in `node`. An invalid scalar is reported and left unchanged.
     pub fn apply(&mut self, node: &mut Node, variables: &Variables, diagnostics: &mut Diagnostics) {
         self.walk(node, variables, &mut Vec::new(), diagnostics);
     }
@@ -109,7 +109,7 @@ impl Interpolator {
     }
 
     fn expand(&mut self, text: &str, variables: &Variables, path: &[String]) -> Result<Expanded, Problem> {
-        // The project's name is not known before its `name` is.
+        // The implicit variables include the project name, which is unknown until `name` is resolved.
         let implicit = if path == ["name"] { None } else { Some(&self.implicit) };
         let used = RefCell::new(&mut self.used);
         let lookup = |name: &str| {
@@ -138,7 +138,7 @@ impl Interpolator {
     }
 }
 
-/// The error for `${DATA}/etc:/config` without `DATA`, which would mount the node's `/etc`.
+/// Returns an error for a mount such as `${DATA}/etc:/config` with `DATA` unset, which would mount the node's `/etc`.
 fn unset_source(text: &str, expanded: &Expanded, path: &[String], advised_file: &str) -> Option<Diagnostic> {
     let keys: Vec<&str> = path.iter().map(String::as_str).collect();
     let (["services", service, "volumes", _] | ["services", service, "volumes", _, "source"]) = keys.as_slice() else {
@@ -182,7 +182,7 @@ fn report(problem: &Problem, at: &Position, path: &[String], advised_file: &str)
     diagnostic
 }
 
-/// `services.web.ports[0]` of the segments `services`, `web`, `ports`, `[0]`.
+/// Joins path segments: `services`, `web`, `ports`, `[0]` becomes `services.web.ports[0]`.
 fn dotted(path: &[String]) -> String {
     let mut text = String::new();
     for segment in path {

@@ -1,6 +1,6 @@
-//! Reads `jaco.yaml`, which has the settings that compose files have no keys for.
+//! Parses `jaco.yaml`, which holds the settings that a compose file cannot express.
 //!
-//! An unknown key is an error at every level. Keys that begin with `x-` are ignored.
+//! An unknown key is an error at any level. Keys that start with `x-` are ignored.
 
 mod autoscale;
 mod jobs;
@@ -30,29 +30,29 @@ use crate::reading::report::{Field, Report};
 use crate::{Diagnostics, Node, Position, Reading};
 pub(crate) use sandboxes::NO_TEMPLATES;
 
-/// The content of `jaco.yaml`, checked without the compose file. The default stands for a missing `jaco.yaml`, when a compose file is
-/// validated alone.
+/// A parsed `jaco.yaml`, not yet validated against the compose file. The default value represents a missing
+/// `jaco.yaml`, for validating a compose file on its own.
 #[derive(Debug, Clone, Default)]
 pub struct JacoFile {
-    /// The deployment's name; `None` when it is missing or wrong, which was reported.
+    /// The deployment name, or `None` if it is missing or invalid. The error has already been reported.
     pub deployment: Option<DeploymentName>,
-    /// The path of the environment file as written, relative to `jaco.yaml`, and its position.
+    /// The path of the project env file as written, relative to `jaco.yaml`, and its position.
     pub environment: Option<(String, Position)>,
-    /// The e-mail address that requests for certificates name.
+    /// The contact email address for ACME certificate requests.
     pub acme_email: Option<String>,
-    /// Routes in the order written.
+    /// The routes, in file order.
     pub routes: Vec<Route>,
-    /// Overrides of compose services; names are unique.
+    /// Overrides for compose services. Names are unique.
     pub services: Vec<ServiceOverride>,
-    /// What every apply does with the files of a seeded volume, by the path in the project.
+    /// How each apply handles changed files in a seeded volume, by project path.
     pub seeds: BTreeMap<String, SeedChoice>,
-    /// Jobs in the order written.
+    /// The jobs, in file order.
     pub(crate) jobs: Vec<JobEntry>,
-    /// What its previews get.
+    /// The settings for the deployment's previews.
     pub(crate) previews: Option<jaco_types::PreviewRules>,
-    /// Templates of sandboxes in the order written.
+    /// The sandbox templates, in file order.
     pub(crate) templates: Vec<TemplateEntry>,
-    /// The route of their domain.
+    /// The route for the sandbox domain.
     pub(crate) sandbox_route: Option<Route>,
 }
 
@@ -78,7 +78,7 @@ static FILE: Table = Table {
     ],
 };
 
-/// Reads the file, and reports problems to `diagnostics`. `None` when the document is no mapping.
+/// Parses the file and reports problems to `diagnostics`. Returns `None` if the document is not a mapping.
 pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     let root = Field::root(node);
     let mut report = Report::new(diagnostics);
@@ -107,7 +107,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "jobs" => file.jobs = jobs::read(&mut report, &value),
             "seeds" => file.seeds = seeds(&mut report, &value),
             "previews" => file.previews = Some(previews::read(&mut report, &value)),
-            // The client has followed these two already.
+            // The client has already applied these two keys.
             "reading" => _ = read::variant(&mut report, &value, Reading::ALL, Reading::as_str),
             "shell_variables" => _ = switch(&mut report, &value),
             "routes" => routes = Some(value),
@@ -141,7 +141,7 @@ fn seeds(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SeedCho
     seeds
 }
 
-/// `on` or `off`, with the other spellings of a boolean.
+/// Parses `on`, `off` or any other spelling of a boolean.
 fn switch(report: &mut Report<'_>, field: &Field<'_>) -> Option<bool> {
     let text = read::text(report, field)?;
     let value = crate::reading::scalar::parse_bool(&text);

@@ -1,10 +1,11 @@
-//! Reads `jaco.yaml`, the compose file and the files they refer to, and builds the deployment's spec.
+//! Parses `jaco.yaml`, the compose file and the files that they reference, and builds the deployment spec.
 //!
-//! The client reads a project with [`check`] (or [`read_project`]) and sends two texts that refer to no other file. The daemon builds
-//! the spec from these texts with [`resolve`]. Both use the same [`model`].
+//! The client reads a project with [`check`] (or [`read_project`]) and sends two self-contained YAML documents to the
+//! daemon. The daemon builds the spec from them with [`resolve`]. Both use the same [`model`].
 //!
-//! The crate opens no sockets and does not read the process environment: variables come from files and from the request. It reads the
-//! disk only through [`Disk`], an implementation of [`Files`]. No input makes it panic, and time and memory are bounded.
+//! The crate opens no sockets and does not read the process environment: variables come from files and from the
+//! request. It accesses the disk only through [`Disk`], an implementation of [`Files`]. It never panics on any input,
+//! and its time and memory use are bounded.
 
 mod diagnostic;
 pub mod diff;

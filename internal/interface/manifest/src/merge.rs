@@ -1,9 +1,9 @@
-//! Merges compose documents by the rules of the compose specification.
+//! Merges compose documents according to the Compose specification.
 //!
-//! Later files are merged over earlier ones, and a service over the service that it extends. In general maps are merged key by key,
-//! lists are appended, and everything else is replaced; [`rules`] has the exceptions. `!override` replaces and `!reset` removes. Both
-//! tags stay on the result, because the result may itself be merged over an earlier file. At the end, [`finish`] removes the tags and
-//! drops repeated list entries.
+//! Later files are merged over earlier ones, and a service is merged over the service that it extends. By default, maps
+//! are merged by key, lists are appended, and other values are replaced; [`rules`] lists the exceptions. `!override`
+//! replaces a value and `!reset` removes it. Both tags are kept on the result, because the result may itself be merged
+//! over an earlier file. Finally, [`finish`] removes the tags and duplicate list entries.
 
 mod rules;
 mod unique;
@@ -19,8 +19,8 @@ use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::yaml::{Entry, MergeTag, Node, Position, Scalar, Value};
 use rules::Rule;
 
-/// Merges `over` on top of `base`. The rules depend on `path`, the keys that lead to both values: it is empty for whole documents, and
-/// `services`, `web` for a service.
+/// Merges `over` on top of `base`. `path` is the key path of both values and selects the merge rule: it is empty for
+/// whole documents, and `services`, `web` for a service.
 pub(crate) fn merge(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Diagnostics) -> Node {
     match (base.tag, over.tag) {
         (_, MergeTag::Reset | MergeTag::Override) => return over,
@@ -67,7 +67,7 @@ fn general(base: Node, over: Node, path: &mut Vec<String>, diagnostics: &mut Dia
         (Value::Scalar(_), Value::Scalar(scalar)) => {
             Node { value: Value::Scalar(scalar), at: over_at, tag: MergeTag::None }
         }
-        // The long form of a key may replace its short form: a list of devices over `gpus: all`.
+        // The long syntax of a key may replace its short syntax, such as a device list over `gpus: all`.
         (Value::Scalar(_), value @ (Value::List(_) | Value::Map(_))) => {
             Node { value, at: over_at, tag: MergeTag::None }
         }
@@ -106,7 +106,8 @@ fn merge_entries(
     result
 }
 
-/// Turns `["A=1", "B"]` into `{A: 1, B: …}`. A map stays as it is. Any other value is returned unchanged, as the error.
+/// Converts `["A=1", "B"]` to `{A: 1, B: …}`. A map is returned unchanged. Any other value is returned unchanged as the
+/// error.
 pub(crate) fn key_value(node: Node, bare: Bare) -> Result<Node, Node> {
     let Value::List(items) = &node.value else {
         return if node.as_map().is_some() { Ok(node) } else { Err(node) };
@@ -133,9 +134,9 @@ pub(crate) fn key_value(node: Node, bare: Bare) -> Result<Node, Node> {
 /// The value of a list entry without `=`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bare {
-    /// Null: an environment variable that gets its value from the project's variables later.
+    /// Null, for an environment variable that later takes its value from the project variables.
     Null,
-    /// The empty string: a label.
+    /// An empty string, for a label.
     Empty,
 }
 
@@ -151,7 +152,7 @@ fn pair(scalar: &Scalar, at: &Position, bare: Bare) -> Entry {
     }
 }
 
-/// Entries of `over` replace those of `base` with the same key, also when their value is null.
+/// Replaces entries of `base` with the entries of `over` that have the same key, even if their value is null.
 fn replace_keys(base: Node, over: Node) -> Node {
     let (Value::Map(mut result), Value::Map(entries), at) = (base.value, over.value, base.at) else {
         return Node::null(&over.at);
@@ -169,7 +170,7 @@ fn replace_keys(base: Node, over: Node) -> Node {
     Node::map(result, &at)
 }
 
-/// Turns a single value into a list of one item.
+/// Wraps a single value in a list.
 fn sequence(node: Node) -> Node {
     match &node.value {
         Value::Scalar(scalar) if !scalar.is_null() => {
@@ -181,8 +182,8 @@ fn sequence(node: Node) -> Node {
     }
 }
 
-/// Ends a merge: removes keys and items tagged `!reset`, and all tags. Of list entries with the same key (a variable's name, a mount's
-/// target, a port) the last one stays, at the position of the first.
+/// Completes a merge: removes the keys and items tagged `!reset`, and then all tags. If list entries have the same key
+/// (a variable name, a mount target, a port), the last one is kept at the position of the first.
 pub(crate) fn finish(document: &mut Node) {
     drop_tags(document);
     unique::apply(document, &mut Vec::new());

@@ -1,7 +1,8 @@
-//! Builds the deployment's spec from the resolved compose tree and `jaco.yaml`.
+//! Builds the deployment spec from the resolved compose tree and `jaco.yaml`.
 //!
-//! In a resolved tree, variables are replaced, environment files are folded in, and other files are merged. Keys that these steps should
-//! have removed are refused by name. Reading goes on after a problem, so that all problems are reported at once.
+//! In a resolved tree, variables are interpolated, env files are inlined, and other compose files are merged. Any key
+//! that these steps should have removed is rejected by name. Parsing continues after an error, so that all problems are
+//! reported at once.
 
 mod check;
 mod connect;
@@ -41,27 +42,29 @@ use crate::reading::report::{Field, FieldPosition, Report};
 use crate::{Diagnostics, Node};
 use draft::Draft;
 
-/// Maximum number of services of a deployment.
+/// Maximum number of services per deployment.
 pub const MAX_SERVICES: usize = 1_000;
-/// Maximum number of replicas of a deployment, global services counted once.
+/// Maximum number of replicas per deployment. A global service counts as one.
 pub const MAX_REPLICAS: usize = 10_000;
-/// Maximum number of routes of a deployment.
+/// Maximum number of routes per deployment.
 pub const MAX_ROUTES: usize = 1_000;
-/// Maximum number of networks of a deployment.
+/// Maximum number of networks per deployment.
 pub const MAX_NETWORKS: usize = 256;
-/// Maximum number of named volumes of a deployment.
+/// Maximum number of named volumes per deployment.
 pub const MAX_VOLUMES: usize = 1_000;
 
-/// Settings of the cluster that the two files do not have.
+/// Cluster settings that affect validation but come from neither file.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// Ports that the daemon itself uses on the nodes. Publishing one is the error `reserved_port`, except for 80 and 443.
+    /// Host ports that the daemon itself uses. Publishing one of them, other than 80 and 443, fails with
+    /// `reserved_port`.
     pub daemon_ports: BTreeSet<u16>,
 }
 
-/// Builds the deployment's spec, and reports problems and keys without effect to `diagnostics`.
+/// Builds the deployment spec, and reports problems and keys with no effect to `diagnostics`.
 ///
-/// `None` when anything was refused, in this call or before, and when `jaco` has no deployment name.
+/// Returns `None` if `diagnostics` contains an error, from this call or an earlier one, or if `jaco` has no deployment
+/// name.
 pub fn build(
     jaco: &JacoFile,
     compose: &Node,
@@ -128,7 +131,7 @@ pub(crate) struct ServiceWithOverrides {
     keep_client_address: bool,
     reschedule: jaco_types::Reschedule,
     on_secret_change: jaco_types::OnSecretChange,
-    /// Where its count and placement are written.
+    /// Where the replica count and placement are defined.
     spot: FieldPosition,
 }
 
@@ -199,7 +202,7 @@ struct Parts<'a> {
     drafts: BTreeMap<ServiceName, ServiceWithOverrides>,
     networks: Option<Field<'a>>,
     volumes: Option<Field<'a>>,
-    /// The blocks `secrets` and `configs`, with their keys.
+    /// The `secrets` and `configs` blocks, each with its key.
     secrets: Vec<(&'static str, Field<'a>)>,
 }
 
@@ -226,8 +229,8 @@ impl<'a> Parts<'a> {
         parts
     }
 
-    /// Notes that the compose file's `name` has no effect when it differs from the deployment's name. Without a `jaco.yaml`, the client
-    /// names the deployment by it, so that both are equal.
+    /// Adds a note that the compose file's `name` has no effect if it differs from the deployment name. Without a
+    /// `jaco.yaml`, the client uses `name` as the deployment name, so the two are equal.
     fn compare_name(&self, report: &mut Report<'_>, jaco: &JacoFile) {
         let deployment = jaco.deployment.as_ref().map(jaco_types::DeploymentName::as_str);
         if let Some(name) = &self.name
@@ -237,7 +240,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Applies the `services` of `jaco.yaml`.
+    /// Applies the service overrides from `jaco.yaml`.
     fn override_services(&mut self, report: &mut Report<'_>, jaco: &JacoFile) {
         for overrides in &jaco.services {
             let Some(placed) = self.drafts.get_mut(&overrides.name) else {
@@ -287,7 +290,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Adds services without networks to the implicit network `default`, and reads the networks that services use.
+    /// Attaches services without networks to the implicit `default` network, and parses the networks that services use.
     fn networks(&mut self, report: &mut Report<'_>) -> BTreeMap<NetworkName, jaco_types::NetworkSpec> {
         let mut used: BTreeMap<NetworkName, Vec<FieldPosition>> = BTreeMap::new();
         for (name, placed) in &mut self.drafts {
@@ -320,7 +323,7 @@ impl<'a> Parts<'a> {
         networks
     }
 
-    /// A service is kept running by default, but not when another one waits for its end.
+    /// Lets a service exit if another service waits for it to complete. By default, services are kept running.
     fn let_awaited_services_end(&mut self, report: &mut Report<'_>) {
         let dependencies = self.drafts.values().flat_map(|placed| placed.draft.depends_on.clone());
         let awaited: Vec<_> = dependencies
@@ -340,7 +343,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Reads the volumes that services mount.
+    /// Parses the volumes that services mount.
     fn volumes(&self, report: &mut Report<'_>) -> BTreeMap<jaco_types::VolumeName, jaco_types::VolumeSpec> {
         let mut used: BTreeMap<_, Vec<FieldPosition>> = BTreeMap::new();
         for placed in self.drafts.values() {

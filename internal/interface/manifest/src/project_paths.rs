@@ -1,6 +1,7 @@
-//! Completes a spec with what the client has found at the paths of the project. Pure.
+//! Completes a spec with the content that the client found at the mounted project paths. Performs no I/O.
 //!
-//! The compose text cannot tell a file from a directory. The client looks at each of [`used_paths`], and the daemon then calls [`bind`].
+//! The compose file does not show whether a path is a file or a directory. The client inspects each of the
+//! [`used_paths`], and the daemon then calls [`bind`].
 
 #[cfg(test)]
 mod tests;
@@ -13,21 +14,22 @@ use jaco_types::{
     VolumeName, VolumeSpec, store_key,
 };
 
-/// Maximum number of different paths of a project.
+/// Maximum number of distinct mounted paths per project.
 pub const MAX_PATHS: usize = 256;
 
-/// What the client has found at a path.
+/// What the client found at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
     /// A file, or a directory that no service writes to.
     Files(ProjectContent),
-    /// A directory that is written to, with its content.
+    /// A writable directory and its content, which seeds a volume.
     Seed(BlobId),
-    /// The same, when the cluster has its volume already.
+    /// A writable directory whose seeded volume already exists in the cluster.
     Reseed(Reseed),
-    /// Nothing, where a directory is written to.
+    /// A writable directory that is missing or empty.
     Nothing,
-    /// Live data, for this reason. It stays on the client, so the cluster must have its volume already.
+    /// Live data, with the reason for that classification. It is not uploaded, so its volume must already exist in the
+    /// cluster.
     LiveData(String),
     /// Live data with `--copy-data`.
     CopiedData(BlobId),
@@ -35,18 +37,18 @@ pub enum Found {
     EmptiedData,
 }
 
-/// What a revision says of a seeded volume that exists.
+/// The seed settings that a revision stores for an existing seeded volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reseed {
-    /// Its entry in [`ContainerSpec::seeds`].
+    /// The volume's entry in [`ContainerSpec::seeds`].
     pub seed: Option<BlobId>,
-    /// Its entry in [`ContainerSpec::seed_choices`].
+    /// The volume's entry in [`ContainerSpec::seed_choices`].
     pub choice: Option<SeedChoice>,
-    /// As [`ProjectVolume::declined_seed`].
+    /// See [`ProjectVolume::declined_seed`].
     pub declined: Option<BlobId>,
 }
 
-/// The paths that services mount, each with its mounts.
+/// Returns the project paths that services mount, each with its mounts.
 pub fn used_paths(spec: &DeploymentSpec) -> BTreeMap<&str, Vec<&ProjectMount>> {
     let mut paths: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for mount in spec.services.values().flat_map(|service| service.container.project_mounts()) {
@@ -55,7 +57,7 @@ pub fn used_paths(spec: &DeploymentSpec) -> BTreeMap<&str, Vec<&ProjectMount>> {
     paths
 }
 
-/// A path in the one form that specs have: `.`, `./a`, `../a` or `~/a`.
+/// Normalizes a path to the form used in specs: `.`, `./a`, `../a` or `~/a`.
 pub fn normal(path: &str) -> String {
     match path.strip_prefix('~') {
         Some(below_home) => format!("~{}", below_home.trim_end_matches('/')),
@@ -63,12 +65,12 @@ pub fn normal(path: &str) -> String {
     }
 }
 
-/// The rest of `path` below `parent`, if it lies there.
+/// Returns `path` relative to `parent`, or `None` if it is not inside `parent`.
 pub fn below<'a>(path: &'a str, parent: &str) -> Option<&'a str> {
     path.strip_prefix(parent)?.strip_prefix('/').filter(|rest| !rest.split('/').any(|part| part == ".."))
 }
 
-/// The key of a path's volume, such as `data-3f9a1c`. It must never change, because it leads to the data.
+/// Returns the volume key for a path, such as `data-3f9a1c`. The key identifies existing data, so it must never change.
 pub fn volume_key(path: &str) -> Result<VolumeName, UserError> {
     let words: Vec<&str> = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let name = if words.is_empty() { "project".to_owned() } else { words.join("-") };
@@ -80,16 +82,16 @@ fn refused(code: ErrorCode, path: &str, text: &str) -> UserError {
     UserError::new(code, format!("{path}: {text}")).with("path", path)
 }
 
-/// What the cluster has of the deployment.
+/// The deployment's existing volumes in the cluster.
 #[derive(Debug, Default)]
 pub struct Existing<'a> {
-    /// The volumes of its stored revisions by path, each as the newest revision has it.
+    /// The volumes of all stored revisions by path, each as defined in the newest revision that has it.
     pub volumes: BTreeMap<&'a str, &'a ProjectVolume>,
-    /// The paths on whose volume a container has run.
+    /// The paths whose volume a container has already used.
     pub started: BTreeSet<&'a str>,
 }
 
-/// Refuses a project that mounts this many different paths, if those are too many.
+/// Returns an error if a project mounts too many distinct paths.
 pub fn check_count(paths: usize) -> Result<(), UserError> {
     if paths <= MAX_PATHS {
         return Ok(());
@@ -99,7 +101,7 @@ pub fn check_count(paths: usize) -> Result<(), UserError> {
     Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_PATHS))
 }
 
-/// Gives each project mount its content, and turns the directories that are written to into volumes.
+/// Attaches the content to each project mount, and converts writable directories to volumes.
 pub fn bind(
     spec: &mut DeploymentSpec,
     found: &BTreeMap<String, Found>,
@@ -135,7 +137,7 @@ pub fn bind(
             if let Some((key, seed, choice)) = volumes.get(&project.source) {
                 service.container.seeds.extend(seed.map(|seed| (key.clone(), seed.clone())));
                 service.container.seed_choices.extend(choice.map(|choice| (key.clone(), choice)));
-                // `nocopy`, because a bind hides the image's files as well.
+                // Use `nocopy`, because a bind mount would also hide the image's files.
                 *mount = Mount::Volume {
                     source: key.clone(),
                     target: project.target.clone(),
@@ -152,7 +154,8 @@ pub fn bind(
     Ok(())
 }
 
-/// A container that mounts `./data` must also see what another one writes to `./data/uploads`, which is a volume of its own.
+/// Adds mounts for nested volumes. A container that mounts `./data` must also see what another container writes to
+/// `./data/uploads`, which is a separate volume.
 fn add_inner_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<Item = &'a String>) {
     let outer: Vec<ProjectMount> = container.project_mounts().cloned().collect();
     for (path, outer) in volumes.flat_map(|path| outer.iter().map(move |outer| (path, outer))) {
@@ -163,7 +166,7 @@ fn add_inner_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<I
     }
 }
 
-/// The volume of a path; `None` for project files.
+/// Returns the volume for a path, or `None` if the path holds project files.
 fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<Option<ProjectVolume>, UserError> {
     let has_started = existing.started.contains(path);
     let declined_seed = if let Found::Reseed(reseed) = found {

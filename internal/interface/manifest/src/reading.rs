@@ -1,7 +1,7 @@
-//! Reads typed fields of `jaco.yaml` and the compose file, and reports problems with their position.
+//! Parses typed fields of `jaco.yaml` and the compose file, and reports problems with their position.
 //!
-//! Every compose key has a verdict in [`keys`], so that none is dropped silently. Reading goes on after a problem, so that all problems
-//! are reported at once.
+//! Every compose key has a support status in [`keys`], so that no key is silently ignored. Parsing continues after an
+//! error, so that all problems are reported at once.
 
 pub mod keys;
 mod located;
@@ -10,7 +10,7 @@ pub(crate) mod report;
 pub(crate) mod scalar;
 mod spelling;
 
-/// Maximum number of published host ports of a deployment.
+/// Maximum number of published host ports per deployment.
 pub const MAX_PORTS: usize = 1_000;
 
 pub use scalar::parse_bool;

@@ -1,4 +1,4 @@
-//! Builds the deployment's spec: from files in the client, from the two received texts in the daemon.
+//! Builds the deployment spec, from project files in the client or from the two received YAML documents in the daemon.
 
 use std::collections::HashSet;
 
@@ -10,12 +10,12 @@ use crate::model::{self, Options};
 use crate::source::{self, Files, Project, ProjectRequest};
 use crate::yaml::{Budget, Node, load};
 
-/// The file names that messages use for the two texts.
+/// The file names that diagnostics use for the two documents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceNames {
     /// The name of `jaco.yaml`.
     pub jaco: String,
-    /// The name of the compose text.
+    /// The name of the compose file.
     pub compose: String,
 }
 
@@ -25,25 +25,26 @@ impl Default for SourceNames {
     }
 }
 
-/// The deployment's spec, and the diagnostics about it.
+/// A deployment spec and its diagnostics.
 #[derive(Debug, Default)]
 pub struct Resolution {
-    /// The spec; `None` exactly when something was refused, or when there is no `jaco.yaml` to name the deployment.
+    /// The spec. It is `None` if and only if there is an error, or there is no `jaco.yaml` to provide the deployment
+    /// name.
     pub spec: Option<DeploymentSpec>,
     /// Errors, warnings and notes, in the order found.
     pub diagnostics: Diagnostics,
 }
 
-/// A project that was read and checked.
+/// A project that has been read and validated.
 #[derive(Debug, Default)]
 pub struct Checked {
-    /// The texts to send; `None` when the files themselves could not be read.
+    /// The documents to send, or `None` if the files could not be read.
     pub project: Option<Project>,
-    /// The spec and all diagnostics, those about reading the files first.
+    /// The spec and all diagnostics, starting with those from reading the files.
     pub resolution: Resolution,
 }
 
-/// Builds the spec from two final texts: no variable is replaced, and no file is read.
+/// Builds the spec from two fully resolved documents, without interpolating variables or reading files.
 pub fn resolve(jaco_yaml: &str, compose_yaml: &str, names: &SourceNames, options: &Options) -> Resolution {
     let mut diagnostics = Diagnostics::default();
     let compose = match load(&names.compose, compose_yaml.as_bytes(), Budget::default()) {
@@ -61,8 +62,9 @@ pub fn resolve(jaco_yaml: &str, compose_yaml: &str, names: &SourceNames, options
     Resolution { spec, diagnostics }
 }
 
-/// Reads a project and checks it. `apply` does this before it sends the texts; `validate` does nothing else. Checking goes on after a
-/// problem, so that all problems are reported at once, except those that may follow from a file that cannot be read.
+/// Reads and validates a project. `apply` calls this before it sends the documents, and `validate` does nothing else.
+/// Validation continues after an error, so that all problems are reported at once, except those that an unreadable file
+/// may have caused.
 pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> Checked {
     match source::read(files, request) {
         Ok(mut project) => {
@@ -89,7 +91,8 @@ pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> 
     }
 }
 
-/// The `seeds` of a `jaco.yaml` that [`resolve`] has accepted. They are about an apply, and so are no part of the spec.
+/// Returns the `seeds` of a `jaco.yaml` that [`resolve`] accepted. They control an apply, so they are not part of the
+/// spec.
 pub fn seed_choices(jaco_yaml: &str) -> std::collections::BTreeMap<String, crate::project_paths::SeedChoice> {
     read_jaco("jaco.yaml", jaco_yaml, &mut Diagnostics::default()).unwrap_or_default().seeds
 }
@@ -104,7 +107,7 @@ fn read_jaco(name: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<Ja
     }
 }
 
-/// Builds the spec when both files could be read. The compose file is checked even without a readable `jaco.yaml`.
+/// Builds the spec if both files were parsed. The compose file is validated even if `jaco.yaml` could not be read.
 fn build(
     jaco: Option<&JacoFile>,
     compose: Option<&Node>,
@@ -113,7 +116,7 @@ fn build(
 ) -> Option<DeploymentSpec> {
     let compose = compose?;
     let Some(jaco) = jaco else {
-        // The problems of the compose file are reported all the same.
+        // Still report the problems in the compose file.
         model::build(&JacoFile::default(), compose, options, diagnostics);
         return None;
     };
@@ -121,8 +124,9 @@ fn build(
     if diagnostics.has_errors() { None } else { spec }
 }
 
-/// Adds the diagnostics of `more`, without those that only follow from an earlier error: a value that could not be resolved is also wrong
-/// for its field. Reading points to a value and the model to its key, so the field is compared as well as the position.
+/// Adds the diagnostics in `more`, except those caused by an earlier error: a value that could not be resolved is also
+/// invalid for its field. The file reader points to a value and the model points to its key, so both the position and
+/// the field are compared.
 fn add_unrelated(diagnostics: &mut Diagnostics, more: Diagnostics) {
     let errors = || diagnostics.iter().filter(|diagnostic| diagnostic.severity == Severity::Error);
     let positions: HashSet<_> = errors().filter_map(position_of).collect();
@@ -137,13 +141,13 @@ fn add_unrelated(diagnostics: &mut Diagnostics, more: Diagnostics) {
     }
 }
 
-/// Such as `compose.yaml:3:12`.
+/// Formats the position, such as `compose.yaml:3:12`.
 fn position_of(diagnostic: &Diagnostic) -> Option<String> {
     let at = diagnostic.at.as_ref()?;
     Some(format!("{}:{}:{}", at.file, at.line, at.column))
 }
 
-/// Such as `compose.yaml: services.web.image`.
+/// Formats the file and field, such as `compose.yaml: services.web.image`.
 fn field_of(diagnostic: &Diagnostic) -> Option<String> {
     let field = diagnostic.field.as_ref().filter(|field| !field.is_empty())?;
     Some(format!("{}: {field}", diagnostic.at.as_ref()?.file))

@@ -1,11 +1,11 @@
-//! Resolves the files of a project into the one compose text that is sent to the daemon.
+//! Resolves the files of a project into the single compose document that is sent to the daemon.
 //!
-//! The steps for each file are: parse the YAML, replace variables, resolve `include` and `extends`, and merge the file over those before
-//! it. Then follow profiles, `env_file`, and environment keys without a value. The daemon takes the text as final: it refers to no file
-//! and no variable any more. A text that no step changed is sent byte for byte.
+//! Each file is parsed and interpolated, its `include` and `extends` are resolved, and it is merged over the preceding
+//! files. Profiles, `env_file` and environment keys without a value are resolved next. The daemon treats the result as
+//! final, because it references no files or variables. If no step changes a file, it is sent byte for byte.
 //!
-//! Files are read through [`Files`] only. The size and number of files, the depth of `include` and `extends`, and the size of the result
-//! are limited.
+//! Files are read only through [`Files`]. The size and number of files, the depth of `include` and `extends`, and the
+//! size of the result are limited.
 
 mod documents;
 mod environment;

@@ -1,8 +1,8 @@
-//! Measures the work of a test by the processor time of its thread, which a busy machine does not change.
+//! Measures a test by its thread's CPU time, which does not depend on the load of the machine.
 
 use std::time::Duration;
 
-/// The processor time of this thread when a measurement began.
+/// A timer that holds the thread's CPU time at the start of a measurement.
 pub(crate) struct Effort(Duration);
 
 impl Effort {
@@ -10,7 +10,7 @@ impl Effort {
         Effort(thread_time())
     }
 
-    /// Processor time since [`Effort::begin`].
+    /// Returns the CPU time used since [`Effort::begin`].
     pub(crate) fn spent(&self) -> Duration {
         thread_time() - self.0
     }

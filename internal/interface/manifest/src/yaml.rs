@@ -1,8 +1,10 @@
-//! Parses YAML 1.2 into a tree of [`Node`]s with positions, and writes trees as YAML.
+//! Parses YAML 1.2 into a tree of [`Node`]s with positions, and serializes trees as YAML.
 //!
-//! Invariants: a loaded tree has unique keys in every map, no aliases and no merge keys left, and is never deeper or larger than
-//! the [`Budget`]; scalars keep their text, so that each field decides its type, and not the parser; [`emit`] writes text that [`load`]
-//! reads back to the same values.
+//! Invariants:
+//! - A loaded tree has unique keys in every map, contains no aliases or merge keys, and never exceeds the depth or size
+//!   in the [`Budget`].
+//! - Scalars keep their source text, so each field determines its own type instead of the parser.
+//! - [`load`] parses the output of [`emit`] back to the same values.
 
 mod budget;
 mod build;

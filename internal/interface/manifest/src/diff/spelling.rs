@@ -1,10 +1,10 @@
-//! Writes the fields and values of a spec as a compose file does.
+//! Formats spec fields and values in compose file syntax.
 //!
 //! For example, `resources.memory: 268435456` becomes `memory: 256M`.
 
 use serde_json::{Map, Value};
 
-/// The name that a compose file has for the field with this path in the spec.
+/// Returns the compose key for the spec field at `path`.
 pub(super) fn field(path: &str) -> &str {
     match path {
         "mounts" => "volumes",
@@ -18,7 +18,7 @@ pub(super) fn field(path: &str) -> &str {
     }
 }
 
-/// The value of a field as a compose file has it. `path` is the field's path in the spec.
+/// Formats a value in compose file syntax. `path` is the field's path in the spec.
 pub(super) fn value(path: &str, value: &Value) -> String {
     let written = match path {
         "resources.nano_cpus" | "resources.reserved_nano_cpus" => value.as_u64().map(|nanos| decimal(nanos, 9)),
@@ -48,7 +48,7 @@ pub(super) fn value(path: &str, value: &Value) -> String {
     written.unwrap_or_else(|| value.to_string())
 }
 
-/// `number` divided by 10^`digits`: `0.5`.
+/// Formats `number` / 10^`digits` as a decimal, such as `0.5`.
 fn decimal(number: u64, digits: u32) -> String {
     let divisor = 10_u64.pow(digits);
     let whole = number / divisor;
@@ -60,14 +60,14 @@ fn decimal(number: u64, digits: u32) -> String {
     }
 }
 
-/// A size in the largest unit that leaves no remainder: `256M`.
+/// Formats a size in the largest unit that divides it evenly, such as `256M`.
 fn bytes(count: u64) -> String {
     let units = [(30, "G"), (20, "M"), (10, "k")];
     let unit = units.into_iter().find(|(bits, _)| count > 0 && count.is_multiple_of(1 << bits));
     unit.map_or_else(|| count.to_string(), |(bits, unit)| format!("{}{unit}", count >> bits))
 }
 
-/// `1h30m`, `10s`, `1.5s`, `300ms`.
+/// Formats a duration, such as `1h30m`, `10s`, `1.5s` or `300ms`.
 fn duration(nanos: u64) -> String {
     const SECOND: u64 = 1_000_000_000;
     if nanos < SECOND {
@@ -87,7 +87,7 @@ fn duration(nanos: u64) -> String {
     }
 }
 
-/// The short forms of all items; `None` when an item has none.
+/// Formats all items in the short syntax. Returns `None` if an item has no short syntax.
 fn list(value: &Value, item: impl Fn(&Map<String, Value>) -> Option<String>) -> Option<String> {
     let items = value.as_array()?.iter().map(|value| item(value.as_object()?));
     Some(items.collect::<Option<Vec<_>>>()?.join(", "))
@@ -98,7 +98,7 @@ fn port(port: &Map<String, Value>) -> Option<String> {
     Some(format!("{}:{}{protocol}", port.get("host_port")?, port.get("target")?))
 }
 
-/// The short form; `None` for a tmpfs, and for options that only the long form has.
+/// Formats a mount in the short syntax. Returns `None` for a tmpfs, and for options that require the long syntax.
 fn mount(mount: &Map<String, Value>) -> Option<String> {
     let is_short = mount.keys().all(|key| matches!(key.as_str(), "type" | "source" | "target" | "read_only"));
     if !is_short || mount.get("type")? == "tmpfs" {

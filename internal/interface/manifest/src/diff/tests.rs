@@ -1,4 +1,4 @@
-//! Tests the differences of specs, as a dry run prints them.
+//! Tests spec diffs as a dry run prints them.
 
 use jaco_types::DeploymentSpec;
 
@@ -15,7 +15,7 @@ fn spec(jaco: &str, compose: &str) -> DeploymentSpec {
     build(&jaco, &compose, &Options::default(), &mut diagnostics).unwrap()
 }
 
-/// Compares specs without their compose texts.
+/// Compares two specs without their compose YAML.
 fn diff(old: Option<&DeploymentSpec>, new: &DeploymentSpec) -> SpecDiff {
     super::diff(old.map(|spec| Side { spec, compose_yaml: "" }), Side { spec: new, compose_yaml: "" })
 }
@@ -115,7 +115,7 @@ fn variables_from_an_environment_file_are_hidden_whatever_their_name() {
     assert_eq!(diff(Some(&old), &new).to_string(), "~ service/web environment.PLAIN: (hidden) -> (hidden)\n");
 }
 
-/// The spec that the daemon reads from a project, and the compose text that the client sends.
+/// Returns the spec that the daemon builds for a project, and the compose YAML that the client sends.
 fn sent(compose: &str, variables: &str) -> (DeploymentSpec, String) {
     let files = crate::MapFiles::new([
         ("jaco.yaml", "deployment: shop\nenvironment: vars.env\n"),

@@ -1,4 +1,4 @@
-//! Parses the lines of a file of variables.
+//! Parses the lines of an env file.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use super::{EnvFile, LIMIT_BYTES, Variable};
 use crate::interpolate::{Problem as TemplateProblem, Template};
 use crate::yaml::quote;
 
-/// A line that cannot be read. The message is absent when the file's values are too large.
+/// An invalid line. `message` is `None` if the file's values exceed the size limit.
 pub(super) struct Problem {
     pub(super) line: usize,
     pub(super) message: Option<String>,
@@ -65,11 +65,11 @@ pub(super) fn dotenv(
     if problems.is_empty() { Ok(reader.file) } else { Err(problems) }
 }
 
-/// A mistake, with its message.
+/// A parse error and its message.
 enum Stop {
-    /// Reading goes on with the next line.
+    /// Parsing continues with the next line.
     Line(String),
-    /// Reading ends. The message is absent when the values are too large.
+    /// Parsing stops. The message is `None` if the values exceed the size limit.
     File(Option<String>),
 }
 
@@ -78,7 +78,7 @@ struct Reader<'a> {
     line: usize,
     outer: &'a dyn Fn(&str) -> Option<String>,
     before: &'a dyn Fn(&str) -> Option<String>,
-    /// The values of earlier lines, for references.
+    /// The values from earlier lines, used to resolve references.
     earlier: HashMap<String, String>,
     bytes_left: usize,
     file: EnvFile,
@@ -147,7 +147,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads an unquoted value. A comment begins after a blank only: `A=#fff` is a colour, `A= # unset` is empty.
+    /// Parses an unquoted value. A comment starts only after whitespace: `A=#fff` is a color, and `A= # unset` is
+    /// empty.
     fn unquoted(&mut self, name: &str, after_blank: bool) -> Result<String, Stop> {
         let text = self.rest.get(..self.line_length()).unwrap_or_default();
         let is_comment = after_blank && text.starts_with('#');
@@ -169,7 +170,7 @@ impl<'a> Reader<'a> {
         let after = body.get(end + 1..).unwrap_or_default();
         let after = after.get(..after.find('\n').unwrap_or(after.len())).unwrap_or_default();
         if !after.trim().is_empty() && !after.trim_start().starts_with('#') {
-            // Anything but a bare word may be the rest of a value whose quote was meant to be escaped.
+            // Anything other than a bare word may be the rest of a value whose quote should have been escaped.
             if check_name(after.trim()).is_err() {
                 let message = format!("text follows the closing quote of {}", quote(name));
                 self.advance(end + 2);
@@ -218,7 +219,7 @@ fn check_name(name: &str) -> Result<(), String> {
     Err(format!("{} is not a variable name; a line is `NAME=value`", quote(name)))
 }
 
-/// The index of the closing quote; a backslash escapes the next character.
+/// Returns the index of the closing quote. A backslash escapes the next character.
 fn closing_quote(text: &str, quote_mark: char) -> Option<usize> {
     let mut escaped = false;
     for (index, c) in text.char_indices() {
@@ -233,7 +234,8 @@ fn closing_quote(text: &str, quote_mark: char) -> Option<usize> {
     None
 }
 
-/// Resolves the escapes of a double-quoted value. An escaped dollar sign is doubled, so that it does not begin a reference.
+/// Resolves the escapes in a double-quoted value. An escaped dollar sign becomes `$$`, so that it does not start a
+/// reference.
 fn unescape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();

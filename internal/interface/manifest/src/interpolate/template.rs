@@ -1,15 +1,15 @@
-//! Parses a text with variables into parts, and evaluates them.
+//! Parses and evaluates strings that contain variable references.
 //!
-//! Only the branch that is used is evaluated: in `${A:-${B:?missing}}`, `B` is not needed when `A` is set.
+//! Evaluation is lazy: in `${A:-${B:?missing}}`, `B` is not required if `A` is set.
 
 use thiserror::Error;
 
 use crate::yaml::quote;
 
-/// Deepest nesting of variables inside defaults.
+/// Maximum nesting depth of variable references inside default values.
 const NESTING: usize = 32;
 
-/// A parsed text.
+/// A parsed string.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Template {
     parts: Vec<Part>,
@@ -32,66 +32,66 @@ enum Form {
     Alternative(Condition, Vec<Part>),
 }
 
-/// When a variable counts as missing.
+/// The condition under which a variable is considered missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Unset,
     UnsetOrEmpty,
 }
 
-/// An evaluated text.
+/// The result of evaluating a template.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Expanded {
-    /// The text.
+    /// The interpolated string.
     pub text: String,
-    /// Whether the text names a variable at all.
+    /// Whether the template references any variable.
     pub touched: bool,
-    /// Whether the text contains the value of a variable, and not only defaults.
+    /// Whether the result contains a variable's value, rather than only defaults.
     pub from_variable: bool,
-    /// Variables without value and default, each once, in order.
+    /// The unset variables that have no default, deduplicated and in order.
     pub unset: Vec<String>,
 }
 
-/// Why a text could not be expanded.
+/// An interpolation error.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Problem {
-    /// A `${` that begins none of the forms.
+    /// A `${` that does not start a valid reference.
     #[error("{what} in {shown}; a literal dollar sign is written `$$`")]
     Syntax {
         /// What is wrong.
         what: &'static str,
-        /// The piece of text, quoted.
+        /// The offending text, quoted.
         shown: String,
     },
-    /// `:?` or `?` without a value.
+    /// A variable that is required by `:?` or `?` has no value.
     #[error("the variable {} is required{}{message}", quote(name), if message.is_empty() { "" } else { ": " })]
     Required {
-        /// The variable.
+        /// The variable name.
         name: String,
-        /// The message that the file has for this case.
+        /// The error message that the file specifies.
         message: String,
     },
-    /// The result would be too long.
+    /// The result would exceed the size limit.
     #[error("variables expand to more than {limit} bytes")]
     TooLong {
-        /// The limit.
+        /// The limit in bytes.
         limit: usize,
     },
 }
 
 impl Template {
-    /// Parses a text.
+    /// Parses a string.
     ///
-    /// A `$` that is followed by neither `$`, `{` nor the start of a name is literal. Inside `${V:-…}` plain braces nest.
+    /// A `$` is literal unless `$`, `{` or a variable name follows it. Plain braces nest inside `${V:-…}`.
     ///
     /// # Errors
-    /// [`Problem::Syntax`] for a `${` that does not parse.
+    /// [`Problem::Syntax`] for an invalid `${` reference.
     pub fn parse(text: &str) -> Result<Template, Problem> {
         let mut parser = Parser { text, at: 0 };
         Ok(Template { parts: parser.parts(0, None)? })
     }
 
-    /// Evaluates the template; the result has at most `limit` bytes.
+    /// Evaluates the template, producing at most `limit` bytes.
     ///
     /// # Errors
     /// [`Problem::Required`] or [`Problem::TooLong`].
@@ -116,7 +116,7 @@ impl<'a> Parser<'a> {
         Problem::Syntax { what, shown: quote(self.text.get(from..).unwrap_or_default()) }
     }
 
-    /// Parses up to the end, or, inside a variable that began at `opened`, up to and with its closing brace.
+    /// Parses to the end of the input or, inside a reference that started at `opened`, through its closing brace.
     fn parts(&mut self, depth: usize, opened: Option<usize>) -> Result<Vec<Part>, Problem> {
         let mut parts = Vec::new();
         let mut literal = String::new();
@@ -165,7 +165,7 @@ impl<'a> Parser<'a> {
         Ok(parts)
     }
 
-    /// A variable at a `$`; `None` when that dollar sign is literal.
+    /// Parses the reference that starts at a `$`. Returns `None` if the dollar sign is literal.
     fn variable(&mut self, depth: usize) -> Result<Option<Part>, Problem> {
         let from = self.at;
         let after = self.text.get(self.at + 1..).unwrap_or_default();
@@ -189,7 +189,8 @@ impl<'a> Parser<'a> {
         Ok(Some(Part::Variable { name: name.to_owned(), form: Form::Plain }))
     }
 
-    /// Parses what follows the name inside braces: an operator and its word, or nothing, and the closing brace.
+    /// Parses the rest of a braced reference after the name: an optional operator with its argument, and the closing
+    /// brace.
     fn form(&mut self, depth: usize, from: usize) -> Result<Form, Problem> {
         let rest = self.rest();
         if rest.starts_with('}') {

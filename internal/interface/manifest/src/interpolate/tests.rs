@@ -41,7 +41,7 @@ fn every_form_is_expanded() {
         ("${SET+a}", "a"),
         ("${EMPTY+a}", "a"),
         ("${UNSET+a}", ""),
-        // Nested words, and only the branch that is used.
+        // Nested references, of which only the selected branch is evaluated.
         ("${UNSET:-${SET}}", "value"),
         ("${UNSET:-$SET}", "value"),
         ("${UNSET:-${EMPTY:-${UNSET:-deep}}}", "deep"),
@@ -57,7 +57,7 @@ fn every_form_is_expanded() {
         ("${UNSET:-{{.Name}}}-x", "{{.Name}}-x"),
         ("{{ $SET }}", "{{ value }}"),
         ("}{", "}{"),
-        // Dollar signs that stay.
+        // Literal dollar signs.
         ("$$SET", "$SET"),
         ("$${SET}", "${SET}"),
         ("$$$SET", "$value"),

@@ -1,4 +1,4 @@
-//! Reads the `autoscale` of a service in `jaco.yaml`.
+//! Parses a service's `autoscale` settings in `jaco.yaml`.
 
 use jaco_types::Autoscale;
 

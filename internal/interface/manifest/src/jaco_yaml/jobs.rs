@@ -1,4 +1,4 @@
-//! Reads the `jobs` of `jaco.yaml`.
+//! Parses the `jobs` section of `jaco.yaml`.
 
 use std::time::Duration;
 
@@ -9,18 +9,19 @@ use crate::reading::keys::Table;
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report};
 
-/// Maximum number of jobs of a deployment.
+/// Maximum number of jobs per deployment.
 const MAX_JOBS: usize = 64;
-/// A hung migration must not hold a release for ever.
+/// Default deadline of a `pre_deploy` job, so that a hung migration cannot block a release forever.
 const PRE_DEPLOY_DEADLINE: Duration = Duration::from_hours(1);
-/// Schedules are checked from the year 4970 on. The search for a next time ends in 5000, so one that never fires is found out quickly.
+/// Start time for validating schedules, in the year 4970. The search for the next run ends in 5000, so a schedule that
+/// never fires is detected quickly.
 const CHECKED_FROM_MS: u64 = 94_670_000_000_000;
 
-/// One entry of `jobs`.
+/// An entry of `jobs`.
 #[derive(Debug, Clone)]
 pub(crate) struct JobEntry {
     pub(crate) name: ServiceName,
-    /// The command in place of the service's.
+    /// The command that overrides the service's command.
     pub(crate) command: Option<Vec<String>>,
     pub(crate) spec: JobSpec,
     pub(crate) spot: FieldPosition,

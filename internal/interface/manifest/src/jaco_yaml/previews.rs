@@ -1,4 +1,4 @@
-//! Reads `previews` of `jaco.yaml`.
+//! Parses the `previews` section of `jaco.yaml`.
 
 use jaco_types::{Domain, NetworkName, PreviewRules, SecretName, VolumeName, node_path};
 

@@ -1,4 +1,4 @@
-//! Reads the `probe` of a service in `jaco.yaml`.
+//! Parses a service's `probe` settings in `jaco.yaml`.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use crate::reading::read;
 use crate::reading::report::{Field, Report, shorten};
 use crate::reading::scalar::parse_bool;
 
-/// Interval, timeout and retries. A restart costs more than a pause in the routing, so `alive` is the more patient one.
+/// Default interval, timeout and retries. A restart costs more than briefly not routing to a replica, so `alive` is
+/// more tolerant than `ready`.
 const READY: (Duration, Duration, u32) = (Duration::from_secs(2), Duration::from_secs(2), 3);
 const ALIVE: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(5), 6);
 const START_PERIOD: Duration = Duration::from_mins(2);
-/// A shorter interval would keep a node with many replicas busy.
+/// A shorter interval would overload a node with many replicas.
 const LEAST_TIME: Duration = Duration::from_millis(100);
 const LONGEST_TIME: Duration = Duration::from_hours(24);
 
@@ -40,10 +41,10 @@ static CHECK: Table = Table {
     keys: &[key("http"), key("tcp"), key("port"), key("host"), key("interval"), key("timeout"), key("retries")],
 };
 
-/// The keys of `probe` itself, or of `ready` or `alive`, which fall back on those.
+/// The keys set directly under `probe`, or under `ready` or `alive`, which inherit from `probe`.
 #[derive(Debug, Clone, Default)]
 struct Given {
-    /// A path, or `None` for `tcp`.
+    /// The check type: an HTTP path, or `Some(None)` for `tcp`.
     way: Option<Option<String>>,
     port: Option<u16>,
     host: Option<String>,
@@ -52,7 +53,7 @@ struct Given {
     retries: Option<u32>,
 }
 
-/// A check without a port has the port 0, until the service's ports are known.
+/// Parses a probe. A check without a port uses port 0 until the service's ports are known.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> {
     let mut common = Given::default();
     let mut start_period = START_PERIOD;

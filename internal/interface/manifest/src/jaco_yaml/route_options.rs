@@ -1,4 +1,4 @@
-//! Reads the keys of a route that are off by default.
+//! Parses the optional route settings, which are disabled by default.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,15 +14,15 @@ use crate::reading::read;
 use crate::reading::report::{Field, Report, shorten};
 use crate::reading::scalar::parse_bool;
 
-/// Maximum number of address ranges, and of users.
+/// Maximum number of IP ranges in `allow`, and of users in `basic_auth`.
 const MAX_ENTRIES: usize = 256;
-/// Maximum number of header fields in one list. The ingress goes through them for each request.
+/// Maximum number of headers in one list. The ingress iterates over them for every request.
 const MAX_HEADERS: usize = 32;
-/// Maximum number of bytes of a URL or a header's value.
+/// Maximum length of a URL or header value, in bytes.
 const MAX_TEXT: usize = 4096;
-/// Highest cost of a bcrypt hash: each wrong password then takes a quarter of a second.
+/// Maximum bcrypt cost. At this cost, rejecting a wrong password takes 250 ms.
 const MAX_COST: u32 = 12;
-/// These fields frame a message or choose its route. Changing them would allow request smuggling.
+/// Headers that control message framing or routing. Changing them would allow request smuggling.
 const FIXED_HEADERS: [&str; 8] =
     ["connection", "content-length", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 
@@ -33,7 +33,7 @@ static REDIRECT: Table = Table { scope: "jaco.routes.redirect", keys: &[key("to"
 static HEADERS: Table = Table { scope: "jaco.routes.headers", keys: &[key("request"), key("response")] };
 static CHANGES: Table = Table { scope: "jaco.routes.headers", keys: &[key("set"), key("remove")] };
 
-/// Reads one key into `options`.
+/// Parses one key into `options`.
 pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, options: &mut RouteOptions) {
     match key {
         "allow" | "basic_auth" | "forward_auth" if field.is_off() => {
@@ -61,7 +61,7 @@ pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, option
     }
 }
 
-/// The values of a mapping by their keys. Reports those of `needed` that are missing.
+/// Returns the values of a mapping by key, and reports each key in `needed` that is missing.
 fn members<'a>(
     report: &mut Report<'_>,
     field: &Field<'a>,
@@ -75,7 +75,7 @@ fn members<'a>(
     found
 }
 
-/// A list of at least one text, and at most `limit`.
+/// Parses a list of 1 to `limit` strings.
 fn list<'a>(report: &mut Report<'_>, field: &Field<'a>, limit: usize) -> Vec<(Field<'a>, String)> {
     let texts = read::texts(report, field, true);
     if texts.len() > limit {
@@ -104,7 +104,7 @@ fn rate_limit(report: &mut Report<'_>, field: &Field<'_>) -> Option<RateLimit> {
     Some(RateLimit { per_second, burst: number("burst").unwrap_or(per_second) })
 }
 
-/// The message never repeats an entry, as it may be a password.
+/// Parses `basic_auth` users. The error never quotes an entry, because it may be a password.
 fn users(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SecretText> {
     let mut users = BTreeMap::new();
     for (item, line) in list(report, field, MAX_ENTRIES) {
@@ -130,7 +130,7 @@ fn is_bcrypt(hash: &str) -> bool {
         && digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte))
 }
 
-/// Whether the text may stand in a URL or a header's value as it is.
+/// Returns whether the string is safe to use unescaped in a URL or a header value.
 pub(super) fn is_word(text: &str) -> bool {
     (1..=MAX_TEXT).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>`\\".contains(&byte))
@@ -168,7 +168,7 @@ fn redirect(report: &mut Report<'_>, field: &Field<'_>) -> Option<Redirect> {
     Some(Redirect { to, status: status.and_then(|status| status.parse().ok()).unwrap_or(308), keep_path })
 }
 
-/// The sign is needed: `0.5` could mean half of all answers, or one in 200.
+/// Parses a percentage into permille. The `%` is required, because `0.5` could mean half of all responses or one in 200.
 fn permille(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     let percent = read::text(report, field)?.strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0..100.0).contains(percent));

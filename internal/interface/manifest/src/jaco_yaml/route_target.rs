@@ -1,4 +1,4 @@
-//! Reads the service and the port that a route, or its `forward_auth`, leads to.
+//! Parses the target service and port of a route or of its `forward_auth`.
 
 use jaco_types::ServiceName;
 

@@ -1,4 +1,4 @@
-//! Reads the `routes` of `jaco.yaml`.
+//! Parses the `routes` section of `jaco.yaml`.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::reading::keys::Table;
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report, shorten};
 
-/// A route and its position.
+/// A route and its position in the file.
 #[derive(Debug, Clone)]
 pub struct Route {
-    /// The route. Whether its service exists is checked later, with the compose file.
+    /// The route spec. Its service is validated later, against the compose file.
     pub spec: RouteSpec,
     /// Position of the whole entry.
     pub(crate) spot: FieldPosition,
@@ -42,7 +42,8 @@ static ROUTE: Table = Table {
     ],
 };
 
-/// Reads the list; invalid entries are reported and left out. A route without `tls` has TLS when `acme` is on.
+/// Parses the route list. Invalid entries are reported and skipped. A route without `tls` uses TLS if `acme` is
+/// enabled.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Vec<Route> {
     let items = report.items(field);
     let routes: Vec<Route> = items.into_iter().filter_map(|item| route(report, &item, acme)).collect();
@@ -99,7 +100,7 @@ fn domain(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Doma
     Domain::new(text).map_err(|problem| report.invalid(field, problem.to_string())).ok()
 }
 
-/// `/api`, `/api/` and `/api/*` are one prefix; `/` and nothing are the catch-all.
+/// Normalizes a path prefix. `/api`, `/api/` and `/api/*` are equivalent; `/` or an empty path is the catch-all.
 fn normal_path(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     let Some(text) = read::text(report, field) else {
         return field.scalar().map(|_| String::new());
@@ -117,7 +118,7 @@ fn normal_path(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     Some(prefix.to_owned())
 }
 
-/// Checks that each domain has every path only once, at most one route without a path, and one TLS mode.
+/// Checks that each domain has unique paths, at most one catch-all route, and a single TLS mode.
 fn check_unique(report: &mut Report<'_>, routes: &[Route]) {
     let mut paths: BTreeMap<(&Domain, &str), ()> = BTreeMap::new();
     let mut modes: BTreeMap<&Domain, RouteTls> = BTreeMap::new();

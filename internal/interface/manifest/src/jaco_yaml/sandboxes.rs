@@ -1,4 +1,4 @@
-//! Reads `sandboxes` of `jaco.yaml`.
+//! Parses the `sandboxes` section of `jaco.yaml`.
 
 use ipnet::Ipv4Net;
 use jaco_types::{Domain, Egress, RouteOptions, RouteSpec, RouteTls, SandboxTemplate, ServiceName};
@@ -9,17 +9,17 @@ use crate::reading::keys::Table;
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report};
 
-/// The agent and a shell need about this much.
+/// Roughly the memory that the sandbox agent and a shell need.
 const LEAST_MEMORY_BYTES: u64 = 16 << 20;
 const MOST_POOL: i64 = 100;
 const MOST_PER_OWNER: i64 = 5_000;
-/// The route needs a port. This is that of the agent.
+/// The sandbox agent's port, used because every route requires a port.
 const ROUTE_PORT: u16 = 49983;
 
 pub(crate) const NO_TEMPLATES: &str =
     "`sandboxes` needs `templates`, such as `templates: {base: {image: python:3.13}}`";
 
-/// One entry of `sandboxes.templates`.
+/// An entry of `sandboxes.templates`.
 #[derive(Debug, Clone)]
 pub(crate) struct TemplateEntry {
     pub(crate) name: ServiceName,
@@ -51,7 +51,7 @@ static TEMPLATE: Table = Table {
     ],
 };
 
-/// The templates, and the route of their domain.
+/// Returns the templates and the route for the sandbox domain.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> (Vec<TemplateEntry>, Option<Route>) {
     let mut templates = Vec::new();
     let mut domain = None;
@@ -95,7 +95,7 @@ fn templates(report: &mut Report<'_>, field: &Field<'_>) -> Vec<TemplateEntry> {
     for entry in entries.iter().take(SandboxTemplate::MOST) {
         let child = field.child(entry);
         let settings = settings(report, &child);
-        // A wrong name is reported with the template's service.
+        // An invalid name is reported when the template's service is parsed.
         let Ok(name) = ServiceName::new(entry.key.as_str()) else { continue };
         templates.push(TemplateEntry { name, settings, spot: child.spot() });
     }
@@ -120,7 +120,7 @@ fn settings(report: &mut Report<'_>, field: &Field<'_>) -> SandboxTemplate {
             "max_ttl" => template.max_ttl_ms = milliseconds(report, value).unwrap_or(template.max_ttl_ms),
             "egress" => template.egress = egress(report, value),
             "runtime" => template.runtime = read::text(report, value),
-            // The others are keys of its service.
+            // The remaining keys belong to the template's service.
             _ => {}
         }
     }
@@ -134,7 +134,7 @@ fn settings(report: &mut Report<'_>, field: &Field<'_>) -> SandboxTemplate {
     template
 }
 
-/// With the keys that it is about.
+/// Returns the template's first validation error and the keys that it applies to.
 fn problem(template: &SandboxTemplate) -> Option<(&'static [&'static str], &'static str)> {
     if template.memory_bytes < LEAST_MEMORY_BYTES {
         Some((&["memory"], "`memory` must be at least 16m"))

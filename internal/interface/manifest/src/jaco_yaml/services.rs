@@ -1,4 +1,4 @@
-//! Reads the `services` of `jaco.yaml`, which override settings of compose services.
+//! Parses the `services` section of `jaco.yaml`, which overrides the settings of compose services.
 
 use std::collections::BTreeSet;
 
@@ -12,27 +12,27 @@ use crate::reading::report::{Field, FieldPosition, Report};
 /// The settings of one service in `jaco.yaml`.
 #[derive(Debug, Clone)]
 pub struct ServiceOverride {
-    /// The compose service.
+    /// The name of the compose service.
     pub name: ServiceName,
-    /// Replicas in place of the compose file's count.
+    /// The replica count that overrides the one in the compose file.
     pub replicas: Option<u32>,
-    /// Limits and targets in place of a fixed count.
+    /// Autoscaling limits and targets, used instead of a fixed replica count.
     pub autoscale: Option<jaco_types::Autoscale>,
-    /// Where replicas go, if given.
+    /// The placement strategy, if set.
     pub placement: Option<Placement>,
-    /// The networks in place of the compose file's list.
+    /// The networks that replace the list in the compose file.
     pub(crate) networks: Option<Vec<(NetworkName, FieldPosition)>>,
-    /// Whether a replica must never run twice at once.
+    /// Whether a replica must never run twice at the same time.
     pub exclusive: bool,
-    /// Whether replicas see the addresses of the clients of their published ports.
+    /// Whether replicas see the client IP address on published ports.
     pub keep_client_address: bool,
-    /// What happens to replicas of a dead node.
+    /// Whether replicas are rescheduled when their node fails.
     pub reschedule: Reschedule,
-    /// How containers learn of a new secret.
+    /// How containers are updated when a secret changes.
     pub on_secret_change: OnSecretChange,
-    /// Runs before a backup of its volumes, in place of a stop.
+    /// The hook that runs before the service's volumes are backed up, instead of stopping the container.
     pub pre_backup: Option<Hook>,
-    /// The checks that nodes make.
+    /// The health probes that the nodes run.
     pub probe: Option<jaco_types::Probe>,
     /// Position of the whole entry.
     pub(crate) spot: FieldPosition,
@@ -56,7 +56,7 @@ static SERVICE: Table = Table {
     ],
 };
 
-/// Reads the list; entries without a valid name are reported and left out.
+/// Parses the service list. Entries without a valid name are reported and skipped.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<ServiceOverride> {
     let mut names = BTreeSet::new();
     let mut services = Vec::new();

@@ -15,7 +15,7 @@ fn file(text: &str) -> (JacoFile, Vec<Diagnostic>) {
     (file, diagnostics.into_vec())
 }
 
-/// The error codes for a file with a name and the given lines.
+/// Returns the error codes for a file with a deployment name and the given lines.
 fn codes(text: &str) -> BTreeSet<&'static str> {
     file(&format!("deployment: shop\n{text}")).1.iter().map(|d| d.code.as_str()).collect()
 }

@@ -1,6 +1,6 @@
-//! Chooses how the values of each key are merged.
+//! Selects the merge rule for each key.
 //!
-//! Source: "Merge and override" of the compose specification.
+//! Source: "Merge and override" in the Compose specification.
 
 use crate::diagnostic::Diagnostics;
 use crate::yaml::{Entry, Node, Value};
@@ -10,25 +10,25 @@ use super::Bare;
 /// How the values of one key are merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rule {
-    /// Maps key by key, lists appended, scalars replaced.
+    /// Maps are merged by key, lists are appended, and scalars are replaced.
     General,
     /// The later value replaces the earlier one.
     Replace,
-    /// `A: 1` or `A=1`, merged by name in either form.
+    /// Entries in either the `A: 1` or the `A=1` form are merged by name.
     KeyValue { bare: Bare },
-    /// One string or several, appended.
+    /// A string or a list of strings, which are appended.
     Sequence,
-    /// `depends_on`: a list counts as a map with default conditions.
+    /// `depends_on`: a list is treated as a map with default conditions.
     DependsOn,
-    /// A service's `networks`: a list counts as a map of nulls.
+    /// A service's `networks`: a list is treated as a map with null values.
     Networks,
-    /// `build`: a string counts as a map with that `context`.
+    /// `build`: a string is treated as a map with that `context`.
     Build,
-    /// `logging`: replaced when the two name different drivers, else merged.
+    /// `logging`: replaced if the drivers differ, otherwise merged.
     Logging,
-    /// One limit of `ulimits`: merged when both values are maps, else replaced.
+    /// An entry of `ulimits`: merged if both values are maps, otherwise replaced.
     Ulimit,
-    /// `ipam.config`: pools are merged by their subnet.
+    /// `ipam.config`: pools are merged by subnet.
     Subnets,
 }
 
@@ -58,7 +58,7 @@ fn service_rule(path: &[&str]) -> Rule {
     }
 }
 
-/// `[db]` as `{db: {condition: service_started, required: true}}`.
+/// Converts `[db]` to `{db: {condition: service_started, required: true}}`.
 pub(super) fn depends_on_map(node: Node) -> Node {
     names_map(node, |name| {
         let word = |text: &str| Node::string(text, &name.at);
@@ -71,7 +71,7 @@ pub(super) fn depends_on_map(node: Node) -> Node {
     })
 }
 
-/// `[front]` as `{front: null}`.
+/// Converts `[front]` to `{front: null}`.
 pub(super) fn network_map(node: Node) -> Node {
     names_map(node, |name| Node::null(&name.at))
 }
@@ -88,7 +88,7 @@ fn names_map(node: Node, value: impl Fn(&Node) -> Node) -> Node {
     Node { value: Value::Map(entries), at: node.at, tag: node.tag }
 }
 
-/// `build: ./dir` as `build: {context: ./dir}`.
+/// Converts `build: ./dir` to `build: {context: ./dir}`.
 pub(super) fn build_map(node: Node) -> Node {
     if node.as_str().is_none() {
         return node;
@@ -99,7 +99,7 @@ pub(super) fn build_map(node: Node) -> Node {
     Node { tag, ..Node::map(vec![entry], &at) }
 }
 
-/// Whether both values name a driver, and the drivers differ.
+/// Returns whether both values specify a driver and the drivers differ.
 pub(super) fn drivers_differ(base: &Node, over: &Node) -> bool {
     let driver = |node: &Node| node.get("driver").and_then(Node::as_str).map(str::to_owned);
     matches!((driver(base), driver(over)), (Some(base), Some(over)) if base != over)

@@ -5,7 +5,7 @@ fn read(text: &str) -> Node {
     load("x", text.as_bytes(), Budget::default()).unwrap_or_else(|problems| panic!("{text}: {problems:?}"))
 }
 
-/// Merges documents in order; returns the result and the errors.
+/// Merges documents in order, and returns the result and the errors.
 fn merged(texts: &[&str]) -> (Node, Vec<String>) {
     let mut diagnostics = Diagnostics::default();
     let mut documents = texts.iter().map(|text| read(text));
@@ -15,7 +15,7 @@ fn merged(texts: &[&str]) -> (Node, Vec<String>) {
     (result, diagnostics.iter().map(ToString::to_string).collect())
 }
 
-/// Merges the service `s` of each text, and compares the result with `expected`.
+/// Merges the service `s` of each document, and compares the result with `expected`.
 fn check(name: &str, services: &[&str], expected: &str) {
     let wrap = |service: &&str| format!("services: {{s: {service}}}");
     let texts: Vec<String> = services.iter().map(wrap).collect();

@@ -1,23 +1,23 @@
-//! Drops repeated list entries: of entries with the same key, the last stays, at the position of the first.
+//! Removes duplicate list entries. If entries have the same key, the last one is kept at the position of the first.
 
 use std::collections::HashMap;
 
 use crate::yaml::{Node, Value};
 
-/// The part of an entry that is unique in its list.
+/// The part of an entry that must be unique within its list.
 #[derive(Debug, Clone, Copy)]
 enum Key {
-    /// The whole text.
+    /// The entire string.
     Text,
     /// The text before `=`.
     Name,
-    /// Address, published port, container port, protocol.
+    /// The host IP, published port, container port and protocol.
     Port,
-    /// The path in the container.
+    /// The container path.
     Mount,
-    /// The path in the container; without one, the path on the host.
+    /// The container path, or the host path if there is none.
     Device,
-    /// The path of a secret or config in the container; a name alone is put into this directory.
+    /// The container path of a secret or config. A bare name is relative to this directory.
     File(&'static str),
     /// The text before `:`.
     Path,
@@ -95,7 +95,8 @@ fn keep_last(items: Vec<Node>, key: Key) -> Vec<Node> {
     result
 }
 
-/// The key of an entry. An entry of an unknown form has none: it stays in the list, so that its field's reader reports it.
+/// Returns the key of an entry. A malformed entry has no key and stays in the list, so that the field's parser reports
+/// it.
 fn entry_key(item: &Node, key: Key) -> Option<String> {
     let field = |name: &str| item.get(name).and_then(Node::as_str);
     match key {
@@ -137,7 +138,8 @@ fn port_key(ip: &str, published: &str, target: &str, protocol: &str) -> String {
     format!("{ip}|{published}|{target}|{}", protocol.to_ascii_lowercase())
 }
 
-/// `[ip:][published:]target[/protocol]`, read from the right, as an IPv6 address has colons of its own.
+/// Returns the key of `[ip:][published:]target[/protocol]`. Parses from the right, because an IPv6 address contains
+/// colons.
 fn short_port(text: &str) -> String {
     let (rest, protocol) = text.rsplit_once('/').unwrap_or((text, "tcp"));
     let (rest, target) = rest.rsplit_once(':').unwrap_or(("", rest));
@@ -145,7 +147,7 @@ fn short_port(text: &str) -> String {
     port_key(ip, published, target, protocol)
 }
 
-/// `target`, `source:target` or `source:target:options`.
+/// Returns the target of `target`, `source:target` or `source:target:options`.
 fn mount_target(text: &str) -> String {
     clean(text.split(':').nth(1).unwrap_or(text))
 }

@@ -1,4 +1,4 @@
-//! Checks the rules that concern several services, or services together with `jaco.yaml`.
+//! Validates the rules that span several services, or services and `jaco.yaml`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,8 @@ pub(crate) fn all(
     routes(report, root, jaco, services);
 }
 
-/// Checks that each dependency names another service that exists. Links, `volumes_from` and shared namespaces are dependencies, too.
+/// Checks that each dependency is another existing service. Links, `volumes_from` and shared namespaces also count as
+/// dependencies.
 fn dependencies(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     for (name, placed) in services {
         report.set_service(Some(name.as_str()));
@@ -44,21 +45,21 @@ fn dependencies(report: &mut Report<'_>, services: &BTreeMap<ServiceName, Servic
     report.set_service(None);
 }
 
-/// Maximum number of cycles that are reported.
+/// Maximum number of cycles to report.
 const MAX_CYCLES: usize = 10;
-/// Maximum number of services of a cycle that its message names.
+/// Maximum number of services to list in a cycle's error message.
 const MAX_NAMES: usize = 20;
 
-/// The state of a service in the search for cycles.
+/// The state of a service during cycle detection.
 #[derive(Clone, Copy, PartialEq)]
 enum Mark {
-    /// On the path from the start of the search.
+    /// The service is on the current search path.
     Open,
-    /// All its dependencies were searched.
+    /// All dependencies of the service have been visited.
     Done,
 }
 
-/// Checks that dependencies form no cycle. A cycle is named from the service at which the search entered it.
+/// Checks for dependency cycles. A cycle is listed starting from the service at which the search entered it.
 fn cycles(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     let mut marks: BTreeMap<&ServiceName, Mark> = BTreeMap::new();
     let mut found = 0;
@@ -66,7 +67,7 @@ fn cycles(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithO
         if marks.contains_key(start) {
             continue;
         }
-        // A depth-first search without recursion: a chain of a thousand services must not grow the thread's stack.
+        // The depth-first search is iterative, so that a chain of a thousand services cannot overflow the stack.
         let mut path: Vec<(&ServiceName, Vec<&ServiceName>)> = vec![(start, dependencies_of(services, start))];
         marks.insert(start, Mark::Open);
         while let Some((current, remaining)) = path.last_mut() {
@@ -93,7 +94,8 @@ fn cycles(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithO
     report.set_service(None);
 }
 
-/// The services that a service depends on, last name first. Itself and unknown services are left out: they were reported before.
+/// Returns a service's dependencies in reverse name order. Skips the service itself and unknown services, which were
+/// already reported.
 fn dependencies_of<'a>(
     services: &'a BTreeMap<ServiceName, ServiceWithOverrides>,
     name: &ServiceName,
@@ -125,7 +127,7 @@ fn report_cycle(
     );
 }
 
-/// Checks that each host port is published once, and that the daemon does not use it.
+/// Checks that each host port is published only once and is not used by the daemon.
 fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>, options: &Options) {
     let mut owners: BTreeMap<(Protocol, u16), &ServiceName> = BTreeMap::new();
     for (name, placed) in services {
@@ -148,7 +150,7 @@ fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOv
     report.set_service(None);
 }
 
-/// Checks that replicas fit on their pinned hosts, and that their number is within the limit.
+/// Checks that the replicas fit on their pinned hosts and that the total replica count is within the limit.
 fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     let mut total = 0usize;
     for (name, placed) in services {
@@ -174,7 +176,7 @@ fn replicas(report: &mut Report<'_>, root: &Field<'_>, services: &BTreeMap<Servi
     }
 }
 
-/// Checks that each `container_name` belongs to one container.
+/// Checks that each `container_name` identifies a single container.
 fn container_names(report: &mut Report<'_>, jaco: &JacoFile, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
     let mut owners: BTreeMap<&str, &ServiceName> = BTreeMap::new();
     let ids = replica_ids(jaco, services);
@@ -203,21 +205,21 @@ fn container_names(report: &mut Report<'_>, jaco: &JacoFile, services: &BTreeMap
     report.set_service(None);
 }
 
-/// The container names of services without a `container_name`.
+/// Returns the generated container names of the services that have no `container_name`.
 fn replica_ids(jaco: &JacoFile, services: &BTreeMap<ServiceName, ServiceWithOverrides>) -> BTreeSet<String> {
     let Some(deployment) = &jaco.deployment else { return BTreeSet::new() };
     let unnamed = services.iter().filter(|(_, placed)| placed.draft.container_name.is_none());
     let limit = u32::try_from(MAX_REPLICAS).unwrap_or(u32::MAX);
     unnamed
         .flat_map(|(name, placed)| (0..placed.replicas.min(limit)).map(move |index| (name, index)))
-        // Beyond the limit of replicas, the deployment is refused anyway.
+        // A deployment that exceeds the replica limit is rejected anyway.
         .take(MAX_REPLICAS)
         .filter_map(|(name, index)| ReplicaId::indexed(deployment, name, index).ok())
         .map(|id| id.as_str().to_owned())
         .collect()
 }
 
-/// Checks that routes lead to services that exist and have a network.
+/// Checks that each route forwards to a service that exists and is attached to a network.
 fn routes(
     report: &mut Report<'_>,
     root: &Field<'_>,

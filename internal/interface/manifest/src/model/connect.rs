@@ -1,4 +1,4 @@
-//! Reads how a service is connected: its networks, links and shared namespaces.
+//! Parses a service's networks, links and shared namespaces.
 
 use jaco_types::{NetworkAttachment, NetworkMode, ServiceName};
 
@@ -7,7 +7,7 @@ use super::draft::Draft;
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
-/// `networks`, list or map form.
+/// Parses `networks`, as a list or a mapping.
 pub(crate) fn networks(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     if !matches!(field.node.value, crate::Value::Map(_)) {
         for (item, name) in read::texts(report, field, false) {
@@ -45,8 +45,8 @@ fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
     attachment
 }
 
-/// `driver_opts` of a network. Options of the engine's own networks have no effect. Other options would change how the network works, and
-/// are refused.
+/// Validates a network's `driver_opts`. Docker's built-in network options have no effect. Other options would change
+/// how the network works and are rejected.
 pub(crate) fn engine_options(report: &mut Report<'_>, field: &Field<'_>, feature: &str) {
     for (name, value) in read::pairs(report, field) {
         if name.starts_with("com.docker.network.") {
@@ -57,7 +57,7 @@ pub(crate) fn engine_options(report: &mut Report<'_>, field: &Field<'_>, feature
     }
 }
 
-/// `network_mode`.
+/// Parses `network_mode`.
 pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     let Some(mode) = read::text(report, field) else { return };
     draft.network_mode = Some(field.spot());
@@ -84,7 +84,7 @@ pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &m
     }
 }
 
-/// Handles the settings that need a network of the container's own, in a service with `network_mode`.
+/// Handles the settings that require the container's own network namespace, for a service with `network_mode`.
 pub(crate) fn without_own_network(report: &mut Report<'_>, draft: &mut Draft) {
     let Some(spot) = &draft.network_mode else { return };
     let container = &mut draft.container;
@@ -110,7 +110,7 @@ pub(crate) fn without_own_network(report: &mut Report<'_>, draft: &mut Draft) {
     }
 }
 
-/// `links`: dependencies, each with an alias.
+/// Parses `links`. Each link adds a dependency and an alias.
 pub(crate) fn links(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     for (item, text) in read::texts(report, field, false) {
         let (service, alias) = text.split_once(':').unwrap_or((&text, &text));
@@ -126,7 +126,7 @@ pub(crate) fn links(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draf
     }
 }
 
-/// `pid` and `ipc`.
+/// Parses `pid` or `ipc`.
 pub(crate) fn shared_namespace(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut Draft) {
     let Some(mode) = read::text(report, field) else { return };
     let own: &[&str] = if key == "pid" { &["host"] } else { &["host", "private", "shareable", "none"] };

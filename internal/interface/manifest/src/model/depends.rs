@@ -1,4 +1,4 @@
-//! Reads `depends_on`.
+//! Parses `depends_on`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use jaco_types::{Dependency, DependencyCondition, ErrorCode, ServiceName};
 use crate::reading::report::{Field, FieldPosition, Report};
 use crate::reading::{keys, read};
 
-/// Reads the list or the map form.
+/// Parses the dependencies, as a list or a mapping.
 pub(crate) fn read(
     report: &mut Report<'_>,
     field: &Field<'_>,
@@ -65,7 +65,8 @@ fn add(
     }
 }
 
-/// Adds the dependency that `links`, `volumes_from` and shared namespaces imply. One in `depends_on` wins over it.
+/// Adds a dependency implied by `links`, `volumes_from` or a shared namespace. An entry in `depends_on` takes
+/// precedence.
 pub(crate) fn imply(
     name: ServiceName,
     spot: FieldPosition,

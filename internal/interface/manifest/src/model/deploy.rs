@@ -1,4 +1,4 @@
-//! Reads `deploy`.
+//! Parses a service's `deploy` block.
 
 use jaco_types::{Amounts, FailureAction, Node, ReplaceOrder, RolloutPolicy};
 
@@ -7,7 +7,7 @@ use super::{devices, lifecycle, limits, node_rules};
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
-/// Reads the block.
+/// Parses the block into `draft`.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     for (key, value) in report.keyed(field, &keys::DEPLOY) {
         match key {

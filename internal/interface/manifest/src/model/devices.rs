@@ -1,11 +1,11 @@
-//! Reads `devices`, `gpus` and `deploy.resources.reservations.devices`.
+//! Parses `devices`, `gpus` and `deploy.resources.reservations.devices`.
 
 use jaco_types::{DeviceMapping, DeviceRequest};
 
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
-/// `devices`. Of two entries for the same path in the container, the later counts.
+/// Parses `devices`. If two entries have the same container path, the later one takes precedence.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<DeviceMapping> {
     let mut devices: Vec<DeviceMapping> = Vec::new();
     for item in report.items(field) {
@@ -26,7 +26,7 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Devic
     let parts: Vec<&str> = text.split(':').collect();
     let (host, container, permissions) = match parts.as_slice() {
         [host] => (*host, *host, "rwm"),
-        // The second part may be the permissions already.
+        // The second part is either the permissions or the container path.
         [host, second] if is_permissions(second) => (*host, *host, *second),
         [host, container] => (*host, *container, "rwm"),
         [host, container, permissions] => (*host, *container, *permissions),
@@ -88,7 +88,7 @@ fn mapping(
     Some(DeviceMapping { host: host.to_owned(), container: container.to_owned(), permissions: permissions.to_owned() })
 }
 
-/// `gpus`: `all` or a list.
+/// Parses `gpus`, which is `all` or a list.
 pub(crate) fn gpus(report: &mut Report<'_>, field: &Field<'_>) -> Vec<DeviceRequest> {
     if field.scalar().is_none() {
         return requests(report, field, true);
@@ -101,7 +101,7 @@ pub(crate) fn gpus(report: &mut Report<'_>, field: &Field<'_>) -> Vec<DeviceRequ
     }
 }
 
-/// A list of device requests; `gpu` adds that capability to each.
+/// Parses a list of device requests. If `gpu` is set, adds the `gpu` capability to each.
 pub(crate) fn requests(report: &mut Report<'_>, field: &Field<'_>, gpu: bool) -> Vec<DeviceRequest> {
     let items = report.items(field);
     items.into_iter().filter_map(|item| request(report, &item, gpu)).collect()
@@ -136,7 +136,7 @@ fn request(report: &mut Report<'_>, field: &Field<'_>, gpu: bool) -> Option<Devi
     Some(request)
 }
 
-/// A number of devices, or `all`.
+/// Parses a device count or `all`.
 fn count(report: &mut Report<'_>, field: &Field<'_>) -> Option<i64> {
     if field.scalar().is_some_and(|s| s.text.trim() == "all") {
         return Some(-1);

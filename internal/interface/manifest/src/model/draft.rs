@@ -1,4 +1,4 @@
-//! Collects the settings of a service while its keys are read.
+//! Collects the settings of a service while its keys are parsed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,19 +8,19 @@ use super::limits::Limits;
 use super::ports::{Exposed, Port};
 use crate::reading::report::FieldPosition;
 
-/// A service as its own block describes it, before anything is checked against other services or jaco.yaml.
+/// A service as defined by its own block, before it is validated against other services and `jaco.yaml`.
 pub(crate) struct Draft {
-    /// The container; resources are filled in from [`Draft::limits`] at the end.
+    /// The container spec. Its resources are filled in from [`Draft::limits`] at the end.
     pub(crate) container: ContainerSpec,
-    /// Where the service's name stands.
+    /// The position of the service name.
     pub(crate) spot: FieldPosition,
     /// `deploy.replicas` or `scale`.
     pub(crate) replicas: Option<u32>,
     /// `deploy.mode: global`.
     pub(crate) global: bool,
-    /// `restart` or `deploy.restart_policy`, if written.
+    /// `restart` or `deploy.restart_policy`, if set.
     pub(crate) restart: Option<super::lifecycle::Restart>,
-    /// The directories that its binds in the short form name.
+    /// The host directories of short-syntax bind mounts, which may be created if they are missing.
     pub(crate) paths_to_make: Vec<String>,
     /// `deploy.placement`.
     pub(crate) node_rules: jaco_types::NodeRules,
@@ -32,38 +32,38 @@ pub(crate) struct Draft {
     pub(crate) generic_resources: jaco_types::Amounts,
     /// `deploy.labels`.
     pub(crate) deploy_labels: BTreeMap<String, String>,
-    /// The keys of the secrets and configs it names.
+    /// The keys of the secrets and configs that the service uses.
     pub(crate) secrets: Vec<(String, FieldPosition)>,
     /// When the image is pulled.
     pub(crate) pull_policy: PullPolicy,
-    /// The services it depends on, and where each is written.
+    /// The service's dependencies, each with its position.
     pub(crate) depends_on: BTreeMap<ServiceName, (Dependency, FieldPosition)>,
-    /// Environment variables that contain an interpolated value. Output hides their values.
+    /// Environment variables that contain an interpolated value. Their values are redacted in output.
     pub(crate) hidden: BTreeSet<String>,
     /// `ports`.
     pub(crate) ports: Vec<Port>,
-    /// `expose`, and entries of `ports` that open nothing; they go to the container at the end.
+    /// `expose`, plus the `ports` entries that publish nothing. They are added to the container spec at the end.
     pub(super) exposed: Exposed,
-    /// Named volumes it mounts.
+    /// The named volumes that the service mounts.
     pub(crate) volumes: Vec<(VolumeName, FieldPosition)>,
-    /// Networks it names.
+    /// The networks that the service joins.
     pub(crate) networks: Vec<(NetworkName, FieldPosition)>,
-    /// Where `network_mode` is set.
+    /// The position of `network_mode`.
     pub(crate) network_mode: Option<FieldPosition>,
-    /// Where `container_name` stands.
+    /// The position of `container_name`.
     pub(crate) container_name: Option<FieldPosition>,
-    /// `scale`, and where it stands.
+    /// `scale` and its position.
     pub(super) scale: Option<(u32, FieldPosition)>,
-    /// Resource limits, in both ways of writing them.
+    /// Resource limits from both `deploy.resources` and the legacy keys.
     pub(super) limits: Limits,
     /// `build`.
     pub(super) build: Option<super::image_build::ReadBuild>,
-    /// Whether `image` was written, valid or not.
+    /// Whether `image` is set, even to an invalid value.
     pub(super) has_image: bool,
 }
 
 impl Draft {
-    /// A service without settings, at this position.
+    /// Creates a service with default settings at the given position.
     pub(super) fn new(spot: FieldPosition) -> Draft {
         Draft {
             container: ContainerSpec::default(),

@@ -1,4 +1,4 @@
-//! Reads `healthcheck`.
+//! Parses `healthcheck`.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use jaco_types::{HealthTest, Healthcheck};
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
-/// Reads a health check; `None` leaves the image's own untouched.
+/// Parses a health check. `None` keeps the image's health check unchanged.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthcheck> {
     let mut check = Healthcheck::default();
     let mut disable = false;
@@ -38,7 +38,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Healthc
     (check != Healthcheck::default()).then_some(check)
 }
 
-/// A duration that the engine accepts: zero, or at least a millisecond.
+/// Parses a duration that Docker accepts: zero, or at least 1 ms.
 fn time(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
     let time = read::duration(report, field)?;
     if !time.is_zero() && time < Duration::from_millis(1) {
@@ -69,7 +69,7 @@ fn test(report: &mut Report<'_>, field: &Field<'_>) -> HealthTest {
         Some((first, _)) if first == "NONE" => HealthTest::None,
         Some((first, rest)) if first == "CMD" && !rest.is_empty() => HealthTest::Command(rest.to_vec()),
         Some((first, [line])) if first == "CMD-SHELL" => HealthTest::Shell(line.clone()),
-        // As in the engine, the words after the command line are arguments of the shell.
+        // As in Docker, the words after the command string are passed to the shell as arguments.
         Some((first, rest)) if first == "CMD-SHELL" && !rest.is_empty() => {
             HealthTest::Command(["/bin/sh", "-c"].into_iter().map(str::to_owned).chain(rest.iter().cloned()).collect())
         }

@@ -1,4 +1,4 @@
-//! Reads the `build` of a service.
+//! Parses a service's `build` block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,18 @@ use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 use crate::{Diagnostics, Node, Severity};
 
-/// Maximum number of secrets of one build.
+/// Maximum number of secrets per build.
 const MAX_SECRETS: usize = 64;
-/// The kernel limits each argument of a program to 128 KiB.
+/// The kernel limits each process argument to 128 KiB.
 const MAX_VALUE_BYTES: usize = 64 * 1024;
 
-/// A `build`, and the keys of the top-level secrets that it uses.
+/// A parsed `build` block and the keys of the top-level secrets that it uses.
 pub(super) struct ReadBuild {
     pub(super) spec: BuildSpec,
     pub(super) secrets: BTreeSet<String>,
 }
 
-/// Reads a build that every apply needs. `declared` is the top-level block `secrets`.
+/// Parses a build that runs on every apply. `declared` is the top-level `secrets` block.
 pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ReadBuild {
     let mut build = ReadBuild { spec: BuildSpec::default(), secrets: BTreeSet::new() };
     let settings =
@@ -58,7 +58,7 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
                     build.secrets.insert(format!("secrets.{key}"));
                 }
             }
-            // Unreachable while the test of the key table holds; refusing is safer than dropping the key.
+            // Unreachable as long as the key table test passes. Rejecting the key is safer than ignoring it.
             _ => report.invalid(&value, format!("no reader for `{key}`")),
         }
     }
@@ -70,7 +70,8 @@ pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
     build
 }
 
-/// Reads the build of a service with an `image`. Only a misspelt key is refused at once: the service can run without the build.
+/// Parses the build of a service that also has `image`. Only misspelled keys are rejected immediately, because the
+/// service can run without the build.
 pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ReadBuild {
     let entries = if field.scalar().is_some() { &[] } else { report.entries(field) };
     for entry in entries.iter().filter(|entry| !entry.key.starts_with("x-") && keys::BUILD.find(&entry.key).is_none()) {
@@ -81,14 +82,14 @@ pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Opt
     let mut problems = Diagnostics::default();
     let mut build = required(&mut Report::new(&mut problems), field, declared);
     build.spec.is_optional = true;
-    // Without its position, which differs between the user's file and the text that the daemon gets.
+    // Omit the position, which differs between the user's file and the YAML that the daemon receives.
     let first = problems.iter().find(|problem| problem.severity == Severity::Error);
     build.spec.obstacle =
         first.map(|problem| crate::Diagnostic { at: None, ..problem.clone() }.to_user_error().message);
     build
 }
 
-/// The name of a built image that has no other, after the one that docker compose gives it.
+/// Returns the default name of a built image, modeled on the name that Docker Compose uses.
 pub(super) fn image_name(deployment: &DeploymentName, service: &ServiceName) -> String {
     let name = format!("{deployment}-{service}").to_ascii_lowercase();
     Vec::from_iter(name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())).join("-")
@@ -138,7 +139,7 @@ fn context(report: &mut Report<'_>, field: &Field<'_>, text: String) -> BuildCon
     BuildContext::Url(url)
 }
 
-/// Docker takes an https URL for a repository only if its path ends with `.git`.
+/// Expands a `github.com/` shorthand. Docker treats an HTTPS URL as a Git repository only if its path ends with `.git`.
 fn with_git_scheme(short: &str) -> String {
     let (path, fragment) = short.split_at(short.find('#').unwrap_or(short.len()));
     format!("https://{}.git{fragment}", path.trim_end_matches('/').trim_end_matches(".git"))
@@ -149,7 +150,7 @@ fn dockerfile(path: &str) -> Dockerfile {
     Dockerfile::Path(path.strip_prefix("./").unwrap_or(&path).to_owned())
 }
 
-/// The entries of `args` or `labels`. Each becomes one argument `name=value` of the builder.
+/// Parses the entries of `args` or `labels`. Each is passed to the builder as one `name=value` argument.
 fn settings_of(report: &mut Report<'_>, field: &Field<'_>) -> impl Iterator<Item = (String, Option<String>)> + use<> {
     let pairs = read::pairs(report, field);
     if pairs.keys().any(|name| name.contains('=')) {
@@ -173,7 +174,7 @@ fn network(report: &mut Report<'_>, field: &Field<'_>) -> BuildNetwork {
     }
 }
 
-/// For each secret its id in the Dockerfile, its key at the top level, and where its value comes from.
+/// Returns each secret's ID in the Dockerfile, its top-level key, and the source of its value.
 fn secrets(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> Vec<(String, String, SecretSource)> {
     let items = report.items(field);
     if items.len() > MAX_SECRETS {
@@ -207,7 +208,7 @@ fn secret(
         return None;
     };
     let id = id.unwrap_or_else(|| key.clone());
-    // The builder reads the id from a list of settings, in which a comma or a quote could add another.
+    // The builder parses the ID from a comma-separated list, so a comma or a quote could inject another option.
     if !id.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/".contains(c)) {
         report.invalid(field, "the id of a build's secret has letters, digits, `_`, `.`, `-` and `/` only");
     }

@@ -1,4 +1,4 @@
-//! Reads the `ipam` of a network, and checks the fixed addresses of services against it.
+//! Parses a network's `ipam` block and validates the static IP addresses of services against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -12,10 +12,10 @@ use super::draft::Draft;
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
 
-/// A subnet with a longer prefix has no address for a container.
+/// A subnet with a longer prefix has no address left for a container.
 const LONGEST_PREFIX: u8 = 30;
 
-/// The subnet that `ipam` fixes, if it fixes one.
+/// Returns the fixed subnet that `ipam` defines, if any.
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
     let mut fixed = None;
     for entry in report.entries(field) {
@@ -40,7 +40,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSu
     fixed
 }
 
-/// One entry of `config`.
+/// Parses an entry of `config`.
 fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
     let mut keys = BTreeMap::new();
     for entry in report.entries(field) {
@@ -83,7 +83,7 @@ fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
     Some(FixedSubnet { subnet, gateway, ip_range })
 }
 
-/// Checks that each fixed address of a service is in the subnet of its network, and not in `taken`.
+/// Checks that each static IP address of a service is in its network's subnet and is not already in `taken`.
 pub(super) fn check_addresses(
     report: &mut Report<'_>,
     draft: &Draft,
@@ -114,7 +114,7 @@ fn is_host_of(subnet: Ipv4Net, address: Ipv4Addr) -> bool {
     subnet.network() < address && address < subnet.broadcast()
 }
 
-/// A text as a value of this type. `wanted` describes the type in an error.
+/// Parses a string as `T`. `wanted` describes the expected value in the error message.
 pub(super) fn parsed<T: FromStr>(report: &mut Report<'_>, field: &Field<'_>, wanted: &str) -> Option<T> {
     read::text(report, field)?.parse().map_err(|_| report.wrong_type(field, wanted)).ok()
 }

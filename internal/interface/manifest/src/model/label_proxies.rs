@@ -1,4 +1,5 @@
-//! Warns of a proxy that finds its services through the engine's socket: it sees only those of its own node.
+//! Warns about proxies that discover services through the Docker socket, because they see only the services on their
+//! own node.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use super::ServiceWithOverrides;
 use super::draft::Draft;
 use crate::reading::report::Report;
 
-/// Services that a warning names.
+/// Maximum number of services to list in the warning.
 const NAMED: usize = 5;
 
 pub(super) fn warn(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
@@ -36,7 +37,7 @@ fn mounts_engine_socket(draft: &Draft) -> bool {
         .any(|mount| matches!(mount, Mount::Bind { source, .. } if source.ends_with("/docker.sock")))
 }
 
-/// Traefik, caddy-docker-proxy or nginx-proxy.
+/// Returns whether the service is configured for Traefik, caddy-docker-proxy or nginx-proxy.
 fn asks_a_proxy(draft: &Draft) -> bool {
     let is_for_proxy = |(key, value): (&String, &String)| {
         (key.starts_with("traefik.") && value != "false") || key == "caddy" || key.starts_with("caddy_")

@@ -1,16 +1,16 @@
-//! Reads `restart`, `deploy.restart_policy` and hooks.
+//! Parses `restart`, `deploy.restart_policy` and lifecycle hooks.
 
 use jaco_types::{Hook, RestartLimits, RestartMode};
 
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
-/// Maximum number of hooks of one kind.
+/// Maximum number of hooks of each type.
 const MAX_HOOKS: usize = 16;
 
 pub(crate) type Restart = (RestartMode, RestartLimits);
 
-/// As in docker, 0 attempts mean no limit.
+/// As in Docker, 0 attempts means no limit.
 fn attempts(count: u32) -> Option<u32> {
     (count > 0).then_some(count)
 }

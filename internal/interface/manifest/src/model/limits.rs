@@ -1,17 +1,17 @@
-//! Reads resource limits, which compose files write in two ways.
+//! Parses resource limits from `deploy.resources` and from legacy service keys such as `mem_limit`.
 //!
-//! `deploy.resources` wins as a whole over the older keys of the service, such as `mem_limit`. Where both set the same limit, the values
-//! must be equal. A block that only reserves devices leaves the older keys in force.
+//! If `deploy.resources` is set, it overrides all legacy keys. If both set the same limit, the values must be equal. If
+//! `deploy.resources` only reserves devices, the legacy keys still apply.
 
 use jaco_types::Resources;
 
 use crate::reading::report::{Field, FieldPosition, Report};
 use crate::reading::{keys, read};
 
-/// A value and where it is written.
+/// An optional value and its position.
 type Written<T> = Option<(T, FieldPosition)>;
 
-/// The resource limits of a service as written.
+/// The resource limits of a service, as written in the file.
 #[derive(Default)]
 pub(crate) struct Limits {
     cpus: Written<u64>,
@@ -24,7 +24,7 @@ pub(crate) struct Limits {
     modern: Option<Resources>,
 }
 
-/// Reads one of the older keys.
+/// Parses one of the legacy keys.
 pub(crate) fn read_legacy(report: &mut Report<'_>, key: &str, field: &Field<'_>, limits: &mut Limits) {
     let spot = field.spot();
     match key {
@@ -37,7 +37,7 @@ pub(crate) fn read_legacy(report: &mut Report<'_>, key: &str, field: &Field<'_>,
     }
 }
 
-/// Reads `deploy.resources.limits`.
+/// Parses `deploy.resources.limits`.
 pub(crate) fn read_limits(report: &mut Report<'_>, field: &Field<'_>, limits: &mut Limits) {
     for (key, value) in report.keyed(field, &keys::LIMITS) {
         match key {
@@ -48,7 +48,7 @@ pub(crate) fn read_limits(report: &mut Report<'_>, field: &Field<'_>, limits: &m
     }
 }
 
-/// Reads one of the reservations that are not devices.
+/// Parses a CPU or memory reservation.
 pub(crate) fn read_reservation(report: &mut Report<'_>, key: &str, field: &Field<'_>, limits: &mut Limits) {
     if key == "cpus" {
         limits.set(read::cpus(report, field).filter(|n| *n > 0), |all| &mut all.reserved_nano_cpus);
@@ -58,14 +58,14 @@ pub(crate) fn read_reservation(report: &mut Report<'_>, key: &str, field: &Field
 }
 
 impl Limits {
-    /// Sets a value of `deploy.resources`. A key without a value leaves the older keys in force.
+    /// Sets a value from `deploy.resources`. A key without a value does not override the legacy keys.
     fn set<T>(&mut self, value: Option<T>, field: impl FnOnce(&mut Resources) -> &mut Option<T>) {
         if value.is_some() {
             *field(self.modern.get_or_insert_default()) = value;
         }
     }
 
-    /// Decides between the two ways of writing, and sets the limits that count.
+    /// Chooses between `deploy.resources` and the legacy keys, and stores the effective limits in `resources`.
     pub(crate) fn settle(self, report: &mut Report<'_>, resources: &mut Resources) {
         let Some(modern) = self.modern else {
             resources.nano_cpus = self.cpus.map(|(n, _)| n);
@@ -96,7 +96,7 @@ impl Limits {
     }
 }
 
-/// Reports an older key that differs from `deploy.resources`, or is missing there.
+/// Reports a legacy key whose limit differs from `deploy.resources` or is missing there.
 fn compare_older<T: PartialEq>(
     report: &mut Report<'_>,
     old: Option<&(T, FieldPosition)>,

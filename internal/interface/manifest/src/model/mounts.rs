@@ -1,4 +1,4 @@
-//! Reads `volumes`, `tmpfs` and `volumes_from`.
+//! Parses a service's `volumes`, `tmpfs` and `volumes_from`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use super::draft::Draft;
 use crate::reading::report::{Field, Located, Report, shorten};
 use crate::reading::{keys, read};
 
-/// Mount propagations of the engine.
+/// Docker's mount propagation modes.
 const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "shared", "rshared", "slave", "rslave"];
-/// `volumes`. Of two entries with the same target, the later counts.
+/// Parses `volumes`. If two entries have the same target, the later one takes precedence.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     let mut mounts: Vec<Mount> = Vec::new();
     for item in report.items(field) {
@@ -43,13 +43,14 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
     draft.container.mounts = mounts;
 }
 
-/// Whether a missing path may be made as a directory. One in the place of a socket would break the program that makes it.
-/// No node is asked for a path with placeholders, so nobody knows whether another has its data.
+/// Returns whether a missing host path may be created as a directory. A directory at a socket's path would break the
+/// process that creates the socket. Paths with placeholders are never looked up on the nodes, so it is unknown whether
+/// another node has their data.
 fn may_be_made(path: &str) -> bool {
     jaco_types::is_data_path(path) && !jaco_types::Placeholder::is_in(path)
 }
 
-/// `[source:]target[:options]`.
+/// Parses the short syntax: `[source:]target[:options]`.
 fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts.as_slice() {
@@ -100,7 +101,7 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount
     Some(Mount::Volume { source, target, read_only: options.read_only, nocopy: options.nocopy, subpath: None })
 }
 
-/// The options of the short form, after its second colon.
+/// The options after the second colon in the short syntax.
 #[derive(Default)]
 struct Options {
     read_only: bool,
@@ -135,7 +136,7 @@ fn project_mount(source: &str, target: String, read_only: bool) -> Mount {
     Mount::Project(ProjectMount { source: crate::project_paths::normal(source), target, read_only, content: None })
 }
 
-/// Checks a path of the node.
+/// Validates and normalizes the host path of a bind mount.
 fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Option<String> {
     if source.split('/').any(|part| part == "..") {
         report.invalid(field, "the path on the node must not contain `..`");
@@ -153,7 +154,7 @@ fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Opti
     Some(path)
 }
 
-/// A path without doubled and trailing slashes and `.` parts.
+/// Removes duplicate slashes, trailing slashes and `.` components from a path.
 pub(super) fn clean(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
     format!("/{}", parts.join("/"))
@@ -171,7 +172,7 @@ fn volume_name(report: &mut Report<'_>, place: &impl Located, name: &str) -> Opt
     VolumeName::new(name).map_err(|problem| report.invalid(place, problem.to_string())).ok()
 }
 
-/// The long form's fields.
+/// The fields of the long syntax.
 #[derive(Default)]
 struct Long {
     kind: Option<&'static str>,
@@ -201,11 +202,11 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Mount> {
             "bind" => long_bind(report, &value, &mut long),
             "volume" => long_volume(report, &value, &mut long),
             "tmpfs" => long_tmpfs(report, &value, &mut long),
-            // `image:` belongs to `type: image`, which is refused below.
+            // `image:` applies to `type: image`, which is rejected below.
             _ => {}
         }
     }
-    // Options of another type have no effect, as in docker compose.
+    // As in Docker Compose, options for a different mount type have no effect.
     let kind = long.kind.unwrap_or_default();
     for (key, value) in blocks.iter().filter(|(key, _)| long.kind.is_some() && *key != kind) {
         let message = format!("`{key}` has no effect on a mount of type {kind}; remove it, or change the type");
@@ -303,7 +304,7 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: Long) -> Option<
     }
 }
 
-/// `tmpfs`: one or several `path[:options]`.
+/// Parses `tmpfs`: one or more `path[:options]` entries.
 pub(crate) fn read_tmpfs(report: &mut Report<'_>, field: &Field<'_>, tmpfs: &mut BTreeMap<String, String>) {
     for (item, text) in read::texts(report, field, true) {
         let (path, options) = text.split_once(':').unwrap_or((&text, ""));
@@ -313,7 +314,7 @@ pub(crate) fn read_tmpfs(report: &mut Report<'_>, field: &Field<'_>, tmpfs: &mut
     }
 }
 
-/// `volumes_from`: `service[:ro|:rw]`, which also waits for that service.
+/// Parses `volumes_from` entries of the form `service[:ro|:rw]`. Each also adds a dependency on that service.
 pub(crate) fn read_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     for (item, text) in read::texts(report, field, false) {
         if text.starts_with("container:") {

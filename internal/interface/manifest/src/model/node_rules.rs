@@ -1,4 +1,4 @@
-//! Reads `deploy.placement`.
+//! Parses `deploy.placement`.
 
 use jaco_types::{Constraint, NodeRules};
 
@@ -6,7 +6,7 @@ use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
 const LABEL: &str = "node.labels.";
-/// The scheduler checks each rule for each node.
+/// Maximum number of constraints and preferences. The scheduler evaluates every rule for every node.
 const MAX_RULES: usize = 32;
 
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> NodeRules {

@@ -1,7 +1,7 @@
-//! Reads `ports` and `expose`.
+//! Parses `ports` and `expose`.
 //!
-//! A host port opens a listener on every node. An entry without a host port, or for one address of a host, opens nothing in the
-//! cluster: its container port is only exposed, and a remark tells the user.
+//! A published port opens a listener on every node. An entry without a host port, or with a specific host IP, publishes
+//! nothing: its container port is only exposed, and the user gets a note or a warning.
 
 use std::ops::RangeInclusive;
 
@@ -10,21 +10,21 @@ use jaco_types::{MAX_EXPOSED_PORTS, Protocol};
 use crate::reading::report::{Field, FieldPosition, Report, shorten};
 use crate::reading::{keys, read};
 
-/// One host port of a service.
+/// A published port of a service.
 #[derive(Debug, Clone)]
 pub(crate) struct Port {
-    /// Protocol.
+    /// The transport protocol.
     pub(crate) protocol: Protocol,
-    /// Port on the nodes.
+    /// The host port.
     pub(crate) host: u16,
-    /// Port in the container.
+    /// The container port.
     pub(crate) target: u16,
-    /// Where it is written.
+    /// The position of the entry.
     pub(crate) spot: FieldPosition,
 }
 
-/// Container ports that are only passed to the engine as exposed. Overlapping ranges become one, so that no port is listed twice, however
-/// many entries a file has.
+/// Container ports that are only passed to Docker as exposed. Overlapping ranges are merged, so that no port is listed
+/// twice, however many entries the file has.
 #[derive(Debug, Default)]
 pub(crate) struct Exposed(Vec<(Protocol, RangeInclusive<u16>)>);
 
@@ -36,7 +36,7 @@ impl Exposed {
         let overlapping = self.0.iter().filter(|entry| overlaps(entry)).map(|(_, known)| known);
         let union = overlapping
             .fold(range.clone(), |union, known| *union.start().min(known.start())..=*union.end().max(known.end()));
-        // The union replaces the first overlapping range; the others are dropped.
+        // The union replaces the first overlapping range, and the others are removed.
         let mut has_first = false;
         self.0.retain(|entry| !overlaps(entry) || !std::mem::replace(&mut has_first, true));
         match self.0.iter_mut().find(|entry| overlaps(entry)) {
@@ -45,7 +45,7 @@ impl Exposed {
         }
     }
 
-    /// The ranges as the spec has them, in the order written.
+    /// Returns the ranges in the spec's format, in file order.
     pub(super) fn settle(&self, report: &mut Report<'_>, place: &FieldPosition) -> Vec<String> {
         let count: usize = self.0.iter().map(|(_, range)| range.len()).sum();
         if count > MAX_EXPOSED_PORTS {
@@ -68,16 +68,16 @@ impl Exposed {
     }
 }
 
-/// One entry of `ports`, before its ranges are expanded.
+/// An entry of `ports`, before its ranges are expanded.
 struct Publication {
     address: String,
-    /// `None` when no host port is given. An engine alone would choose one.
+    /// `None` if the entry has no host port, in which case standalone Docker would choose one.
     host: Option<RangeInclusive<u16>>,
     target: RangeInclusive<u16>,
     protocol: Protocol,
 }
 
-/// Reads the list. Equal entries count once.
+/// Parses the port list and ignores duplicate entries.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, expose: &mut Exposed) -> Vec<Port> {
     let mut ports: Vec<Port> = Vec::new();
     for item in report.items(field) {
@@ -148,7 +148,7 @@ fn only_expose(expose: &mut Exposed, entry: &Publication) {
     expose.add(entry.protocol, entry.target.clone());
 }
 
-/// `expose`: numbers, ranges, with or without protocol.
+/// Parses `expose`: ports and port ranges, with an optional protocol.
 pub(crate) fn read_expose(report: &mut Report<'_>, field: &Field<'_>, expose: &mut Exposed) {
     for (item, text) in read::texts(report, field, false) {
         let parsed = split_protocol(&text).and_then(|(ports, protocol)| Ok((range(ports)?, protocol)));
@@ -159,7 +159,7 @@ pub(crate) fn read_expose(report: &mut Report<'_>, field: &Field<'_>, expose: &m
     }
 }
 
-/// `[[address:][host[-host]]:]container[-container][/protocol]`.
+/// Parses the short syntax: `[[address:][host[-host]]:]container[-container][/protocol]`.
 fn short(text: &str) -> Result<Publication, String> {
     let (text, protocol) = split_protocol(text.trim())?;
     let (before, target) = match text.rsplit_once(':') {
@@ -193,7 +193,7 @@ fn long(report: &mut Report<'_>, field: &Field<'_>) -> Option<Publication> {
         let Some(text) = read::text(report, &value) else { continue };
         let problem = match key {
             "target" => range(&text).map(|range| target = Some(range)).err(),
-            // Zero means the same as leaving `published` out.
+            // A value of 0 is equivalent to omitting `published`.
             "published" if text == "0" => None,
             "published" => range(&text).map(|range| host = Some(range)).err(),
             "protocol" => parse_protocol(&text).map(|given| protocol = given).err(),
@@ -236,7 +236,7 @@ fn parse_protocol(text: &str) -> Result<Protocol, String> {
     }
 }
 
-/// One port or `first-last`.
+/// Parses a single port or a `first-last` range.
 fn range(text: &str) -> Result<RangeInclusive<u16>, String> {
     let text = text.trim();
     let (first, last) = text.split_once('-').unwrap_or((text, text));

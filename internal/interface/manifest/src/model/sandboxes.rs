@@ -1,4 +1,5 @@
-//! Turns the services of the templates of sandboxes into such templates, and checks that nothing takes them for ordinary ones.
+//! Marks the services generated for sandbox templates as templates, and checks that nothing uses them as regular
+//! services.
 
 use jaco_types::{ErrorCode, Placement};
 

@@ -1,4 +1,5 @@
-//! Adds jobs to the finished services, finds their placeholders, and checks that their autoscaling, probes and rollout settings can work.
+//! Adds jobs to the parsed services, finds their placeholders, and validates their autoscaling, probe and rollout
+//! settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,7 @@ use jaco_types::{
 use crate::jaco_yaml::{JacoFile, JobEntry};
 use crate::reading::report::{FieldPosition, Report};
 
-/// The services, each with the position for its remarks.
+/// The services, each with the position to use in diagnostics.
 pub(super) type Services = BTreeMap<ServiceName, (ServiceSpec, FieldPosition)>;
 
 pub(super) fn complete(
@@ -84,12 +85,12 @@ fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services:
     }
 }
 
-/// The settings of a service without those that only a lasting container can have.
+/// Converts a service to a job by removing the settings that apply only to long-running containers.
 fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
     let container = &mut service.container;
     container.command = entry.command.clone().or(container.command.take());
     container.healthcheck = Some(Healthcheck { test: HealthTest::None, ..Healthcheck::default() });
-    // A host name or an alias would make the run answer to the name of the service.
+    // With a hostname or an alias, the service's name would resolve to the job's container.
     (container.container_name, container.hostname, container.hooks, container.probe) = Default::default();
     container.networks.values_mut().for_each(|network| (network.ipv4_address, network.aliases) = Default::default());
     (service.replicas, service.ports, service.autoscale, service.update_config, service.rollback_config) =
@@ -99,7 +100,8 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
     ServiceSpec { placement, restart: RestartMode::No, job: Some(entry.spec.clone()), ..service }
 }
 
-/// Changed services wait for the `pre_deploy` jobs anyway, so `depends_on` only orders those jobs among each other.
+/// Validates dependencies on jobs. Changed services always wait for the `pre_deploy` jobs, so `depends_on` only orders
+/// those jobs among themselves.
 fn follow_jobs(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static str> {
     let awaited: Vec<&JobEntry> = jaco.jobs.iter().filter(|job| service.depends_on.contains_key(&job.name)).collect();
     service.depends_on.retain(|name, _| service.job.is_some() || !awaited.iter().any(|job| job.name == *name));
@@ -109,7 +111,7 @@ fn follow_jobs(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static st
     )])
 }
 
-/// Gives checks without a port the one of the service's routes, or else its published one.
+/// Sets the port of checks that have none to the port of the service's routes, or otherwise to its published port.
 fn complete_probe(jaco: &JacoFile, name: &ServiceName, service: &mut ServiceSpec) -> Option<&'static str> {
     let probe = service.container.probe.as_mut()?;
     let routes = jaco.routes.iter().map(|route| &route.spec);
@@ -159,7 +161,7 @@ fn autoscale_problem(jaco: &JacoFile, name: &ServiceName, service: &ServiceSpec)
     ])
 }
 
-/// Sets [`ServiceSpec::templates`], and returns the problem of the placeholders if they have one.
+/// Sets [`ServiceSpec::templates`]. Returns an error message if the service's placeholders are invalid.
 fn find_templates(
     name: &ServiceName,
     service: &mut ServiceSpec,
@@ -183,7 +185,7 @@ fn find_templates(
         (!all.is_empty()).then_some(if lists_siblings { Templates::Peers } else { Templates::Identity });
     first_problem([
         (all.len() > Templates::MAX_PLACEHOLDERS, "a service has 128 placeholders at most"),
-        // An empty list of siblings, or a name of dots, could make `..` of a part of a path.
+        // An empty peer list, or a service name that consists of dots, could turn a path component into `..`.
         (
             in_paths.contains(&Placeholder::Peers),
             "`.Replica.Peers` cannot be in a path, a host name or the name of a volume",

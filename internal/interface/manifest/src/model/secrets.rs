@@ -1,4 +1,4 @@
-//! Reads secrets and configs, at the top level and in services.
+//! Parses the top-level secrets and configs, and the references to them in services.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use super::mounts::clean;
 use crate::reading::report::{Field, FieldPosition, Report};
 use crate::reading::{keys, read};
 
-/// Maximum number of secrets and configs of one service.
+/// Maximum number of secrets and configs per service.
 const MAX_MOUNTS: usize = 128;
 
-/// Reads a service's list. `section` is `secrets` or `configs`.
+/// Parses a service's list of secrets or configs. `section` is `secrets` or `configs`.
 pub(super) fn read_mounts(report: &mut Report<'_>, section: &str, field: &Field<'_>, draft: &mut Draft) {
     for item in report.items(field) {
         let Some(mount) = mount(report, section, &item) else { continue };
@@ -60,7 +60,7 @@ fn mount(report: &mut Report<'_>, section: &str, field: &Field<'_>) -> Option<Se
     Some(SecretMount { source: format!("{section}.{source}"), target, ..mount })
 }
 
-/// As in docker compose, a text is octal and a plain number decimal, unless it begins with 0.
+/// Parses a file mode. As in Docker Compose, a string is octal, and an unquoted number is decimal unless it starts with 0.
 fn mode(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     let text = read::text(report, field)?;
     let is_decimal =
@@ -74,8 +74,8 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     mode
 }
 
-/// The secrets and configs that services use. `used` has the position where a service names each. Those `of_builds` are
-/// no part of the deployment.
+/// Returns the secrets and configs that services use. `used` has the position of each reference. The secrets in
+/// `of_builds` are used only by builds and are not part of the deployment.
 pub(super) fn declared(
     report: &mut Report<'_>,
     sections: &[(&str, Field<'_>)],
@@ -118,7 +118,7 @@ fn declaration(report: &mut Report<'_>, key: &str, field: &Field<'_>, settings: 
                 sources.push(SecretSource::Content);
             }
             "external" if !value.is_off() => {
-                // The old form is `external: {name: …}`.
+                // The legacy syntax is `external: {name: …}`.
                 let name =
                     value.node.get("name").or(field.node.get("name")).and_then(crate::Node::as_str).unwrap_or(key);
                 sources.extend(

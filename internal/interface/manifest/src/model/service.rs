@@ -1,4 +1,4 @@
-//! Reads a service of the compose file.
+//! Parses a service in the compose file.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::reading::keys;
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
 
-/// Reads one service. After a wrong key, all other keys are still read. `secrets` is the top-level block of that name.
+/// Parses one service, and continues after an invalid key. `secrets` is the top-level `secrets` block.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&Node>) -> Draft {
     let mut draft = Draft::new(field.spot());
     let (build, others): (Vec<_>, Vec<_>) =
@@ -23,11 +23,11 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&
         let known =
             settings::read(report, key, &value, &mut draft.container) || read_key(report, key, &value, &mut draft);
         if !known {
-            // Unreachable while the test of the key table holds; refusing is safer than dropping the key.
+            // Unreachable as long as the key table test passes. Rejecting the key is safer than ignoring it.
             report.invalid(&value, format!("no reader for `{key}`"));
         }
     }
-    // An empty mapping asks for a build with all defaults.
+    // An empty mapping requests a build with default settings.
     if let Some((_, build)) = build.iter().find(|(_, build)| !build.is_off() || build.node.as_map().is_some()) {
         let is_asked_for = field.node.get("pull_policy").and_then(Node::as_str) == Some("build");
         let read = if draft.has_image && !is_asked_for { image_build::optional } else { image_build::required };
@@ -37,7 +37,7 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&
     draft
 }
 
-/// The keys that need more than the container; `false` for a key that is not one of them.
+/// Parses a key that affects more than the container spec. Returns `false` for any other key.
 fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut Draft) -> bool {
     match key {
         "image" => {
@@ -49,7 +49,7 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
         "environment" => environment(report, field, draft),
         "container_name" => container_name(report, field, draft),
         "pull_policy" => draft.pull_policy = pull_policy(report, field),
-        // `deploy.restart_policy` wins.
+        // `deploy.restart_policy` takes precedence.
         "restart" => draft.restart = draft.restart.or(Some(lifecycle::restart(report, field))),
         "post_start" => draft.container.hooks.post_start = lifecycle::hooks(report, field),
         "pre_stop" => draft.container.hooks.pre_stop = lifecycle::hooks(report, field),
@@ -114,7 +114,7 @@ fn image(report: &mut Report<'_>, field: &Field<'_>) -> String {
     if text.is_empty() {
         return text;
     }
-    // The engine checks the reference in full, but only when a revision is stored already.
+    // Docker validates the reference fully, but only after the revision has been stored.
     if text.len() > 1024 || text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         report.invalid(field, "is no image reference: write `name`, `name:tag` or `registry/name:tag`");
     } else if let Some(problem) = reference_problem(&text)
@@ -127,7 +127,7 @@ fn image(report: &mut Report<'_>, field: &Field<'_>) -> String {
 
 fn reference_problem(text: &str) -> Option<&'static str> {
     let name = text.split('@').next().unwrap_or_default();
-    // Only the name of a registry may have capitals and a port.
+    // Only the registry host may contain uppercase letters and a port.
     let path = name.split_once('/').filter(|(first, _)| first.contains(['.', ':'])).map_or(name, |(_, path)| path);
     let (path, tag) = path.split_once(':').map_or((path, None), |(path, tag)| (path, Some(tag)));
     let is_made_of = |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
@@ -154,7 +154,7 @@ fn environment(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     }
 }
 
-/// The names of the variables that contain an interpolated value.
+/// Returns the names of the environment variables that contain an interpolated value.
 fn interpolated(field: &Field<'_>) -> BTreeSet<String> {
     let marked = |node: &Node| node.as_scalar().is_some_and(|scalar| scalar.interpolated);
     match &field.node.value {

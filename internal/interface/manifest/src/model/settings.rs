@@ -1,4 +1,4 @@
-//! Reads the settings that concern the container alone.
+//! Parses the service keys that affect only the container spec.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use jaco_types::{ContainerSpec, Logging, Ulimit};
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
-/// Reads one of these settings; `false` for any other key.
+/// Parses one of these keys. Returns `false` for any other key.
 pub(crate) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, container: &mut ContainerSpec) -> bool {
     texts(report, key, field, container)
         || lists(report, key, field, container)
@@ -99,11 +99,11 @@ fn labels(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, String
     labels
 }
 
-/// Names of the engine's security options.
+/// The names of Docker's security options.
 const SECURITY_OPTIONS: [&str; 6] =
     ["apparmor", "label", "no-new-privileges", "seccomp", "systempaths", "writable-cgroups"];
 
-/// `name=value` or `name:value`; `no-new-privileges` needs no value.
+/// Parses `name=value` or `name:value` entries. `no-new-privileges` does not need a value.
 fn security_options(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
     let mut options: Vec<String> = Vec::new();
     for (item, text) in read::texts(report, field, false) {
@@ -135,7 +135,7 @@ fn runtime(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     Some(runtime)
 }
 
-/// `os/arch[/variant]`. Common other names of an architecture are replaced with the engine's name.
+/// Parses `os/arch[/variant]`, and replaces common architecture aliases with Docker's names.
 fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     let text = read::text(report, field)?.to_ascii_lowercase();
     if text.contains("wasm") || text.contains("wasi") {
@@ -175,7 +175,7 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     )
 }
 
-/// The log drivers that are accepted. Logs that another driver sends elsewhere could not be read back.
+/// The supported logging drivers. Other drivers send logs to destinations that JACO cannot read.
 const LOG_DRIVERS: [&str; 4] = ["json-file", "local", "journald", "none"];
 
 fn logging(report: &mut Report<'_>, field: &Field<'_>) -> Option<Logging> {
@@ -211,7 +211,8 @@ fn dns(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
     servers
 }
 
-/// `name:address`, `name=address` or a mapping of name to one or several addresses; the address may be `host-gateway`.
+/// Parses `name:address` or `name=address` entries, or a mapping from a name to one or more addresses. An address may
+/// be `host-gateway`.
 fn extra_hosts(report: &mut Report<'_>, field: &Field<'_>) -> Vec<String> {
     let mut lines = Vec::new();
     if matches!(field.node.value, crate::Value::Map(_)) {
@@ -281,7 +282,7 @@ fn ulimit(report: &mut Report<'_>, field: &Field<'_>) -> Option<Ulimit> {
     Some(limit)
 }
 
-/// A size, or -1 for no limit.
+/// Parses a size, or -1 for no limit.
 fn size_or_unlimited(report: &mut Report<'_>, field: &Field<'_>) -> Option<i64> {
     if field.scalar().is_some_and(|s| s.text.trim() == "-1") {
         return Some(-1);
@@ -289,7 +290,7 @@ fn size_or_unlimited(report: &mut Report<'_>, field: &Field<'_>) -> Option<i64> 
     read::size(report, field).and_then(|n| i64::try_from(n).ok())
 }
 
-/// A number of microseconds, or a duration.
+/// Parses a number of microseconds or a duration.
 fn microseconds(report: &mut Report<'_>, field: &Field<'_>) -> Option<i64> {
     let text = read::text(report, field)?;
     if text.trim().parse::<i64>().is_ok() {

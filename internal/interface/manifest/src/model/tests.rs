@@ -1,4 +1,4 @@
-//! Tests the model with tables of compose texts and their expected verdicts.
+//! Tests the model with tables of compose snippets and their expected diagnostics.
 
 mod builds;
 mod cross;
@@ -17,7 +17,7 @@ use super::{Options, build};
 use crate::yaml::{Budget, load};
 use crate::{Diagnostic, Diagnostics, Severity, jaco_yaml};
 
-/// Builds from two texts.
+/// Builds a spec from a `jaco.yaml` and a compose file.
 fn build_with(jaco: &str, compose: &str, options: &Options) -> (Option<DeploymentSpec>, Vec<Diagnostic>) {
     let mut diagnostics = Diagnostics::default();
     let jaco = load("jaco.yaml", jaco.as_bytes(), Budget::default()).expect("the jaco.yaml of the test is YAML");
@@ -28,30 +28,30 @@ fn build_with(jaco: &str, compose: &str, options: &Options) -> (Option<Deploymen
     (spec, diagnostics.into_vec())
 }
 
-/// Builds a compose text beside the smallest `jaco.yaml`.
+/// Builds a spec from a compose file and a minimal `jaco.yaml`.
 fn compose(text: &str) -> (Option<DeploymentSpec>, Vec<Diagnostic>) {
     build_with("deployment: shop", text, &Options::default())
 }
 
-/// A compose text of one service `web` with an image and the given keys, and a service `db`.
+/// Returns a compose file with a service `db`, and a service `web` that has an image and the given keys.
 fn with_web(keys: &str) -> String {
     let keys: String = keys.lines().map(|line| format!("    {line}\n")).collect();
     format!("services:\n  db:\n    image: postgres\n  web:\n    image: nginx\n{keys}volumes:\n  data:\n")
 }
 
-/// The service `web` with the given keys, which must be accepted.
+/// Returns the spec of the service `web` with the given keys, which must be valid.
 fn web(keys: &str) -> ServiceSpec {
     let (spec, diagnostics) = compose(&with_web(keys));
     let mut spec = spec.unwrap_or_else(|| panic!("{keys}\n{}", lines(&diagnostics)));
     spec.services.remove("web").expect("there is a service web")
 }
 
-/// The verdicts for `web` with the given keys: `not_yet:configs`, `validation_failed`, …
+/// Returns the diagnostic tags for `web` with the given keys, such as `not_yet:configs` or `validation_failed`.
 fn web_verdicts(keys: &str) -> BTreeSet<String> {
     verdicts(&compose(&with_web(keys)).1)
 }
 
-/// The diagnostics in short: kind and feature, or the code of an error without a feature.
+/// Summarizes each diagnostic as a tag: its kind and feature, or the error code if it has no feature.
 fn verdicts(diagnostics: &[Diagnostic]) -> BTreeSet<String> {
     let tag = |diagnostic: &Diagnostic| {
         let feature = diagnostic.details.get("feature").cloned();
@@ -74,7 +74,7 @@ fn lines(diagnostics: &[Diagnostic]) -> String {
     diagnostics.iter().map(|d| format!("{d}\n")).collect()
 }
 
-/// Asserts that each text gets exactly these verdicts.
+/// Asserts that each snippet produces exactly the expected diagnostic tags.
 fn check(table: &[(&str, &[&str])]) {
     for (keys, expected) in table {
         let expected: BTreeSet<String> = expected.iter().map(|tag| (*tag).to_owned()).collect();

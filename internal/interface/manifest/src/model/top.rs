@@ -1,6 +1,6 @@
-//! Reads the top-level networks and volumes.
+//! Parses the top-level networks and volumes.
 //!
-//! A declaration that no service uses is only checked for its shape, because it has no effect.
+//! A declaration that no service uses has no effect, so only its structure is validated.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::reading::keys;
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report};
 
-/// The specs of the networks that services use. `used` has the positions where services name each network.
+/// Returns the specs of the networks that services use. `used` has the positions of the references to each network.
 pub(crate) fn networks(
     report: &mut Report<'_>,
     field: Option<&Field<'_>>,
@@ -60,7 +60,7 @@ pub(crate) fn networks(
     specs
 }
 
-/// One network, and its explicit name.
+/// Parses one network. Returns its spec and its explicit name, if any.
 fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (NetworkSpec, Option<String>) {
     let mut spec = NetworkSpec::default();
     let mut name = None;
@@ -77,7 +77,7 @@ fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (Ne
             "internal" => spec.internal = read::boolean(report, &value).unwrap_or_default(),
             "ipam" => spec.fixed = ipam::read(report, &value),
             "labels" => spec.labels = read::string_map(report, &value),
-            // The old form is `external: {name: …}`.
+            // The legacy syntax is `external: {name: …}`.
             "external" if matches!(value.node.value, crate::Value::Map(_)) => {
                 is_external = true;
                 let named =
@@ -113,7 +113,7 @@ fn network_driver(report: &mut Report<'_>, field: &Field<'_>) {
     }
 }
 
-/// The specs of the volumes that services use. `used` has the positions where services name each volume.
+/// Returns the specs of the volumes that services use. `used` has the positions of the references to each volume.
 pub(crate) fn volumes(
     report: &mut Report<'_>,
     field: Option<&Field<'_>>,
@@ -187,7 +187,7 @@ fn volume(report: &mut Report<'_>, field: &Field<'_>, key: &VolumeName) -> Volum
 
 fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeSpec) {
     let mut options = read::string_map(report, field);
-    // An unset variable leaves an option without a value, which is accepted.
+    // An unset variable leaves an option empty, which is accepted.
     options.retain(|_, value| !value.is_empty());
     if options.get("o").is_some_and(|words| words.split(',').any(|word| matches!(word, "bind" | "rbind"))) {
         spec.bound_path = options.get("device").filter(|path| path.starts_with('/')).cloned();
@@ -203,7 +203,7 @@ fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeS
     spec.driver_opts = options.into_iter().map(|(name, value)| (name, value.into())).collect();
 }
 
-/// `external: true`, or the old form with a name inside.
+/// Parses `external: true`, or the legacy syntax with a nested `name`.
 fn external(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeSpec) {
     if field.scalar().is_some() {
         spec.external = read::boolean(report, field).unwrap_or_default();

@@ -1,11 +1,13 @@
-//! Lists every key of the compose specification with its verdict.
+//! Lists every key of the Compose specification with its support status.
 //!
-//! A key that is not listed is an error. `Supported` means that a reader acts on the key, and may still refuse some of its values by
-//! name. To support another key, change its verdict here, write its reader, and review the verdicts of the corpus test.
+//! A key that is not listed is an error. `Supported` means that a parser handles the key, although it may still reject
+//! specific values. To support another key, change its status here, write its parser, and review the results of the
+//! corpus test.
 //!
-//! Decisions worth knowing:
-//! - `platform` is passed to the engine. The scheduler does not consider it yet; a note tells the user.
-//! - A network's `name` has no effect unless it is external: no deployment can join the network of another by name.
+//! Notable decisions:
+//! - `platform` is passed to Docker. The scheduler does not consider it yet, and a note says so.
+//! - A network's `name` has no effect unless the network is external, so a deployment cannot join another deployment's
+//!   network by name.
 
 mod parts;
 
@@ -13,53 +15,54 @@ use jaco_types::ErrorCode;
 
 pub use parts::*;
 
-/// What happens to a key.
+/// The support status of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Read and acted on.
+    /// The key is parsed and applied.
     Supported,
-    /// Accepted, without effect on running containers. Holds the reason.
+    /// The key is accepted but has no effect on running containers. Contains the reason.
     Note(&'static str),
-    /// Refused for good. Holds the reason and the way out.
+    /// The key will never be supported. Contains the reason and an alternative.
     Refused(&'static str),
-    /// Refused until a later version supports it. Holds the way out.
+    /// The key is rejected until a later version supports it. Contains a workaround.
     NotYet(&'static str),
-    /// From an old file format. Holds the key that replaces it.
+    /// The key belongs to a legacy file format. Contains the key that replaces it.
     Legacy(&'static str),
-    /// Resolved by the client before the text is sent. Holds the error code for a text that still has the key.
+    /// The client resolves the key before it sends the file. Contains the error code to use if the key reaches the
+    /// daemon.
     Client(ErrorCode),
 }
 
-/// One key.
+/// A key and its support status.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
-    /// Its name.
+    /// The key name.
     pub name: &'static str,
-    /// What happens to it.
+    /// The support status.
     pub verdict: Verdict,
 }
 
-/// The keys of one kind of mapping.
+/// The valid keys of one kind of mapping.
 #[derive(Debug)]
 pub struct Table {
-    /// Prefix of the feature names; empty for services.
+    /// The prefix of the feature names. Empty for services.
     pub scope: &'static str,
     /// The keys.
     pub keys: &'static [Key],
 }
 
 impl Table {
-    /// The key with this name.
+    /// Returns the key with the given name.
     pub fn find(&self, name: &str) -> Option<&'static Key> {
         self.keys.iter().find(|key| key.name == name)
     }
 
-    /// All names.
+    /// Returns all key names.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         self.keys.iter().map(|key| key.name)
     }
 
-    /// The name of a key as a feature: `deploy.labels`.
+    /// Returns the feature name of a key, such as `deploy.labels`.
     pub fn feature(&self, key: &str) -> String {
         if self.scope.is_empty() { key.to_owned() } else { format!("{}.{key}", self.scope) }
     }
@@ -93,7 +96,7 @@ const WINDOWS: &str = "exists on Windows only; remove it";
 const REAL_TIME: &str = "real-time scheduling of containers is not offered; limit with `cpus` or `cpu_shares`";
 const MODEL: &str = "needs Docker Model Runner; run the model as a service and pass its URL in `environment`";
 
-/// The document itself.
+/// The top-level keys.
 pub static TOP: Table = Table {
     scope: "top",
     keys: &[
@@ -109,7 +112,7 @@ pub static TOP: Table = Table {
     ],
 };
 
-/// A service.
+/// The keys of a service.
 pub static SERVICE: Table = Table {
     scope: "",
     keys: &[

@@ -1,15 +1,15 @@
-//! Defines a value of the tree together with its dotted path and its position.
+//! Pairs a YAML value with its dotted path and its position in the file.
 
 use crate::{Entry, Node, Position, Scalar, Value};
 
 /// A value and its dotted path.
 #[derive(Debug, Clone)]
 pub(crate) struct Field<'a> {
-    /// The dotted path, `services.web.ports[0]`.
+    /// The dotted path, such as `services.web.ports[0]`.
     pub(crate) path: String,
     /// The value.
     pub(crate) node: &'a Node,
-    /// The position for remarks: that of the key for a value in a mapping, else that of the value.
+    /// The position to use in diagnostics: the key's position for a value in a mapping, otherwise the value's position.
     at: &'a Position,
 }
 
@@ -20,11 +20,11 @@ pub(crate) struct FieldPosition {
     at: Position,
 }
 
-/// The dotted path and position that a remark needs.
+/// Provides the dotted path and position for a diagnostic.
 pub(crate) trait Located {
-    /// The dotted path.
+    /// Returns the dotted path.
     fn path(&self) -> &str;
-    /// The position in the file.
+    /// Returns the position in the file.
     fn at(&self) -> &Position;
 }
 
@@ -47,28 +47,28 @@ impl Located for FieldPosition {
 }
 
 impl<'a> Field<'a> {
-    /// The whole document.
+    /// Returns the field for the whole document.
     pub(crate) fn root(node: &'a Node) -> Self {
         Field { path: String::new(), node, at: &node.at }
     }
 
-    /// The value of one key.
+    /// Returns the field for a mapping entry.
     pub(crate) fn child(&self, entry: &'a Entry) -> Field<'a> {
         let path = if self.path.is_empty() { entry.key.clone() } else { format!("{}.{}", self.path, entry.key) };
         Field { path, node: &entry.value, at: &entry.at }
     }
 
-    /// One item of a list.
+    /// Returns the field for a list item.
     pub(crate) fn item(&self, index: usize, node: &'a Node) -> Field<'a> {
         Field { path: format!("{}[{index}]", self.path), node, at: &node.at }
     }
 
-    /// The path and position without the value.
+    /// Returns the path and position without the value.
     pub(crate) fn spot(&self) -> FieldPosition {
         FieldPosition { path: self.path.clone(), at: self.at.clone() }
     }
 
-    /// The scalar; `None` for a list or mapping.
+    /// Returns the scalar, or `None` for a list or mapping.
     pub(crate) fn scalar(&self) -> Option<&'a Scalar> {
         match &self.node.value {
             Value::Scalar(scalar) => Some(scalar),
@@ -76,12 +76,12 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// Whether the value is null or left out.
+    /// Returns whether the value is null or omitted.
     pub(crate) fn is_null(&self) -> bool {
         self.node.is_null()
     }
 
-    /// Whether the value means the same as leaving the key out: null, an empty text, list or map, or `false`.
+    /// Returns whether the value is equivalent to omitting the key: null, `false`, or an empty string, list or mapping.
     pub(crate) fn is_off(&self) -> bool {
         match &self.node.value {
             Value::Scalar(scalar) => {

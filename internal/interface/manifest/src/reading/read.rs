@@ -1,6 +1,6 @@
-//! Reads typed values from fields.
+//! Parses typed values from fields.
 //!
-//! Each reader reports a wrong value and returns `None`. A missing value is `None`, too, without a remark.
+//! Each function reports an invalid value and returns `None`. A missing value also returns `None`, but is not reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use super::report::{Field, Report, shorten};
 use super::scalar::{parse_bool, parse_cpus, parse_duration, parse_integer, parse_size};
 use crate::Value;
 
-/// A text; a number or boolean counts as it is written. An empty text counts as missing, because an unset variable leaves one.
+/// Parses a string. A number or boolean is taken as written. An empty string is treated as missing, because an unset
+/// variable produces one.
 pub(crate) fn text(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     if field.is_null() {
         return None;
@@ -30,7 +31,7 @@ pub(crate) fn text(report: &mut Report<'_>, field: &Field<'_>) -> Option<String>
     }
 }
 
-/// A scalar read by `parse`; `wanted` describes it in the message.
+/// Parses a scalar with `parse`. `wanted` describes the expected value in the error message.
 fn parsed<T>(report: &mut Report<'_>, field: &Field<'_>, parse: fn(&str) -> Option<T>, wanted: &str) -> Option<T> {
     let text = text(report, field)?;
     let value = parse(&text);
@@ -40,27 +41,27 @@ fn parsed<T>(report: &mut Report<'_>, field: &Field<'_>, parse: fn(&str) -> Opti
     value
 }
 
-/// A boolean.
+/// Parses a boolean.
 pub(crate) fn boolean(report: &mut Report<'_>, field: &Field<'_>) -> Option<bool> {
     parsed(report, field, parse_bool, "true or false")
 }
 
-/// A size in bytes.
+/// Parses a size in bytes.
 pub(crate) fn size(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
     parsed(report, field, parse_size, "a size such as 64m or 1.5g")
 }
 
-/// A duration.
+/// Parses a duration.
 pub(crate) fn duration(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
     parsed(report, field, parse_duration, "a duration with its unit, such as 30s or 1m30s")
 }
 
-/// CPUs in billionths.
+/// Parses a CPU count into nano-CPUs.
 pub(crate) fn cpus(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
     parsed(report, field, parse_cpus, "a number of CPUs such as 0.5 or 2")
 }
 
-/// An integer between two bounds, both included.
+/// Parses an integer within an inclusive range.
 pub(crate) fn integer(report: &mut Report<'_>, field: &Field<'_>, least: i64, most: i64) -> Option<i64> {
     let value = parsed(report, field, parse_integer, "a whole number")?;
     if (least..=most).contains(&value) {
@@ -71,12 +72,12 @@ pub(crate) fn integer(report: &mut Report<'_>, field: &Field<'_>, least: i64, mo
     None
 }
 
-/// A whole number that is not negative.
+/// Parses a non-negative integer.
 pub(crate) fn unsigned(report: &mut Report<'_>, field: &Field<'_>) -> Option<u64> {
     integer(report, field, 0, i64::MAX).and_then(|n| u64::try_from(n).ok())
 }
 
-/// A list of texts without its empty items. With `single`, a text alone counts as a list of one.
+/// Parses a list of strings and skips empty items. With `single`, a lone string is accepted as a one-item list.
 pub(crate) fn texts<'a>(report: &mut Report<'_>, field: &Field<'a>, single: bool) -> Vec<(Field<'a>, String)> {
     let fields = match &field.node.value {
         Value::Scalar(_) if single => vec![field.clone()],
@@ -85,12 +86,12 @@ pub(crate) fn texts<'a>(report: &mut Report<'_>, field: &Field<'a>, single: bool
     fields.into_iter().filter_map(|item| text(report, &item).map(|text| (item, text))).collect()
 }
 
-/// [`texts`] without their fields.
+/// Like [`texts`], but returns only the strings.
 pub(crate) fn strings(report: &mut Report<'_>, field: &Field<'_>, single: bool) -> Vec<String> {
     texts(report, field, single).into_iter().map(|(_, text)| text).collect()
 }
 
-/// [`strings`] without repetitions.
+/// Like [`strings`], but removes duplicates.
 pub(crate) fn distinct(report: &mut Report<'_>, field: &Field<'_>, single: bool) -> Vec<String> {
     let mut list: Vec<String> = Vec::new();
     for text in strings(report, field, single) {
@@ -101,7 +102,8 @@ pub(crate) fn distinct(report: &mut Report<'_>, field: &Field<'_>, single: bool)
     list
 }
 
-/// A mapping, or a list of `key=value`; a key without a value has `None`. Of entries with the same key, the last counts.
+/// Parses a mapping or a list of `key=value` entries. A key without a value maps to `None`. If a key appears twice, the
+/// last entry takes precedence.
 pub(crate) fn pairs(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, Option<String>> {
     let mut pairs = BTreeMap::new();
     if matches!(field.node.value, Value::Map(_)) {
@@ -123,7 +125,7 @@ pub(crate) fn pairs(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<Stri
     pairs
 }
 
-/// The value of a mapping's entry: `Some(None)` when it is null, and `None` when it is a list or mapping, which is reported.
+/// Returns the value of a mapping entry, or `Some(None)` if it is null. Reports a list or mapping and returns `None`.
 fn pair_value(report: &mut Report<'_>, field: &Field<'_>) -> Option<Option<String>> {
     match field.scalar() {
         _ if field.is_null() => Some(None),
@@ -151,12 +153,12 @@ fn insert(
     }
 }
 
-/// [`pairs`], where a key without a value has the empty text.
+/// Like [`pairs`], but a key without a value maps to an empty string.
 pub(crate) fn string_map(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, String> {
     pairs(report, field).into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect()
 }
 
-/// One word of a closed set.
+/// Parses a value that must be one of `words`.
 pub(crate) fn word(report: &mut Report<'_>, field: &Field<'_>, words: &[&'static str]) -> Option<&'static str> {
     let given = text(report, field)?;
     let found = words.iter().copied().find(|word| *word == given);
@@ -166,7 +168,7 @@ pub(crate) fn word(report: &mut Report<'_>, field: &Field<'_>, words: &[&'static
     found
 }
 
-/// The one of `all` whose word is given.
+/// Parses the variant in `all` whose name matches the value.
 pub(crate) fn variant<T: Copy, const N: usize>(
     report: &mut Report<'_>,
     field: &Field<'_>,
@@ -177,7 +179,7 @@ pub(crate) fn variant<T: Copy, const N: usize>(
     all.into_iter().find(|variant| word_of(*variant) == given)
 }
 
-/// Checks that a path in the container is absolute, and reports it otherwise.
+/// Returns whether a container path is absolute, and reports an error if it is not.
 pub(crate) fn container_path(report: &mut Report<'_>, field: &Field<'_>, path: &str) -> bool {
     let good = path.starts_with('/');
     if !good {
@@ -186,7 +188,7 @@ pub(crate) fn container_path(report: &mut Report<'_>, field: &Field<'_>, path: &
     good
 }
 
-/// The name of a network. `_default` is another name of the implicit network `default`.
+/// Parses a network name. `_default` is an alias for the implicit `default` network.
 pub(crate) fn network_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> Option<NetworkName> {
     let name = if name == "_default" { "default" } else { name };
     match NetworkName::new(name) {
@@ -198,13 +200,13 @@ pub(crate) fn network_name(report: &mut Report<'_>, field: &Field<'_>, name: &st
     }
 }
 
-/// `command` and `entrypoint`: words or one line; empty clears the image's own.
+/// Parses `command` or `entrypoint`, as a list or a string. An empty value clears the image's default.
 pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<String>> {
     if field.is_null() {
         return None;
     }
     if let Some(line) = field.scalar() {
-        // docker compose, unlike a shell, takes `\'` inside single quotes for a quote.
+        // Unlike a shell, Docker Compose treats `\'` inside single quotes as an escaped quote.
         let split = |text: &str| super::scalar::split_words(text);
         return match split(&line.text).or_else(|problem| split(&line.text.replace("\\'", "'\\''")).map_err(|_| problem))
         {
@@ -239,19 +241,19 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
     Some(words)
 }
 
-/// A whole number that fits into 32 bits.
+/// Parses an unsigned 32-bit integer.
 pub(crate) fn count(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     integer(report, field, 0, u32::MAX.into()).and_then(|number| u32::try_from(number).ok())
 }
 
-/// The name of a service or a job.
+/// Parses a service or job name.
 pub(crate) fn service_name(report: &mut Report<'_>, field: &Field<'_>) -> Option<jaco_types::ServiceName> {
     jaco_types::ServiceName::new(text(report, field)?)
         .map_err(|problem| report.invalid(field, problem.to_string()))
         .ok()
 }
 
-/// A duration of at least a second.
+/// Parses a duration of at least one second.
 pub(crate) fn long_duration(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
     parsed(
         report,

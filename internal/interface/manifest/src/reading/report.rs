@@ -10,34 +10,34 @@ use crate::{Diagnostic, Diagnostics, Entry, Severity, Value};
 
 pub(crate) use super::located::{Field, FieldPosition, Located};
 
-/// Maximum number of errors, and of warnings, that are kept: a hostile file must not fill memory with them, and nobody reads more.
+/// Maximum number of errors, and of warnings, to keep, so that a malicious file cannot exhaust memory.
 const MAX_REMARKS: usize = 1_000;
 
-/// Maximum number of misspelt words for which the nearest one is looked for.
+/// Maximum number of misspelled words for which a suggestion is computed.
 const MAX_HINTS: usize = 100;
 
-/// Maximum number of items of one list.
+/// Maximum number of items per list.
 pub(crate) const MAX_ITEMS: usize = 2_000;
 
-/// Collects diagnostics, and adds the service and feature they concern.
+/// Collects diagnostics, and annotates each with the affected service and feature.
 pub(crate) struct Report<'d> {
     diagnostics: &'d mut Diagnostics,
     service: Option<String>,
-    /// Features that have their note already: each gets only one.
+    /// The features that already have a note. Each feature gets only one.
     noted: BTreeSet<String>,
-    /// Whether no service uses the part being read: a refused feature is only a note then.
+    /// Whether the block being parsed is unused by any service. If so, an unsupported feature produces only a note.
     unused: bool,
-    /// Whether keys that begin with `x-` are skipped without a note.
+    /// Whether keys that start with `x-` are skipped without a note.
     ignores_extensions: bool,
     errors: usize,
     warnings: usize,
     hints: usize,
-    /// Host ports that may still be published.
+    /// The number of host ports that can still be published.
     ports_left: usize,
 }
 
 impl<'d> Report<'d> {
-    /// An empty report.
+    /// Creates a report that adds to `diagnostics`.
     pub(crate) fn new(diagnostics: &'d mut Diagnostics) -> Self {
         Report {
             diagnostics,
@@ -52,33 +52,33 @@ impl<'d> Report<'d> {
         }
     }
 
-    /// Skips keys that begin with `x-` without a note from now on.
+    /// Skips all further keys that start with `x-` without a note.
     pub(crate) fn ignore_extensions(&mut self) {
         self.ignores_extensions = true;
     }
 
-    /// Sets the service the next remarks concern.
+    /// Sets the service that subsequent diagnostics apply to.
     pub(crate) fn set_service(&mut self, service: Option<&str>) {
         self.service = service.map(str::to_owned);
     }
 
-    /// Sets whether no service uses the next part.
+    /// Sets whether the block being parsed is unused by any service.
     pub(crate) fn set_unused(&mut self, unused: bool) {
         self.unused = unused;
     }
 
-    /// Whether anything was refused so far.
+    /// Returns whether any error has been reported.
     pub(crate) fn has_errors(&self) -> bool {
         self.diagnostics.has_errors()
     }
 
-    /// An error with any code.
+    /// Reports an error with the given code.
     pub(crate) fn error(&mut self, code: ErrorCode, place: &impl Located, message: impl Into<String>) {
         self.push(Severity::Error, code, None, place, message.into());
     }
 
-    /// Notes an environment variable without a value. The client has noted such variables already while it read the files, each at its
-    /// position; this note is for the daemon, which has the text alone.
+    /// Adds a note for an environment variable without a value. The client already reports such variables with their
+    /// positions while it reads the files. This note is for the daemon, which sees only the resolved YAML.
     pub(crate) fn unset_variable(&mut self, place: &impl Located, name: &str) {
         let feature = "environment.unset";
         let is_noted = |diagnostic: &Diagnostic| {
@@ -98,7 +98,8 @@ impl<'d> Report<'d> {
         );
     }
 
-    /// Counts published host ports against the deployment's limit. Beyond it, reports an error and returns `false`.
+    /// Counts published host ports toward the deployment's limit. If the limit is exceeded, reports an error and
+    /// returns `false`.
     pub(crate) fn take_ports(&mut self, place: &impl Located, count: usize) -> bool {
         match self.ports_left.checked_sub(count) {
             Some(left) => self.ports_left = left,
@@ -110,7 +111,7 @@ impl<'d> Report<'d> {
         true
     }
 
-    /// `; did you mean …?`, or nothing.
+    /// Returns a `; did you mean …?` suffix, or an empty string if no known word is similar.
     pub(crate) fn hint<'k>(&mut self, word: &str, known: impl IntoIterator<Item = &'k str>) -> String {
         if self.hints >= MAX_HINTS {
             return String::new();
@@ -119,15 +120,15 @@ impl<'d> Report<'d> {
         nearest(word, known).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default()
     }
 
-    /// An error with the code `validation_failed`.
+    /// Reports a `validation_failed` error.
     pub(crate) fn invalid(&mut self, place: &impl Located, message: impl Into<String>) {
         self.error(ErrorCode::ValidationFailed, place, message);
     }
 
-    /// A value of the wrong kind.
+    /// Reports a value of the wrong type.
     pub(crate) fn wrong_type(&mut self, field: &Field<'_>, wanted: &str) {
         let given = match &field.node.value {
-            // The value of a variable may be a secret.
+            // An interpolated value may be a secret.
             Value::Scalar(scalar) if scalar.interpolated => "what the variables make of it".to_owned(),
             Value::Scalar(_) if field.is_null() => "nothing".to_owned(),
             Value::Scalar(scalar) => format!("{:?}", shorten(&scalar.text)),
@@ -137,7 +138,7 @@ impl<'d> Report<'d> {
         self.invalid(field, format!("must be {wanted}, not {given}"));
     }
 
-    /// An error with any code, and the feature's name for programs.
+    /// Rejects a feature with the given error code, and records the feature name in the details.
     pub(crate) fn refused_as(
         &mut self,
         code: ErrorCode,
@@ -148,29 +149,29 @@ impl<'d> Report<'d> {
         self.refuse(code, feature, place, message.into());
     }
 
-    /// A feature that is refused for good.
+    /// Rejects a feature that will never be supported.
     pub(crate) fn refused(&mut self, feature: &str, place: &impl Located, message: impl Into<String>) {
         self.refuse(ErrorCode::ValidationFailed, feature, place, message.into());
     }
 
-    /// A feature that is not supported yet.
+    /// Rejects a feature that is not supported yet.
     pub(crate) fn not_yet(&mut self, feature: &str, place: &impl Located, way_out: impl Into<String>) {
         self.refuse(ErrorCode::NotSupportedYet, feature, place, format!("not supported yet: {}", way_out.into()));
     }
 
-    /// A note. Only the first one about each feature is kept.
+    /// Reports a note. Only the first note about each feature is kept.
     pub(crate) fn note(&mut self, feature: &str, place: &impl Located, message: impl Into<String>) {
         if self.noted.insert(feature.to_owned()) {
             self.push(Severity::Note, ErrorCode::ValidationFailed, Some(feature), place, message.into());
         }
     }
 
-    /// A warning: the value is accepted, but the result may differ from what the user expects.
+    /// Reports a warning: the value is accepted, but may not work as the user expects.
     pub(crate) fn warn(&mut self, feature: &str, place: &impl Located, message: impl Into<String>) {
         self.push(Severity::Warning, ErrorCode::ValidationFailed, Some(feature), place, message.into());
     }
 
-    /// A key that its mapping does not know.
+    /// Reports a key that is not valid in its mapping.
     pub(crate) fn unknown_key<'k>(
         &mut self,
         place: &impl Located,
@@ -190,8 +191,8 @@ impl<'d> Report<'d> {
         self.invalid(place, format!("unknown key `{}`{hint}", shorten(key)));
     }
 
-    /// The entries of a mapping whose keys the table lists as supported. Other keys are reported by their verdict, unless their value means
-    /// the same as leaving them out.
+    /// Returns the mapping entries whose keys the table lists as supported. Other keys are reported according to their
+    /// support status, unless their value is equivalent to omitting them.
     pub(crate) fn keyed<'a>(&mut self, field: &Field<'a>, table: &'static Table) -> Vec<(&'static str, Field<'a>)> {
         let mut supported = Vec::new();
         for entry in self.entries(field) {
@@ -228,7 +229,7 @@ impl<'d> Report<'d> {
         supported
     }
 
-    /// The entries of a mapping; none when it is null.
+    /// Returns the entries of a mapping. A null value has no entries.
     pub(crate) fn entries<'a>(&mut self, field: &Field<'a>) -> &'a [Entry] {
         match &field.node.value {
             Value::Map(entries) => entries,
@@ -240,7 +241,7 @@ impl<'d> Report<'d> {
         }
     }
 
-    /// The items of a list; none when it is null.
+    /// Returns the items of a list. A null value has no items.
     pub(crate) fn items<'a>(&mut self, field: &Field<'a>) -> Vec<Field<'a>> {
         match &field.node.value {
             Value::List(items) if items.len() > MAX_ITEMS => {
@@ -288,7 +289,8 @@ impl<'d> Report<'d> {
         self.add(diagnostic);
     }
 
-    /// Keeps a diagnostic, unless there are too many of its severity. Notes are bounded by the number of features.
+    /// Stores a diagnostic, unless the limit for its severity is reached. Notes are already bounded by the number of
+    /// features.
     fn add(&mut self, diagnostic: Diagnostic) {
         let count = match diagnostic.severity {
             Severity::Note => return self.diagnostics.push(diagnostic),
@@ -322,7 +324,7 @@ impl<'d> Report<'d> {
         diagnostic
     }
 
-    /// A list or count over its limit.
+    /// Reports a list or count that exceeds its limit.
     pub(crate) fn too_large(&mut self, place: &impl Located, what: &str, limit: usize) {
         let message = format!("more than {limit} {what}; split the deployment");
         let mut diagnostic = self.diagnostic(Severity::Error, ErrorCode::RequestTooLarge, None, place, message);
@@ -331,7 +333,7 @@ impl<'d> Report<'d> {
     }
 }
 
-/// The first 80 characters: a message stays readable whatever the file holds.
+/// Truncates a string to 80 characters, so that a message stays readable whatever the file contains.
 pub(crate) fn shorten(text: &str) -> String {
     if text.chars().count() <= 80 { text.to_owned() } else { text.chars().take(79).chain(['…']).collect() }
 }

@@ -1,10 +1,10 @@
-//! Parses the texts of scalars: booleans, numbers, sizes, durations and command lines.
+//! Parses scalar values: booleans, numbers, sizes, durations and command lines.
 //!
-//! A number or boolean may be quoted, as the compose specification allows, because a variable may have given it.
+//! As the Compose specification allows, a number or boolean may be quoted, because it may come from a variable.
 
 use std::time::Duration;
 
-/// A boolean: YAML 1.2's two words, and the older spellings that variables still carry.
+/// Parses a boolean: YAML 1.2's `true` and `false`, and the older spellings that are still common in variables.
 pub fn parse_bool(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" | "1" => Some(true),
@@ -13,7 +13,7 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// An integer: decimal, `0x`, `0o`, or a float without a fraction.
+/// Parses an integer: decimal, `0x`, `0o`, or a float whose fractional part is zero.
 pub(crate) fn parse_integer(text: &str) -> Option<i64> {
     let text = text.trim();
     if let Some(hex) = text.strip_prefix("0x") {
@@ -29,7 +29,8 @@ pub(crate) fn parse_integer(text: &str) -> Option<i64> {
     (!fraction.is_empty() && fraction.bytes().all(|b| b == b'0')).then(|| whole.parse().ok()).flatten()
 }
 
-/// A size in bytes: a number and a unit of powers of 1024 (`b k kb m mb g gb t tb p pb`, also `KiB`), any case, as the engine reads it.
+/// Parses a size in bytes as Docker does: a number and a case-insensitive unit in powers of 1024
+/// (`b k kb m mb g gb t tb p pb`, also `KiB`).
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
@@ -48,7 +49,7 @@ pub(crate) fn parse_size(text: &str) -> Option<u64> {
     u64::try_from(scaled).ok()
 }
 
-/// A duration of one or more numbers with units (`ns us ms s m h d w`), such as `1m30s`; `0` needs no unit.
+/// Parses a duration of one or more numbers with units (`ns us ms s m h d w`), such as `1m30s`. `0` needs no unit.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     rest = rest.strip_prefix('+').unwrap_or(rest);
@@ -81,12 +82,12 @@ pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     Some(Duration::from_nanos(u64::try_from(nanos).ok()?))
 }
 
-/// A number of CPUs, in billionths.
+/// Parses a CPU count into nano-CPUs.
 pub(crate) fn parse_cpus(text: &str) -> Option<u64> {
     u64::try_from(scale(text.trim(), 1_000_000_000)?).ok()
 }
 
-/// `number × factor`, cut to a whole; a decimal fraction is exact to eighteen digits.
+/// Returns `number × factor`, truncated to an integer. Decimal fractions are exact to 18 digits.
 fn scale(number: &str, factor: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
@@ -99,7 +100,7 @@ fn scale(number: &str, factor: u128) -> Option<u128> {
     whole.checked_mul(factor)?.checked_add(numerator.checked_mul(factor)? / denominator)
 }
 
-/// Splits a command line into words by the quoting rules of a POSIX shell. Nothing else of a shell applies.
+/// Splits a command line into words using POSIX shell quoting rules. No other shell syntax is interpreted.
 pub(crate) fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -140,7 +141,7 @@ pub(crate) fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
     Ok(words)
 }
 
-/// Reads the rest of a double-quoted part into `word`.
+/// Appends the rest of a double-quoted string to `word`.
 fn quoted(chars: &mut std::str::Chars<'_>, word: &mut String) -> Result<(), &'static str> {
     loop {
         match chars.next() {

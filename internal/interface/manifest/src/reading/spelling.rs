@@ -1,9 +1,9 @@
-//! Finds the known word that a misspelt one was probably meant to be.
+//! Suggests the closest known word for a misspelled one.
 
-/// The candidate closest to `word`. At most a third of the letters may differ, but one letter always may. Of equally close candidates,
-/// the first is returned.
+/// Returns the candidate closest to `word`. Up to a third of the letters may differ, and one letter always may. On a
+/// tie, the first candidate is returned.
 pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // A longer word is no misspelling of a key, and computing the distance takes quadratic time.
+    // A longer word cannot be a misspelled key, and computing the distance takes quadratic time.
     if word.len() > 64 {
         return None;
     }
@@ -11,7 +11,7 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     let limit = (length / 3).max(1);
     let mut best: Option<(usize, &str)> = None;
     for candidate in candidates {
-        // The distance is at least the difference of the lengths.
+        // The distance is at least the difference in length.
         if candidate.chars().count().abs_diff(length) > limit {
             continue;
         }
@@ -23,7 +23,8 @@ pub fn nearest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     best.map(|(_, candidate)| candidate)
 }
 
-/// Optimal string alignment distance: insertions, deletions, replacements and swaps of neighbours, letter case ignored.
+/// Returns the case-insensitive optimal string alignment distance, which counts insertions, deletions, substitutions
+/// and adjacent transpositions.
 fn distance(left: &str, right: &str) -> usize {
     let left: Vec<char> = left.to_lowercase().chars().collect();
     let right: Vec<char> = right.to_lowercase().chars().collect();

@@ -1,4 +1,4 @@
-//! Reads the documents of a project, and keeps their common diagnostics and limits.
+//! Reads the YAML documents of a project, and tracks their shared diagnostics and limits.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -13,39 +13,42 @@ use crate::interpolate::{Interpolator, Variables};
 use crate::merge;
 use crate::yaml::{Budget, Node, Position, Value, load, quote, with_line_feeds};
 
-/// Maximum number of files of a project, files of variables included.
+/// Maximum number of files per project, including env files.
 const FILES: usize = 256;
 
-/// Maximum number of documents in one file.
+/// Maximum number of YAML documents per file.
 const DOCUMENTS: usize = 16;
 
-/// The state while one project is read.
+/// The state for reading one project.
 pub(super) struct ProjectReader<'a> {
     pub(super) files: &'a dyn Files,
-    /// The directory of the first compose file, as the user would write it. The project's relative paths start there.
+    /// The directory of the first compose file, as the user would write it. The project's relative paths are resolved
+    /// against it.
     pub(super) project_directory: String,
     pub(super) diagnostics: Diagnostics,
     pub(super) reading: Reading,
-    /// The absolute path of that directory, if `${PWD}` stands for it.
+    /// The absolute path of the project directory, if it is the value of `${PWD}`.
     pub(super) folder: Option<String>,
     pub(super) interpolator: Interpolator,
-    /// For a preview: the original's files of variables.
+    /// For a preview, the env files of the original deployment.
     pub(super) withheld: Option<BTreeSet<String>>,
-    /// Whether a compose file could not be read, which was reported. Any service or key may then be missing for that reason alone.
+    /// Whether a compose file could not be read. That error has been reported, and may be the only reason that a
+    /// service or key is missing.
     pub(super) is_incomplete: bool,
     files_left: usize,
-    /// The diagnostics of [`Self::push_once`].
+    /// The diagnostics already added by [`Self::push_once`].
     reported: HashSet<String>,
     values_left: usize,
     exhausted: bool,
 }
 
-/// The path of a document, and the directory of its relative paths.
+/// The path of a document and the base directory of its relative paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Location {
-    /// The path that the document is read from and that messages show.
+    /// The path that the document is read from, as shown in messages.
     pub(super) path: String,
-    /// The directory where the document's relative paths start, relative to the project's directory; empty for that directory itself.
+    /// The base directory of the document's relative paths, relative to the project directory. Empty for the project
+    /// directory itself.
     pub(super) base: String,
 }
 
@@ -69,7 +72,7 @@ impl<'a> ProjectReader<'a> {
         }
     }
 
-    /// Makes this the project's directory, and defines the variables that docker compose always has.
+    /// Sets the project directory, and defines the variables that Docker Compose always provides.
     pub(super) fn enter(&mut self, directory: &str, request: &ProjectRequest) {
         directory.clone_into(&mut self.project_directory);
         if self.reading == Reading::Earlier {
@@ -87,19 +90,19 @@ impl<'a> ProjectReader<'a> {
         self.diagnostics.push(located(error.at(at), field));
     }
 
-    /// Adds a diagnostic about a file that several services read.
+    /// Adds a diagnostic unless it was already added. Several services may read the same file.
     pub(super) fn push_once(&mut self, diagnostic: Diagnostic) {
         if self.reported.insert(diagnostic.to_string()) {
             self.diagnostics.push(diagnostic);
         }
     }
 
-    /// Turns a path in a document into a path for [`Files`]. `base` is the document's [`Location::base`].
+    /// Converts a path in a document to a path for [`Files`]. `base` is the document's [`Location::base`].
     pub(super) fn real_path(&self, base: &str, path: &str) -> String {
         paths::join(&self.project_directory, &paths::join(base, path))
     }
 
-    /// Reads a file. Messages call it `what`, and point to `at`, where the project refers to it.
+    /// Reads a file. Error messages describe it as `what` and point to `at`, where the project references it.
     pub(super) fn read(&mut self, path: &str, what: &str, at: Option<(&Position, &str)>) -> Option<Vec<u8>> {
         let Some(left) = self.files_left.checked_sub(1) else {
             self.too_large(at.map(|(at, _)| at), &format!("a project may consist of {FILES} files"), FILES);
@@ -115,7 +118,7 @@ impl<'a> ProjectReader<'a> {
         }
     }
 
-    /// The file to read for one of the project's files of variables. `None` if a preview has none in its place.
+    /// Returns the file to read for one of the project's env files, or `None` if a preview has no replacement for it.
     pub(super) fn variables_file(&mut self, path: &str) -> Option<String> {
         if path.ends_with(PREVIEW_ENDING) {
             return Some(path.to_owned());
@@ -145,7 +148,8 @@ impl<'a> ProjectReader<'a> {
         self.diagnostics.push(diagnostic);
     }
 
-    /// Reads, parses and interpolates a file; an empty one is an empty map. Several documents in it are merged, as files are.
+    /// Reads, parses and interpolates a file. An empty file yields an empty map. Multiple documents in one file are
+    /// merged like separate files.
     pub(super) fn document(
         &mut self,
         location: &Location,
@@ -184,17 +188,19 @@ impl<'a> ProjectReader<'a> {
         Some(node)
     }
 
-    /// Whether the project has been refused for its size. Nothing more is to be copied then, not even to count it.
+    /// Returns whether the project was rejected as too large. After that, nothing more may be copied, not even to count
+    /// it.
     pub(super) fn is_exhausted(&self) -> bool {
         self.exhausted
     }
 
-    /// Counts values that a reference copies into the project. Beyond the limit, returns `false` and reports it once.
+    /// Counts the values that a reference copies into the project. If the limit is exceeded, reports it once and
+    /// returns `false`.
     pub(super) fn charge(&mut self, values: usize, at: &Position) -> bool {
         self.charge_with_advice(values, at, "")
     }
 
-    /// The same, with an ending for the message.
+    /// Like `charge`, but appends `advice` to the error message.
     pub(super) fn charge_with_advice(&mut self, values: usize, at: &Position, advice: &str) -> bool {
         if self.exhausted {
             return false;
@@ -225,8 +231,8 @@ impl<'a> ProjectReader<'a> {
     }
 }
 
-/// The documents of a file, each after as many empty lines as come before it, so that positions stay true. The rest of a file with
-/// too many stays together, which the parser refuses.
+/// Splits a file into YAML documents. Each is padded with leading empty lines, so that line numbers stay correct. If a
+/// file has too many documents, the rest is left unsplit and the parser rejects it.
 fn split_documents(text: &[u8]) -> Vec<Vec<u8>> {
     let mut parts = vec![Vec::new()];
     let mut has_content = false;
@@ -241,7 +247,7 @@ fn split_documents(text: &[u8]) -> Vec<Vec<u8>> {
     parts
 }
 
-/// Adds the field to a diagnostic and, when the field belongs to a service, the service.
+/// Adds the field to a diagnostic, and also the service if the field belongs to one.
 pub(super) fn located(diagnostic: Diagnostic, field: &str) -> Diagnostic {
     let service = field.strip_prefix("services.").and_then(|rest| rest.split(['.', '[']).next());
     let diagnostic = match service {
@@ -251,7 +257,7 @@ pub(super) fn located(diagnostic: Diagnostic, field: &str) -> Diagnostic {
     if field.is_empty() { diagnostic } else { diagnostic.field(field) }
 }
 
-/// The number of values in a tree.
+/// Returns the number of values in a tree.
 pub(super) fn count(node: &Node) -> usize {
     match &node.value {
         Value::Scalar(_) => 1,

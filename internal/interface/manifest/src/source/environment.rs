@@ -1,4 +1,4 @@
-//! Reads files of variables, and folds `env_file` and `label_file` into the services.
+//! Reads env files, and inlines `env_file` and `label_file` into the services.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -14,7 +14,7 @@ use crate::interpolate::Variables;
 use crate::merge::{Bare, key_value};
 use crate::yaml::{Entry, MergeTag, Node, Position, Scalar, Value, quote};
 
-/// Reads a file of variables for interpolation. A name without a value stays unset.
+/// Reads an env file for interpolation. A name without a value stays unset.
 pub(super) fn read_variables(
     reader: &mut ProjectReader<'_>,
     path: &str,
@@ -26,7 +26,7 @@ pub(super) fn read_variables(
     Some(read.into_iter().filter_map(|variable| Some((variable.name, variable.value?))).collect())
 }
 
-/// Parses a file, given by its path, text and format. `outer` and `before` are those of [`envfile::parse_after`].
+/// Parses an env file, given its path, content and format. See [`envfile::parse_after`] for `outer` and `before`.
 fn parse(
     reader: &mut ProjectReader<'_>,
     (path, text, format): (&str, &[u8], Format),
@@ -69,7 +69,7 @@ fn parse(
     Some(file.variables)
 }
 
-/// One entry of `env_file`.
+/// An entry of `env_file`.
 struct Reference {
     path: String,
     required: bool,
@@ -77,21 +77,22 @@ struct Reference {
     at: Position,
 }
 
-/// The texts of the files by their paths; `None` for one that cannot be read.
+/// File contents by path, or `None` for a file that cannot be read.
 type Cache = BTreeMap<String, Option<Vec<u8>>>;
 
-/// The ending of a message about a project that its files of variables have made too large.
+/// The hint appended to the error if env files make a project too large.
 pub(super) const COPIES_ADVICE: &str =
     "; each service gets its own copy of its `env_file`, so give each a file with only the variables that it needs";
 
-/// Bytes of a file whose reading counts as much as one value.
+/// The number of file bytes that count as one value toward the project's size limit.
 const BYTES_PER_VALUE: usize = 256;
 
-/// Names in one note.
+/// Maximum number of variable names to list in one note.
 const NAMED: usize = 4;
 
-/// Folds `env_file` into `environment` and `label_file` into `labels`: an explicit value wins, then a later file. An environment key
-/// without a value gets the value of the project's variable with that name. Returns the bytes that were copied from files.
+/// Merges `env_file` into `environment`, and `label_file` into `labels`. Explicit values take precedence over files,
+/// and later files over earlier ones. An environment key without a value takes the value of the project variable with
+/// that name. Returns the number of bytes copied from files.
 pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variables: &Variables) -> usize {
     let mut cache = Cache::new();
     let mut unset = BTreeSet::new();
@@ -104,13 +105,13 @@ pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variabl
         copied += fold(reader, service, (name, "env_file", "environment"), variables, &mut cache);
         pass_through(reader, service, name, variables, &mut unset);
         let args = service.get_mut("build").and_then(|build| build.get_mut("args"));
-        // An argument without a value is usual: it then has the default of the Dockerfile.
+        // A build argument without a value is common and needs no note: it uses the default from the Dockerfile.
         fill_in(reader, args, variables, |_, _| {});
     }
     copied
 }
 
-/// Entries in the order of their first mention. A map of nodes would search all of them for each new one.
+/// Entries in insertion order, with an index. A YAML map would need a linear search for each new entry.
 #[derive(Default)]
 struct Folded {
     entries: Vec<Entry>,
@@ -144,7 +145,7 @@ fn fold(
     let written = service.get(into).filter(|explicit| !explicit.is_null());
     let explicit =
         written.map_or_else(|| Ok(Node::map(Vec::new(), &entry.at)), |explicit| key_value(explicit.clone(), bare));
-    // The model reports a value that is neither a list nor a map.
+    // The model reports a value that is neither a list nor a mapping.
     let Ok(explicit) = explicit else { return 0 };
     let is_compose = reader.reading == Reading::Compose;
     let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
@@ -166,7 +167,7 @@ fn fold(
             lacks_file = true;
             continue;
         };
-        // Its values may refer to those of the file that is missing.
+        // This file may reference variables from the missing file.
         if lacks_file {
             continue;
         }
@@ -191,7 +192,7 @@ fn fold(
         return copied;
     }
     for explicit in explicit.entries() {
-        // In the earlier reading a key without a value keeps the value of the file.
+        // In the `earlier` parsing mode, a key without a value keeps the value from the file.
         if is_compose || !explicit.value.is_null() || folded.get(&explicit.key).is_none() {
             folded.set(explicit.clone());
         }
@@ -258,7 +259,7 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
     Some(reference)
 }
 
-/// Sets environment keys without a value (`[FOO]` or `{FOO: }`) from the project's variables.
+/// Fills in environment keys without a value (`[FOO]` or `{FOO: }`) from the project variables.
 fn pass_through(
     reader: &mut ProjectReader<'_>,
     service: &mut Node,
@@ -285,7 +286,7 @@ fn pass_through(
     reader.diagnostics.push(located(note, &format!("services.{name}.environment.{first}")));
 }
 
-/// Gives the keys without a value those of the variables, and reports the keys that remain without one.
+/// Fills in keys without a value from the variables, and reports the keys that remain unset.
 fn fill_in(
     reader: &mut ProjectReader<'_>,
     pairs: Option<&mut Node>,

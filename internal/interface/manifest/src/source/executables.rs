@@ -1,9 +1,10 @@
-//! Lets a config or secret from an executable file be run in the container, as the bind of docker compose does.
+//! Keeps a config or secret executable in the container if its source file is executable, as Docker Compose's bind
+//! mount does.
 
 use super::documents::ProjectReader;
 use crate::yaml::{Node, Value};
 
-/// Gives the mounts of such files a `mode`, unless they have one.
+/// Sets an executable `mode` on the mounts of such files, unless they specify a mode.
 pub(super) fn apply(reader: &ProjectReader<'_>, document: &mut Node) {
     for section in ["configs", "secrets"] {
         let declared = document.get(section).map(Node::entries).unwrap_or_default().iter();

@@ -1,4 +1,4 @@
-//! Resolves `extends`: merges a service over another service of the same or another file.
+//! Resolves `extends` by merging a service over another service from the same or another file.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::interpolate::Variables;
 use crate::merge::merge;
 use crate::yaml::{Entry, Node, Position, Value, quote};
 
-/// Maximum number of services that extend each other in one chain.
+/// Maximum length of an `extends` chain.
 const CHAIN: usize = 32;
 
 /// The services of a loaded file.
@@ -19,7 +19,7 @@ struct File {
     services: Arc<Node>,
 }
 
-/// The content of one `extends`.
+/// A parsed `extends` value.
 struct Reference {
     service: String,
     file: Option<String>,
@@ -34,7 +34,7 @@ struct Resolver<'s, 'a> {
     chain: Vec<(String, String)>,
 }
 
-/// Resolves every `extends` of a document.
+/// Resolves every `extends` in a document.
 pub(super) fn apply(reader: &mut ProjectReader<'_>, location: &Location, document: &mut Node, variables: &Variables) {
     let Some(services) = document.get("services") else { return };
     let names: Vec<String> = services
@@ -54,7 +54,7 @@ pub(super) fn apply(reader: &mut ProjectReader<'_>, location: &Location, documen
         if let (Some(merged), Some(service)) = (merged, document.get_mut("services").and_then(|s| s.get_mut(&name))) {
             *service = merged;
         }
-        // A service that could not be resolved is still checked, with its own keys alone.
+        // A service that could not be resolved is still validated, using only its own keys.
         if let Some(service) = document.get_mut("services").and_then(|services| services.get_mut(&name)) {
             service.remove("extends");
         }
@@ -62,7 +62,7 @@ pub(super) fn apply(reader: &mut ProjectReader<'_>, location: &Location, documen
 }
 
 impl Resolver<'_, '_> {
-    /// The service, merged over the services it extends; `None` after an error, which was reported.
+    /// Returns the service merged over the services that it extends, or `None` after reporting an error.
     fn resolve(&mut self, file: &File, name: &str) -> Option<Node> {
         let identity = (paths::normal(&file.location.path), name.to_owned());
         if let Some(done) = self.resolved.get(&identity) {
@@ -163,7 +163,7 @@ impl Resolver<'_, '_> {
         Some(Reference { service, file, at: value.at.clone() })
     }
 
-    /// Loads the services of another file. Their relative paths are rewritten to start at the project's directory.
+    /// Loads the services of another file, and rewrites their relative paths to be relative to the project directory.
     fn open(&mut self, from: &File, path: &str, at: &Position, field: &str) -> Option<File> {
         if paths::is_remote(path) {
             let message = "a file from git or a registry is not fetched; vendor the file into the project";

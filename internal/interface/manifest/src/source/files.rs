@@ -1,4 +1,4 @@
-//! Reads the files of a project: nothing else in this crate opens a file.
+//! Reads the files of a project. No other module in this crate opens a file.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
@@ -9,53 +9,53 @@ use thiserror::Error;
 
 use super::paths;
 
-/// Maximum number of bytes that are read of one file. The parsers accept less anyway.
+/// Maximum number of bytes to read from one file. The parsers have lower limits.
 const READ_LIMIT: u64 = (4 << 20) + 1;
 
-/// Why a file could not be read.
+/// The reason that a file could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReadError {
-    /// There is no such file.
+    /// The file does not exist.
     #[error("there is no such file")]
     NotFound,
-    /// It is a directory, a device or a pipe.
+    /// The path is a directory, a device or a pipe.
     #[error("it is not a regular file")]
     NotAFile,
-    /// The system refused; its reason.
+    /// Any other I/O error, with its message.
     #[error("it cannot be read: {0}")]
     Failed(String),
 }
 
 /// Reads files for one project.
 pub trait Files {
-    /// The content of a file.
+    /// Returns the content of a file.
     ///
     /// # Errors
-    /// [`ReadError`] when the file cannot be read.
+    /// [`ReadError`] if the file cannot be read.
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError>;
 
-    /// Whether a file of that name exists.
+    /// Returns whether the path exists.
     fn exists(&self, path: &str) -> bool;
 
-    /// Whether the path is a directory.
+    /// Returns whether the path is a directory.
     fn is_directory(&self, _path: &str) -> bool {
         false
     }
 
-    /// Whether the file may be run as a program.
+    /// Returns whether the file is executable.
     fn is_executable(&self, _path: &str) -> bool {
         false
     }
 }
 
-/// Files of the disk, with paths relative to a directory.
+/// Files on disk, with paths relative to a root directory.
 #[derive(Debug, Clone)]
 pub struct Disk {
     root: PathBuf,
 }
 
 impl Disk {
-    /// Relative paths start at `root`: for a command line, the working directory (`.`).
+    /// Creates a reader that resolves relative paths against `root`. The CLI passes the working directory (`.`).
     pub fn new(root: impl Into<PathBuf>) -> Disk {
         Disk { root: root.into() }
     }
@@ -68,7 +68,7 @@ impl Files for Disk {
             _ => ReadError::Failed(error.to_string()),
         };
         let path = self.root.join(path);
-        // Checked before the file is opened: opening a pipe would wait for a writer.
+        // Check this before opening the file, because opening a pipe blocks until there is a writer.
         if !std::fs::metadata(&path).map_err(failed)?.is_file() {
             return Err(ReadError::NotAFile);
         }
@@ -90,7 +90,7 @@ impl Files for Disk {
     }
 }
 
-/// The text of a file that begins with the mark of UTF-16, as Windows PowerShell writes them.
+/// Decodes a file that starts with a UTF-16 byte order mark, as written by Windows PowerShell.
 fn from_utf16(content: &[u8]) -> Option<String> {
     let (mark, rest) = content.split_first_chunk::<2>()?;
     let unit = match mark {
@@ -101,14 +101,14 @@ fn from_utf16(content: &[u8]) -> Option<String> {
     char::decode_utf16(rest.as_chunks().0.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
-/// Files in memory, for tests.
+/// In-memory files for tests.
 #[derive(Debug, Clone, Default)]
 pub struct MapFiles {
     files: BTreeMap<String, Vec<u8>>,
 }
 
 impl MapFiles {
-    /// The files with these names and contents.
+    /// Creates a set of files from names and contents.
     pub fn new<N: Into<String>, C: Into<Vec<u8>>>(files: impl IntoIterator<Item = (N, C)>) -> MapFiles {
         let files = files.into_iter().map(|(name, content)| (paths::normal(&name.into()), content.into()));
         MapFiles { files: files.collect() }

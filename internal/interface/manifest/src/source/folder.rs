@@ -1,11 +1,12 @@
-//! Gives `${PWD}` its meaning: the project's folder.
+//! Resolves `${PWD}` to the project directory.
 //!
-//! As an absolute path it would name a path of the node. So its value first has an ending that leads to the same folder, and that no
-//! other value has. Once the files are merged, paths with it become relative ones, and every other text loses the ending.
+//! A plain absolute path would be treated as a host path. The value therefore starts out with a unique marker suffix
+//! that resolves to the same directory. After the files are merged, project paths with the marker become relative, and
+//! the marker is removed from all other strings.
 
 use crate::yaml::{Node, Value};
 
-/// The value of `PWD` while the files are read.
+/// Returns the value that `PWD` has while the files are read.
 pub(super) fn marked(folder: &str) -> String {
     format!("{folder}/././.")
 }
@@ -14,7 +15,7 @@ pub(super) fn unmarked(text: &str, folder: &str) -> String {
     text.replace(&marked(folder), folder)
 }
 
-/// Replaces the marked folder in a merged tree.
+/// Replaces the marked project directory in a merged tree.
 pub(super) fn settle(node: &mut Node, folder: &str) {
     walk(node, folder, &mut Vec::new());
 }

@@ -1,4 +1,5 @@
-//! Merges the files of a project, and adds the services, networks and volumes of the projects that they `include`.
+//! Merges the compose files of a project, and imports the services, networks and volumes of the projects that they
+//! `include`.
 
 use super::documents::{Location, ProjectReader, located};
 use super::{environment, extends, paths};
@@ -6,13 +7,13 @@ use crate::interpolate::Variables;
 use crate::merge;
 use crate::yaml::{self, Budget, Node, Position, Value, quote, same};
 
-/// Maximum number of files in a chain of includes. A project of several files counts with all of them.
+/// Maximum number of files in an `include` chain. Every file of a multi-file project counts.
 const CHAIN: usize = 16;
 
-/// The sections that are taken over from an included project.
+/// The sections that are imported from an included project.
 const SECTIONS: [&str; 6] = ["services", "networks", "volumes", "configs", "secrets", "models"];
 
-/// One entry of `include`.
+/// An entry of `include`.
 struct Reference {
     paths: Vec<String>,
     project_directory: Option<String>,
@@ -20,14 +21,15 @@ struct Reference {
     at: Position,
 }
 
-/// Documents merged into one.
+/// The result of merging a project's documents.
 pub(super) struct Merged {
     pub(super) tree: Node,
-    /// The text of a project of one file, and its tree before any step changed it.
+    /// For a single-file project, the original content and the tree before any step changed it.
     pub(super) untouched: Option<(Vec<u8>, Node)>,
 }
 
-/// Reads the files of one project, and merges later files over earlier ones. Used for the project itself and for included projects.
+/// Reads the files of a project and merges later files over earlier ones. Used for both the main project and included
+/// projects.
 pub(super) fn merged(
     reader: &mut ProjectReader<'_>,
     locations: &[Location],
@@ -45,7 +47,7 @@ pub(super) fn merged(
         if locations.len() == 1 {
             untouched = yaml::load(&location.path, &text, Budget::default()).ok().map(|tree| (text, tree));
         }
-        // Before `include` and `extends` add values of documents whose paths start elsewhere.
+        // Rebase before `include` and `extends` add values from documents with a different base directory.
         paths::rebase(&mut document, &location.base);
         apply(reader, location, &mut document, variables, chain);
         extends::apply(reader, location, &mut document, variables);
@@ -57,7 +59,8 @@ pub(super) fn merged(
     Some(Merged { tree: result?, untouched })
 }
 
-/// Replaces `include` in a document with the included resources. `chain` has the files that led to this document.
+/// Replaces `include` in a document with the included resources. `chain` lists the files through which this document
+/// was included.
 fn apply(
     reader: &mut ProjectReader<'_>,
     location: &Location,
@@ -116,7 +119,7 @@ fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option
     Some(reference)
 }
 
-/// A list of strings, or a single string.
+/// Parses a list of strings or a single string.
 fn strings(reader: &mut ProjectReader<'_>, node: &Node, field: &str) -> Option<Vec<String>> {
     let single = std::slice::from_ref(node);
     let items = node.as_list().unwrap_or(single);
@@ -177,8 +180,9 @@ fn load(
     Some(tree)
 }
 
-/// The variables for an included project. Those of the including project win over those of the reference's `env_file`, or else of the
-/// `.env` in the included project's directory. `None` if one of these files cannot be read.
+/// Returns the variables for an included project. The including project's variables take precedence over the entry's
+/// `env_file` or, without that key, over the `.env` in the included project's directory. Returns `None` if one of these
+/// files cannot be read.
 fn included_variables(
     reader: &mut ProjectReader<'_>,
     from: &Location,
@@ -205,7 +209,7 @@ fn included_variables(
     Some(result)
 }
 
-/// Adds the included resources. Two different resources with the same name are an error.
+/// Adds the included resources to the document. Two different resources with the same name are an error.
 fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, reference: &Reference, field: &str) {
     let Value::Map(sections) = included.value else { return };
     for section in sections {

@@ -1,8 +1,8 @@
-//! Joins and normalises paths as text, and rewrites the relative paths of a document for another directory.
+//! Joins and normalizes paths lexically, and rebases the relative paths of a document onto another directory.
 
 use crate::yaml::{Node, Value};
 
-/// The directory part; empty for a bare name.
+/// Returns the directory part of a path, which is empty for a bare file name.
 pub(super) fn directory(path: &str) -> &str {
     match path.rsplit_once('/') {
         Some(("", _)) => "/",
@@ -11,7 +11,7 @@ pub(super) fn directory(path: &str) -> &str {
     }
 }
 
-/// A path relative to `directory`; an absolute path stays as it is.
+/// Joins a path to `directory`. An absolute path is returned unchanged.
 pub(super) fn join(directory: &str, path: &str) -> String {
     if directory.is_empty() || path.starts_with('/') {
         return path.to_owned();
@@ -20,7 +20,7 @@ pub(super) fn join(directory: &str, path: &str) -> String {
     format!("{}/{path}", directory.trim_end_matches('/'))
 }
 
-/// The path without `.`, and without `..` where possible; empty for the current directory.
+/// Removes `.` components, and `..` where possible. The current directory becomes an empty string.
 pub(super) fn normal(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
@@ -37,7 +37,7 @@ pub(super) fn normal(path: &str) -> String {
     if path.starts_with('/') { format!("/{joined}") } else { joined }
 }
 
-/// Whether the path belongs to a git repository, a registry or a web server.
+/// Returns whether the path refers to a Git repository, a registry or a web server.
 pub(super) fn is_remote(path: &str) -> bool {
     let lower = path.to_ascii_lowercase();
     ["http://", "https://", "git://", "ssh://", "git@", "oci://", "oci:", "github.com/"]
@@ -45,7 +45,7 @@ pub(super) fn is_remote(path: &str) -> bool {
         .any(|prefix| lower.starts_with(prefix))
 }
 
-/// A path relative to `base`, in the form that compose files use: `./a`, `../a` or `/a`.
+/// Resolves a path against `base`, and returns it in the form that compose files use: `./a`, `../a` or `/a`.
 pub(crate) fn rebased(base: &str, path: &str) -> String {
     let moved = normal(&join(base, path));
     if moved.is_empty() {
@@ -57,8 +57,8 @@ pub(crate) fn rebased(base: &str, path: &str) -> String {
     }
 }
 
-/// Rewrites the relative paths of a document so that they start at the project's directory. Until then they start at `base`, which is
-/// relative to the project's directory.
+/// Rewrites the relative paths of a document from `base` to the project directory. `base` is itself relative to the
+/// project directory.
 pub(super) fn rebase(document: &mut Node, base: &str) {
     if normal(base).is_empty() {
         return;
@@ -81,7 +81,7 @@ pub(super) fn rebase(document: &mut Node, base: &str) {
     }
 }
 
-/// Gives the builds of an included project that name no context the directory of that project.
+/// Sets the context of an included project's builds to that project's directory, unless they specify one.
 pub(super) fn default_contexts(document: &mut Node, base: &str) {
     for build in children(document, "services").into_iter().filter_map(|service| service.get_mut("build")) {
         if build.as_map().is_some() && build.get("context").is_none() {
@@ -127,7 +127,7 @@ fn rebase_service(service: &mut Node, base: &str) {
     }
 }
 
-/// Rewrites the directories in a mapping, or in a list of `name=value`.
+/// Rebases the directories in a mapping or in a list of `name=value` entries.
 fn rebase_additional_contexts(contexts: &mut Node, base: &str) {
     let is_directory = |text: &str| is_relative(text) && !text.starts_with("service:");
     if let Value::Map(entries) = &mut contexts.value {
@@ -144,7 +144,7 @@ fn rebase_additional_contexts(contexts: &mut Node, base: &str) {
     });
 }
 
-/// Rewrites a mount such as `./a:/b:ro`. A source without a leading dot is the name of a volume or an absolute path.
+/// Rebases a mount such as `./a:/b:ro`. A source without a leading dot is a volume name or an absolute path.
 fn rebase_short_mount(mount: &mut Node, base: &str) {
     let Value::Scalar(scalar) = &mut mount.value else { return };
     if let Some((source, rest)) = scalar.text.split_once(':')
@@ -154,7 +154,7 @@ fn rebase_short_mount(mount: &mut Node, base: &str) {
     }
 }
 
-/// Whether the path is relative: not absolute, not below a home directory, and not on another machine.
+/// Returns whether the path is relative: not absolute, not in a home directory, and not remote.
 fn is_relative(path: &str) -> bool {
     !path.is_empty() && !path.starts_with(['/', '~']) && !path.contains("://") && !is_remote(path)
 }
@@ -172,7 +172,7 @@ fn rebase_path(node: Option<&mut Node>, base: &str, applies: fn(&str) -> bool) {
     }
 }
 
-/// The items of a list, or the one value itself.
+/// Calls `act` for each item of a list, or for the value itself if it is not a list.
 fn each(node: &mut Node, mut act: impl FnMut(&mut Node)) {
     match &mut node.value {
         Value::List(items) => items.iter_mut().for_each(act),
@@ -180,7 +180,7 @@ fn each(node: &mut Node, mut act: impl FnMut(&mut Node)) {
     }
 }
 
-/// The values of a top level section.
+/// Returns the values of a top-level section.
 pub(super) fn children<'a>(document: &'a mut Node, section: &str) -> Vec<&'a mut Node> {
     match document.get_mut(section).map(|node| &mut node.value) {
         Some(Value::Map(entries)) => entries.iter_mut().map(|entry| &mut entry.value).collect(),

@@ -8,8 +8,8 @@ use super::documents::located;
 use crate::diagnostic::{Diagnostic, Diagnostics, INFORMS, Severity};
 use crate::yaml::{Node, Value, quote};
 
-/// Removes each service that has profiles of which none is active, and the key `profiles` from the others. It is an error when a
-/// remaining service needs a removed one; a dependency with `required: false` is removed instead.
+/// Removes every service whose profiles are all inactive, and removes the `profiles` key from the others. It is an
+/// error if a remaining service depends on a removed one, but a dependency with `required: false` is dropped instead.
 pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Diagnostics) {
     let Some(services) = document.get_mut("services") else { return };
     let mut dropped: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -37,7 +37,8 @@ pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Di
     }
 }
 
-/// Warns of active profiles that no service has: after a typo, the apply removes the services that were meant.
+/// Warns about active profiles that no service uses. A typo in a profile name would make the apply remove the intended
+/// services.
 pub(super) fn warn_of_unknown(document: &Node, active: &[String], diagnostics: &mut Diagnostics) {
     let services = document.get("services").map(Node::entries).unwrap_or_default().iter();
     let known: BTreeSet<String> =
@@ -56,8 +57,8 @@ fn is_off(profiles: &[String], active: &[String]) -> bool {
     !profiles.is_empty() && !active.iter().any(|active| active == "*" || profiles.contains(active))
 }
 
-/// Keeps the services that jobs in `jaco.yaml` need, though their profiles are not active. One that a job only copies gets no replicas
-/// and no ports.
+/// Keeps the services that jobs in `jaco.yaml` need, even if their profiles are inactive. A service that a job only
+/// copies its settings from gets no replicas and no ports.
 pub(super) fn keep_for_jobs(document: &mut Node, active: &[String], jaco: Option<&Node>) {
     for job in jaco.and_then(|jaco| jaco.get("jobs")?.as_list()).unwrap_or_default() {
         let copied = job.get("service");

@@ -1,4 +1,4 @@
-//! Finds the files of a project, and resolves them into one tree and the text to send.
+//! Locates the files of a project, and resolves them into a single tree and the YAML to send to the daemon.
 
 use std::collections::BTreeSet;
 
@@ -15,45 +15,47 @@ use crate::interpolate::Variables;
 use crate::merge;
 use crate::yaml::{Budget, Node, load, quote};
 
-/// Default names of a compose file; the first existing file counts.
+/// The default compose file names. The first one that exists is used.
 pub const COMPOSE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
-/// Default names of the file that is merged over a compose file with a default name; the first existing file counts.
+/// The default names of the override file, which is merged over a compose file with a default name. The first one that
+/// exists is used.
 const OVERRIDE_NAMES: [&str; 4] =
     ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
 
-/// Maximum number of bytes of each of the two texts that are sent; the daemon refuses longer texts.
+/// Maximum size of each of the two documents that are sent, in bytes. The daemon rejects larger ones.
 pub const MAX_TEXT_BYTES: usize = 256 * 1024;
 
-/// A project that was read.
+/// A resolved project.
 #[derive(Debug)]
 pub struct Project {
-    /// The text of `jaco.yaml`; empty when the request has no path for it.
+    /// The content of `jaco.yaml`. Empty if the request has no path for it.
     pub jaco_yaml: String,
     /// The path of `jaco.yaml`, for messages.
     pub jaco_path: String,
-    /// The compose text to send. Nothing in it refers to a file or a variable.
+    /// The compose YAML to send. It references no files or variables.
     pub compose_yaml: String,
-    /// The same as a tree for the model, with the positions of the user's files.
+    /// The same document as a tree for the model, with positions in the user's files.
     pub compose: Node,
-    /// The folder at which relative paths begin; empty for the current one.
+    /// The base directory of relative paths. Empty for the current directory.
     pub directory: String,
-    /// The variables, for secrets that take their value from one.
+    /// The project variables, for secrets that take their value from a variable.
     pub variables: Variables,
-    /// The names of the variables that the files have asked for.
+    /// The names of the variables that the files reference.
     pub used_variables: BTreeSet<String>,
-    /// For a preview: the paths of the original's files of variables, which it must not get in another way either.
+    /// For a preview, the paths of the original deployment's env files, which must not reach the preview in any other
+    /// way either.
     pub withheld: Option<BTreeSet<String>>,
     /// Notes and warnings.
     pub diagnostics: Diagnostics,
 }
 
-/// The diagnostics of a failed reading, and the parts of the project that could still be read: they are checked, too, so that all
-/// problems are reported at once. The compose tree is left out if a file that it depends on could not be read: its check would report
-/// what only follows from that.
+/// The diagnostics for a project that failed to load, and the parts that could still be read. Those parts are validated
+/// too, so that all problems are reported at once. The compose tree is omitted if a file that it depends on could not
+/// be read, because validating it would report follow-on errors.
 pub(crate) struct Failure {
     pub(crate) diagnostics: Diagnostics,
-    /// Path and text.
+    /// The path and content of `jaco.yaml`.
     pub(crate) jaco_yaml: Option<(String, String)>,
     pub(crate) compose: Option<Node>,
 }
@@ -61,7 +63,7 @@ pub(crate) struct Failure {
 /// Reads a project.
 ///
 /// # Errors
-/// All diagnostics about the files themselves, warnings included. The meaning of the keys is not checked here.
+/// All diagnostics about the files themselves, including warnings. The meaning of the keys is not validated here.
 pub fn read_project(files: &dyn Files, request: &ProjectRequest) -> Result<Project, Diagnostics> {
     read(files, request).map_err(|failure| failure.diagnostics)
 }
@@ -72,7 +74,8 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
     reader.withheld = request.is_preview.then(BTreeSet::new);
     let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
     let jaco_tree = jaco.as_ref().map(|(_, node)| node);
-    // `jaco.yaml` names the file of variables and may stand in for a compose file, and the variables may choose the compose files.
+    // Without `jaco.yaml` nothing else can be read: it selects the env file and may replace the compose file, and the
+    // variables may select the compose files.
     let lacks_jaco = request.jaco_path.is_some() && jaco.is_none();
     let found = if lacks_jaco { None } else { files_and_variables(&mut reader, jaco_tree, request) };
     let Some((found, mut variables)) = found else {
@@ -131,8 +134,9 @@ fn read_jaco(reader: &mut ProjectReader<'_>, path: &str) -> Option<(String, Node
     }
 }
 
-/// The paths of the compose files, and the variables. Each may name the other: `.env` lies beside the files, and has `COMPOSE_FILE`.
-/// `None` if a file of variables cannot be read, or `COMPOSE_FILE` names a missing file; that was reported.
+/// Returns the compose file paths and the project variables. They depend on each other: `.env` is next to the compose
+/// files, and may set `COMPOSE_FILE`. Returns `None` after reporting an unreadable env file or a missing file in
+/// `COMPOSE_FILE`.
 fn files_and_variables(
     reader: &mut ProjectReader<'_>,
     jaco: Option<&Node>,
@@ -164,7 +168,7 @@ fn files_and_variables(
     Some((named, variables))
 }
 
-/// The compose files with default names. A project of sandboxes needs none.
+/// Finds the compose files with default names. A project with only sandboxes does not need one.
 fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &ProjectRequest) -> Vec<String> {
     let directory = request.jaco_path.as_deref().map(paths::directory).unwrap_or_default();
     let present = |names: [&str; 4]| -> Vec<String> {
@@ -201,8 +205,8 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
     std::iter::once(compose).chain(overrides.into_iter().take(1)).collect()
 }
 
-/// Does the last steps on the merged tree: profiles, `env_file`, and writing the text. Returns the tree and its text, or `None`
-/// if the project has turned out to be too large to be checked.
+/// Runs the final steps on the merged tree: applies profiles, inlines `env_file`, and renders the YAML. Returns the
+/// tree and its YAML, or `None` if the project is too large to validate.
 fn finish(
     reader: &mut ProjectReader<'_>,
     Merged { mut tree, untouched }: Merged,

@@ -1,28 +1,30 @@
-//! Defines the two ways to read a project, and the mark by which a sent text tells its way.
+//! Defines the two parsing modes for a project, and the marker that records the mode in the compose YAML sent to the
+//! daemon.
 //!
-//! Deployments from before the compose reading must not change by themselves: `jaco apply` keeps the earlier reading for a deployment
-//! whose text has no mark.
+//! Deployments that predate the `compose` mode must not change unexpectedly, so `jaco apply` keeps the `earlier` mode
+//! for a deployment whose YAML has no marker.
 
 use crate::yaml::{Budget, Node, emit, load};
 
-/// Top-level key of a text that was read as docker compose reads it. Only its presence counts, as readers may get its value hidden.
+/// The top-level key that marks a document parsed in `compose` mode. Only its presence matters, because its value may
+/// be redacted for some callers.
 pub(super) const MARK: &str = "x-jaco-reading";
 
-/// A way to read a project. `docs/reference/environment.md` lists the differences.
+/// A parsing mode for a project. `docs/reference/environment.md` lists the differences.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Reading {
-    /// As docker compose does.
+    /// Parse the project as Docker Compose does.
     #[default]
     Compose,
-    /// As earlier versions did.
+    /// Parse the project as earlier versions of JACO did.
     Earlier,
 }
 
 impl Reading {
-    /// Both readings.
+    /// All parsing modes.
     pub const ALL: [Reading; 2] = [Reading::Compose, Reading::Earlier];
 
-    /// Its word in `jaco.yaml`.
+    /// Returns the name of the mode in `jaco.yaml`.
     pub fn as_str(self) -> &'static str {
         match self {
             Reading::Compose => "compose",
@@ -30,12 +32,12 @@ impl Reading {
         }
     }
 
-    /// The reading with this word.
+    /// Returns the mode with the given name.
     pub fn parse(word: &str) -> Option<Reading> {
         Reading::ALL.into_iter().find(|reading| reading.as_str() == word)
     }
 
-    /// The reading that a sent text tells of.
+    /// Returns the mode recorded in a submitted compose document.
     pub fn of_text(compose_yaml: &str) -> Reading {
         if compose_yaml.lines().any(|line| line.trim_start_matches("# ").starts_with(MARK)) {
             Reading::Compose
@@ -45,21 +47,22 @@ impl Reading {
     }
 }
 
-/// The comment lines in which `jaco` notes something for its next apply. They have no secrets.
+/// Returns the comment lines in which `jaco` records state for the next apply. They contain no secrets.
 pub fn client_comments(compose_yaml: &str) -> impl Iterator<Item = &str> {
     compose_yaml.lines().filter(|line| *line == format!("# {MARK}: compose") || line.starts_with(EMPTY))
 }
 
-/// Begins the comment about a directory that was missing, and so is mounted empty.
+/// The prefix of the comment that records a missing directory, which is mounted empty.
 const EMPTY: &str = "# x-jaco-empty: ";
 
-/// That comment for a path.
+/// Returns the comment that records that the directory at `path` is missing and mounted empty.
 pub fn empty_comment(path: &str) -> String {
     format!("{EMPTY}{}", path.escape_default())
 }
 
-/// A text to send, with the mark of [`Reading::Compose`]. As a comment it leaves the text as it is, but daemons before this reading drop it
-/// from what they show. So it is a key where that `matters`.
+/// Adds the [`Reading::Compose`] marker to a compose document. A comment leaves the document otherwise unchanged, but
+/// daemons that predate this mode strip comments from the documents that they return. The marker is therefore a key if
+/// the mode `matters`.
 pub fn with_reading_mark(compose_yaml: &str, matters: bool) -> String {
     if !matters && compose_yaml.ends_with('\n') {
         return format!("{compose_yaml}# {MARK}: compose\n");

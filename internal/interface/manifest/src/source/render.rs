@@ -1,4 +1,4 @@
-//! Writes the compose text that the client sends, and restores the client's tree from it in the daemon.
+//! Renders the compose YAML that the client sends, and restores the client's tree from it in the daemon.
 
 use std::collections::HashSet;
 
@@ -9,11 +9,11 @@ use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::merge;
 use crate::yaml::{Budget, Entry, Node, Value, emit, load};
 
-/// Top-level key of a sent text that lists the values that contain variables, as JSON pointers, so that the daemon can hide them. It is
-/// an extension key, so that every compose parser still accepts the text.
+/// The top-level key that lists the interpolated values as JSON pointers, so that the daemon can redact them. It is an
+/// extension key, so any compose parser still accepts the document.
 const MARKS: &str = "x-jaco-interpolated";
 
-/// Writes a resolved tree as text, with its marks.
+/// Renders a resolved tree as YAML, including the list of interpolated values.
 pub(super) fn render(tree: &Node) -> String {
     let mut pointers = Vec::new();
     collect(tree, &mut String::new(), &mut pointers);
@@ -71,9 +71,10 @@ fn descend(pointer: &mut String, segment: &str, act: impl FnOnce(&mut String)) {
     pointer.truncate(length);
 }
 
-/// Service and key of every marked value of a sent text; none for a text that cannot be parsed.
+/// Returns the service and key of every interpolated value in a submitted document. Returns nothing if the document
+/// cannot be parsed.
 pub(crate) fn marked_service_keys(text: &str) -> Vec<(String, String)> {
-    // Most texts have no marks, and need no parsing.
+    // Most documents have no interpolated values and do not need to be parsed.
     if !text.contains(MARKS) {
         return Vec::new();
     }
@@ -86,19 +87,19 @@ pub(crate) fn marked_service_keys(text: &str) -> Vec<(String, String)> {
     marks.iter().filter_map(Node::as_str).filter_map(place).collect()
 }
 
-/// A segment of a JSON pointer as a key.
+/// Unescapes a JSON pointer segment into a key.
 fn unescaped(segment: &str) -> String {
     segment.replace("~1", "/").replace("~0", "~")
 }
 
-/// A key as a segment of a JSON pointer (RFC 6901).
+/// Escapes a key as a JSON pointer segment (RFC 6901).
 fn escaped(key: &str) -> String {
     key.replace('~', "~0").replace('/', "~1")
 }
 
-/// Turns a received document into the tree that the client had: restores the marks of the values, resolves merge tags, drops repeated
-/// list entries, and removes services that still have profiles, as the client decides which are active. `include` and `extends` are
-/// refused, because only the client can resolve them.
+/// Restores the client's tree from a received document: flags the interpolated values, resolves merge tags, and removes
+/// duplicate list entries. Also removes services that still have profiles, because the client decides which profiles
+/// are active. Rejects `include` and `extends`, which only the client can resolve.
 pub(crate) fn finish_received(document: &mut Node, diagnostics: &mut Diagnostics) {
     document.remove(super::reading::MARK);
     if let Some(Entry { value, .. }) = document.remove(MARKS) {

@@ -1,35 +1,36 @@
-//! Defines what a caller asks to be read.
+//! Defines the files and options with which a caller reads a project.
 
 use super::reading::Reading;
 use crate::interpolate::Variables;
 
-/// The variable that names a project.
+/// The variable that sets the project name.
 pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
-/// A preview reads the file with this ending in place of a file of variables or of a secret.
+/// The suffix of the file that a preview reads instead of an env file or a secret file.
 pub const PREVIEW_ENDING: &str = ".preview";
 
-/// The files of a project, and the settings to read them with.
+/// The files of a project and the options for reading them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProjectRequest {
-    /// Path of `jaco.yaml`; `None` when a compose file is checked alone.
+    /// The path of `jaco.yaml`, or `None` to validate a compose file on its own.
     pub jaco_path: Option<String>,
-    /// Paths of the compose files, later ones over earlier ones; empty means the default names beside `jaco.yaml`.
+    /// The compose file paths. Later files override earlier ones. If empty, the default names next to `jaco.yaml` are
+    /// used.
     pub compose: Vec<String>,
-    /// Active profiles; `*` is all of them.
+    /// The active profiles. `*` enables all profiles.
     pub profiles: Vec<String>,
-    /// Files of variables in place of the project's own, later ones over earlier ones.
+    /// Env files to use instead of the project's own. Later files override earlier ones.
     pub env_files: Vec<String>,
-    /// Variables given by name; they win over those of any file.
+    /// Explicitly passed variables, which take precedence over all files.
     pub variables: Variables,
-    /// Those of [`COMPOSE_VARIABLES`](super::COMPOSE_VARIABLES) that the shell has.
+    /// The [`COMPOSE_VARIABLES`](super::COMPOSE_VARIABLES) that are set in the shell.
     pub compose_variables: Variables,
-    /// The way to read the files.
+    /// The parsing mode.
     pub reading: Reading,
-    /// The value of `COMPOSE_PROJECT_NAME`, unless a variable has that name.
+    /// The value of `COMPOSE_PROJECT_NAME`, unless the project defines that variable.
     pub project_name: Option<String>,
-    /// The absolute path at which relative ones begin, for `${PWD}`.
+    /// The absolute path of the working directory, for `${PWD}`.
     pub current_folder: Option<String>,
-    /// The files are read for a preview, which gets none of the original's files of variables.
+    /// Whether the files are read for a preview, which uses none of the original deployment's env files.
     pub is_preview: bool,
 }

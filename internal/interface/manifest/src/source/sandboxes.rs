@@ -1,13 +1,14 @@
-//! Adds a service for each template of sandboxes to the compose tree. Its image and its build are then read and sent as any other.
+//! Adds a service for each sandbox template to the compose tree, so that its image and build are handled like those of
+//! any other service.
 
 use super::documents::ProjectReader;
 use crate::interpolate::Variables;
 use crate::yaml::{Node, quote};
 
-/// The keys of a template that are those of a compose service.
+/// The template keys that are passed on to its compose service.
 const OF_SERVICE: [&str; 4] = ["image", "build", "command", "environment"];
 
-/// The mapping of the templates in `jaco.yaml`.
+/// Returns the templates mapping in `jaco.yaml`.
 pub(super) fn templates(jaco: Option<&Node>) -> Option<&Node> {
     jaco?.get("sandboxes")?.get("templates")
 }
@@ -53,7 +54,7 @@ mod tests {
 
     use crate::{MapFiles, ProjectRequest, SourceNames, check, resolve};
 
-    /// The spec as the daemon makes it from the client's texts, or the client's first error.
+    /// Returns the spec that the daemon builds from the client's documents, or the client's first error.
     fn spec(sandboxes: &str, compose: Option<&str>) -> Result<DeploymentSpec, String> {
         let files = [("jaco.yaml", format!("deployment: boxes\nsandboxes: {sandboxes}")), (".env", "TAG=3.13".into())];
         let files = MapFiles::new(files.into_iter().chain(compose.map(|text| ("compose.yaml", text.to_owned()))));

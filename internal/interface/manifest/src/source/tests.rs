@@ -10,7 +10,7 @@ use crate::yaml::{Budget, emit, load};
 
 mod readings;
 
-/// A project of files in memory. A small `jaco.yaml` is added when the files have none.
+/// An in-memory project. A minimal `jaco.yaml` is added if the files have none.
 struct Case {
     files: Vec<(String, String)>,
     request: ProjectRequest,
@@ -53,7 +53,7 @@ impl Case {
         }
     }
 
-    /// Asserts the resolved tree, and that the daemon reads the same tree from the text.
+    /// Asserts that the project resolves to `expected`, and that the daemon parses the same tree from the sent YAML.
     fn becomes(&self, expected: &str) {
         let project = self.ok();
         let expected = load("expected", expected.as_bytes(), Budget::default()).unwrap();
@@ -61,14 +61,14 @@ impl Case {
         assert_eq!(emit(&received(&project.compose_yaml)), emit(&expected), "{}", project.compose_yaml);
     }
 
-    /// Asserts that there is one error, which contains a text.
+    /// Asserts that there is exactly one error and that it contains `expected`.
     fn fails(&self, expected: &str) {
         let errors = self.errors();
         assert!(errors.len() == 1 && errors[0].contains(expected), "wanted {expected:?}: {errors:#?}");
     }
 }
 
-/// The tree that the daemon reads from a text.
+/// Returns the tree that the daemon parses from a sent document.
 fn received(text: &str) -> crate::Node {
     let mut node =
         load("sent", text.as_bytes(), Budget::default()).unwrap_or_else(|problems| panic!("{text}: {problems:?}"));

@@ -1,4 +1,4 @@
-//! Collects the variables of a project, among them those that steer docker compose itself.
+//! Collects the project variables, including the `COMPOSE_*` variables that configure Docker Compose itself.
 
 use jaco_types::ErrorCode;
 
@@ -16,22 +16,22 @@ const SEPARATOR: &str = "COMPOSE_PATH_SEPARATOR";
 const ENV_FILES: &str = "COMPOSE_ENV_FILES";
 const NO_ENV_FILE: &str = "COMPOSE_DISABLE_ENV_FILE";
 
-/// The variables that count in the shell too.
+/// The variables that are also read from the shell.
 pub const COMPOSE_VARIABLES: [&str; 6] = [PROJECT_VARIABLE, PROFILES, FILE, SEPARATOR, ENV_FILES, NO_ENV_FILE];
 
-/// The parts of a variable that is a list.
+/// Splits a list-valued variable into its items.
 pub(super) fn list(variables: &Variables, name: &str, separator: &str) -> Vec<String> {
     let parts = variables.get(name).into_iter().flat_map(|text| text.split(separator));
     parts.map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
-/// The compose files that `COMPOSE_FILE` names.
+/// Returns the compose files listed in `COMPOSE_FILE`.
 pub(super) fn compose_files(variables: &Variables) -> Vec<String> {
     list(variables, FILE, variables.get(SEPARATOR).filter(|text| !text.is_empty()).map_or(":", String::as_str))
 }
 
-/// The project's variables. Those given by name win over those of the shell, and those over files. `None` if a file cannot be read,
-/// which was reported.
+/// Returns the project variables. Explicitly passed variables take precedence over the shell's, and those over env
+/// files. Returns `None` after reporting a file that cannot be read.
 pub(super) fn collect(
     reader: &mut ProjectReader<'_>,
     jaco: Option<&Node>,
@@ -61,7 +61,8 @@ fn default_file(reader: &ProjectReader<'_>) -> String {
     paths::join(&reader.project_directory, ".env")
 }
 
-/// The files of variables, each with the place that names it. `None` if `environment` is no path, which was reported.
+/// Returns the project's env files, each with the position that references it. Returns `None` after reporting that
+/// `environment` is not a path.
 fn files(
     reader: &mut ProjectReader<'_>,
     jaco: Option<&Node>,
@@ -93,7 +94,7 @@ fn files(
     if request.is_preview {
         return unplaced(vec![default]);
     }
-    // A Python environment often has this name.
+    // A Python virtual environment directory is often named `.env`.
     if !reader.files.exists(&default) || reader.files.is_directory(&default) {
         return Some(Vec::new());
     }

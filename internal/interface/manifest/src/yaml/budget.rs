@@ -1,21 +1,21 @@
 //! Limits the size of a YAML document.
 
-/// How large a document may be, before and after its aliases are expanded.
+/// The size limits of a document, before and after its aliases are expanded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget {
-    /// Bytes of the text.
+    /// Maximum size of the source text, in bytes.
     pub text_bytes: usize,
-    /// Values in the tree. Every use of an alias counts with all the values it stands for.
+    /// Maximum number of values in the tree. Each use of an alias counts all the values that it expands to.
     pub nodes: usize,
-    /// Bytes of all scalars and keys in the tree, counted the same way.
+    /// Maximum total size of the scalars and keys in the tree, in bytes, with aliases expanded.
     pub scalar_bytes: usize,
-    /// Levels of maps and lists inside each other.
+    /// Maximum nesting depth of maps and lists.
     pub depth: usize,
 }
 
 impl Default for Budget {
-    /// 1 MiB of text, 200,000 values, 8 MiB of scalars, 64 levels: some fifty times the largest real file seen, and still read in
-    /// a fraction of a second.
+    /// Allows 1 MiB of text, 200,000 values, 8 MiB of scalars and 64 levels. That is about 50 times the largest known
+    /// real file, and still parses in a fraction of a second.
     fn default() -> Self {
         Budget { text_bytes: 1 << 20, nodes: 200_000, scalar_bytes: 8 << 20, depth: 64 }
     }

@@ -1,6 +1,6 @@
-//! Builds the tree from the parser's events.
+//! Builds the YAML tree from the parser's events.
 //!
-//! Aliases and merge keys are resolved here, duplicate keys are found, and the budget is enforced.
+//! The builder resolves aliases and merge keys, detects duplicate keys, and enforces the size limits.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use crate::diagnostic::{Diagnostic, MAX_PROBLEMS, Severity};
 
 /// The position, anchor and tag of an event.
 pub(super) struct Tagged<'a> {
-    /// Where the event begins.
+    /// The position where the event starts.
     pub(super) at: Position,
-    /// The parser's number of its anchor; 0 for none.
+    /// The parser's anchor ID, or 0 if there is no anchor.
     pub(super) anchor: usize,
-    /// Its tag.
+    /// The YAML tag, if any.
     pub(super) tag: Option<&'a Tag>,
 }
 
 /// The meaning of a tag.
 enum Meaning {
     Merge(MergeTag),
-    /// The text is a string, however it looks.
+    /// The scalar is a string, whatever it looks like.
     Text,
-    /// The text has the type it looks like, although it is quoted.
+    /// The scalar's type is inferred from its text, even if it is quoted.
     Typed,
     Nothing,
 }
@@ -38,7 +38,7 @@ struct Frame {
     anchor: usize,
     tag: MergeTag,
     content: Content,
-    /// The tree's size when the collection began.
+    /// The size of the tree when the collection started.
     start: Size,
 }
 
@@ -47,7 +47,7 @@ enum Content {
     Map { entries: Vec<MapEntry>, key: Option<Key> },
 }
 
-/// A key whose value comes next. `merge` is set for an unquoted `<<`.
+/// A key that is waiting for its value. `merge` is set for an unquoted `<<`.
 struct Key {
     text: String,
     at: Position,
@@ -78,7 +78,7 @@ pub(super) struct Builder {
     root: Option<Node>,
     anchors: HashMap<usize, Anchored>,
     size: Size,
-    /// The size of the copies that are kept for later aliases. They count against the same budget.
+    /// The size of the anchored copies that are kept for later aliases. They count toward the same limits.
     kept: Size,
     problems: Vec<Diagnostic>,
 }
@@ -121,7 +121,7 @@ impl Builder {
             return Err(self.too_deep(at));
         }
         self.charge(size, at)?;
-        // Cloned after the check, so that an alias over the budget costs nothing.
+        // Clone only after the check, so that an alias that exceeds the limits costs nothing.
         let Some(node) = self.anchors.get(&anchor).map(|anchored| anchored.node.clone()) else { return Ok(()) };
         self.value(node, plain)
     }
@@ -168,7 +168,8 @@ impl Builder {
         self.value(node, false)
     }
 
-    /// Adds a finished value to the open list or map, as a key or a value; without one, it is the root.
+    /// Adds a completed node to the open list or map, as a key or a value. If no collection is open, the node is the
+    /// root.
     fn value(&mut self, node: Node, plain: bool) -> Result<(), Box<Diagnostic>> {
         let Some(frame) = self.frames.last_mut() else {
             self.root = Some(node);
@@ -230,7 +231,7 @@ impl Builder {
         too_large(format!("maps and lists stand more than {limit} deep in each other"), limit, at)
     }
 
-    /// The dotted path of the next value.
+    /// Returns the dotted path of the next value.
     fn path(&self) -> String {
         let mut path = String::new();
         for frame in &self.frames {
@@ -258,12 +259,13 @@ impl Builder {
         }
     }
 
-    /// Finds duplicate keys and resolves `<<`: explicit keys win over merged ones, earlier merged maps over later ones.
+    /// Detects duplicate keys and resolves `<<`. Explicit keys take precedence over merged ones, and earlier merged
+    /// maps over later ones.
     fn close_map(&mut self, entries: Vec<MapEntry>) -> Vec<Entry> {
         let mut seen: HashMap<String, Position> = HashMap::with_capacity(entries.len());
         for MapEntry { entry, .. } in &entries {
             if let Some(first) = seen.get(&entry.key) {
-                // Stop here: the path for each further problem costs as much as all keys above it.
+                // Stop early, because building the path for each further error costs as much as all of its parent keys.
                 if self.problems.len() >= MAX_PROBLEMS {
                     break;
                 }
@@ -296,7 +298,7 @@ impl Builder {
         result
     }
 
-    /// The entries that a `<<` merges into its map.
+    /// Returns the entries that a `<<` merges into its map.
     fn merge_sources(&mut self, merge: Entry) -> Vec<Entry> {
         let path = self.path();
         let field = if path.is_empty() { "<<".to_owned() } else { format!("{path}.<<") };
@@ -358,7 +360,7 @@ fn too_large(message: String, limit: usize, at: &Position) -> Box<Diagnostic> {
     Box::new(diagnostic)
 }
 
-/// Levels of maps and lists in a value, counted up to `limit`; no kept value is deeper.
+/// Returns the nesting depth of a value, counted up to `limit`. No anchored value is deeper than that.
 fn depth_of(node: &Node, limit: usize) -> usize {
     if limit == 0 {
         return 0;

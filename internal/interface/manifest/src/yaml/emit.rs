@@ -1,15 +1,15 @@
-//! Writes a tree as YAML text.
+//! Serializes a tree as YAML.
 //!
-//! The text has block style, two spaces and the tree's order of keys. Strings are quoted whenever a parser could take them for another
-//! type. The same tree always gives the same text.
+//! The output uses block style, two-space indentation and the tree's key order. A string is quoted whenever a parser
+//! could interpret it as another type. The output is deterministic.
 
 use super::node::{Node, Value};
 use super::scalar::{Core, looks_typed, resolve};
 
-/// Keys longer than this are written with `? `, as YAML limits the others to 1024 characters.
+/// Longer keys use the explicit `? ` syntax, because YAML limits implicit keys to 1024 characters.
 const IMPLICIT_KEY_CHARS: usize = 120;
 
-/// Writes a tree as YAML. Positions, merge tags and the interpolated mark are not part of the text.
+/// Serializes a tree as YAML. Positions, merge tags and the `interpolated` flag are not written.
 pub fn emit(node: &Node) -> String {
     let mut out = String::new();
     match &node.value {
@@ -22,7 +22,8 @@ pub fn emit(node: &Node) -> String {
     out
 }
 
-/// Whether two trees have the same structure, and scalars of the same text and type. Positions and marks do not count.
+/// Returns whether two trees have the same structure, and scalars with the same text and type. Positions, merge tags
+/// and the `interpolated` flag are ignored.
 pub fn same(a: &Node, b: &Node) -> bool {
     match (&a.value, &b.value) {
         (Value::Scalar(a), Value::Scalar(b)) => {
@@ -134,7 +135,7 @@ fn spaces(out: &mut String, count: usize) {
     out.extend(std::iter::repeat_n(' ', count));
 }
 
-/// Writes a string: without quotes when it is a simple word for every YAML version, else in double quotes.
+/// Writes a string, unquoted if every YAML version parses it as a plain string, and otherwise in double quotes.
 fn text(out: &mut String, text: &str) {
     let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '/' | '-' | '+' | '@');
     let simple =
@@ -158,7 +159,7 @@ fn escape(out: &mut String, c: char) {
         '\r' => out.push_str("\\r"),
         '\t' => out.push_str("\\t"),
         '\0' => out.push_str("\\0"),
-        // Control characters, line breaks of YAML 1.1, the byte order mark, and characters that YAML forbids.
+        // Escape control characters, YAML 1.1 line breaks, the byte order mark, and characters that YAML forbids.
         '\u{0}'..='\u{1F}' | '\u{7F}'..='\u{A0}' => out.push_str(&format!("\\x{:02X}", u32::from(c))),
         '\u{2028}' | '\u{2029}' | '\u{FEFF}' | '\u{FFFE}' | '\u{FFFF}' => {
             out.push_str(&format!("\\u{:04X}", u32::from(c)));

@@ -1,4 +1,4 @@
-//! Loads a YAML text: checks its encoding, parses it, and passes the parser's events to the builder.
+//! Loads a YAML document: validates its encoding, parses it, and passes the parser's events to the tree builder.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use super::position::Position;
 use super::slips::{Padding, Slip};
 use crate::diagnostic::{Diagnostic, Severity};
 
-/// Reads one YAML 1.2 document. `file` is the name that positions carry.
+/// Parses one YAML 1.2 document. `file` is the file name to use in positions.
 ///
-/// Anchors, aliases and merge keys are resolved; an empty text is null.
+/// Anchors, aliases and merge keys are resolved. An empty document is null.
 ///
 /// # Errors
-/// `parse_failed` for a text that is not UTF-8, not YAML, more than one document, or has a key that is no string;
-/// `request_too_large` when the budget is exceeded. Either is a single diagnostic, as reading stops there. `validation_failed` for each
-/// duplicate key, unknown tag and wrong use of `<<`.
+/// `parse_failed` if the input is not UTF-8, is not valid YAML, has more than one document, or has a key that is not a
+/// string, and `request_too_large` if it exceeds the budget. Parsing stops at either error, so there is a single
+/// diagnostic. `validation_failed` for each duplicate key, unknown tag and invalid use of `<<`.
 pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnostic>> {
     let file: Arc<str> = Arc::from(file);
     let text = with_line_feeds(text);
@@ -34,11 +34,12 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
             Ok(()) => return builder.finish(),
             Err(Stop::Refused(diagnostic)) => return Err(vec![*diagnostic]),
             Err(Stop::Repairable { slip, index, line, diagnostic }) => {
-                // A repair that has not helped would be repeated, and its work beyond `index` is not counted.
+                // A repair that did not help would be repeated, and the work after `index` is not counted toward the
+                // limit.
                 if last_repair.replace((slip, index)) == Some((slip, index)) {
                     return Err(vec![*diagnostic]);
                 }
-                // The cost: parsing again up to `index`, and copying the text, which is some thirty times as fast.
+                // A repair costs reparsing up to `index`, plus copying the text, which is about 30 times faster.
                 let Some(left) = work_left.checked_sub(index + text.len() / 32) else { return Err(vec![*diagnostic]) };
                 work_left = left;
                 let Some(repaired) = slip.repair(&text, index, line, &mut padding) else {
@@ -50,7 +51,7 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
     }
 }
 
-/// Replaces each lone carriage return, which is a line break in YAML, so that every line ends with a line feed.
+/// Replaces each lone carriage return, which YAML treats as a line break, so that every line ends with a line feed.
 pub(crate) fn with_line_feeds(text: &[u8]) -> Cow<'_, [u8]> {
     if !text.contains(&b'\r') {
         return Cow::Borrowed(text);
@@ -60,13 +61,13 @@ pub(crate) fn with_line_feeds(text: &[u8]) -> Cow<'_, [u8]> {
     text.iter().enumerate().map(replace).collect()
 }
 
-/// Maximum number of bytes that are parsed again to accept the slips that other parsers accept.
+/// Maximum number of bytes to reparse when repairing syntax errors that other parsers tolerate.
 const REPAIR_BYTES: usize = 8 << 20;
 
-/// Why reading ended early.
+/// The reason that parsing stopped early.
 enum Stop {
     Refused(Box<Diagnostic>),
-    /// A slip at the character `index`.
+    /// A repairable syntax error at character `index`.
     Repairable {
         slip: Slip,
         index: usize,
@@ -85,8 +86,8 @@ fn parse_failed(message: impl Into<String>, at: &Position) -> Box<Diagnostic> {
     Box::new(Diagnostic::new(Severity::Error, ErrorCode::ParseFailed, message).at(at))
 }
 
-/// Checks size, encoding and characters. Characters that YAML calls unprintable are refused here, because the parser takes a NUL for the
-/// end of the text.
+/// Validates the size, encoding and characters. Non-printable characters, as YAML defines them, are rejected here
+/// because the parser treats a NUL as the end of the input.
 fn decode<'a>(file: &Arc<str>, text: &'a [u8], budget: Budget) -> Result<&'a str, Box<Diagnostic>> {
     if text.len() > budget.text_bytes {
         let message = format!("the file has {} bytes; at most {} are read", text.len(), budget.text_bytes);

@@ -10,82 +10,84 @@ use crate::diagnostic::{Diagnostic, Severity};
 pub struct Node {
     /// The value.
     pub value: Value,
-    /// Where it begins.
+    /// The position where the value starts.
     pub at: Position,
-    /// Its tag for the compose merge rules.
+    /// The tag that controls compose merging.
     pub tag: MergeTag,
 }
 
-/// `!reset` and `!override`.
+/// The compose merge tags `!reset` and `!override`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MergeTag {
-    /// Merged by the usual rules.
+    /// The value is merged by the normal rules.
     #[default]
     None,
-    /// The key is removed, with all values merged before.
+    /// The key is removed, along with all previously merged values.
     Reset,
-    /// The value replaces all values merged before.
+    /// The value replaces all previously merged values.
     Override,
 }
 
-/// A YAML value. Scalars keep their text: `8080`, `1.10` and `0x1F` stay what the user wrote until a field asks for a type.
+/// A YAML value. Scalars keep their source text: `8080`, `1.10` and `0x1F` stay as written until a field parses them as
+/// a type.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// A scalar.
     Scalar(Scalar),
     /// A sequence.
     List(Vec<Node>),
-    /// A mapping in the order written, keys unique.
+    /// A mapping with unique keys, in file order.
     Map(Vec<Entry>),
 }
 
-/// A scalar: its text, and whether it was plain. Only a plain `null`, `~` or empty scalar is null; a quoted one is a string.
+/// A scalar's text and quoting style. Only an unquoted `null`, `~` or empty scalar is null; a quoted one is a string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scalar {
     /// The text after unquoting and, later, interpolation.
     pub text: String,
-    /// Whether it was written without quotes. A scalar with a variable counts as quoted, so that an empty variable gives the empty
-    /// string, not null.
+    /// Whether the scalar was unquoted. A scalar that references a variable is treated as quoted, so that an empty
+    /// variable yields an empty string instead of null.
     pub plain: bool,
-    /// Whether the text contains the value of a project variable or of an `env_file`. Output hides such values, as they may be secret.
+    /// Whether the text contains a value from a project variable or an `env_file`. Such values may be secret and are
+    /// redacted in output.
     pub interpolated: bool,
 }
 
-/// One key of a mapping.
+/// An entry of a mapping.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Entry {
     /// The key.
     pub key: String,
-    /// Where the key stands.
+    /// The position of the key.
     pub at: Position,
     /// The value.
     pub value: Node,
 }
 
 impl Node {
-    /// A quoted scalar at this position.
+    /// Creates a quoted scalar at the given position.
     pub fn string(text: impl Into<String>, at: &Position) -> Node {
         let scalar = Scalar { text: text.into(), plain: false, interpolated: false };
         Node { value: Value::Scalar(scalar), at: at.clone(), tag: MergeTag::None }
     }
 
-    /// A null at this position.
+    /// Creates a null at the given position.
     pub fn null(at: &Position) -> Node {
         let scalar = Scalar { text: String::new(), plain: true, interpolated: false };
         Node { value: Value::Scalar(scalar), at: at.clone(), tag: MergeTag::None }
     }
 
-    /// A list at this position.
+    /// Creates a list at the given position.
     pub fn list(items: Vec<Node>, at: &Position) -> Node {
         Node { value: Value::List(items), at: at.clone(), tag: MergeTag::None }
     }
 
-    /// A map at this position. The keys must be unique.
+    /// Creates a map at the given position. The keys must be unique.
     pub fn map(entries: Vec<Entry>, at: &Position) -> Node {
         Node { value: Value::Map(entries), at: at.clone(), tag: MergeTag::None }
     }
 
-    /// Whether this is an unquoted `null`, `Null`, `NULL`, `~`, or nothing at all.
+    /// Returns whether this is an unquoted `null`, `Null`, `NULL` or `~`, or an omitted value.
     pub fn is_null(&self) -> bool {
         match &self.value {
             Value::Scalar(scalar) => scalar.is_null(),
@@ -93,7 +95,7 @@ impl Node {
         }
     }
 
-    /// The scalar, null included.
+    /// Returns the scalar, even if it is null.
     pub fn as_scalar(&self) -> Option<&Scalar> {
         match &self.value {
             Value::Scalar(scalar) => Some(scalar),
@@ -101,12 +103,13 @@ impl Node {
         }
     }
 
-    /// The text of a scalar that is not null; numbers and booleans are their text.
+    /// Returns the text of a non-null scalar, including numbers and booleans.
     pub fn as_str(&self) -> Option<&str> {
         self.as_scalar().filter(|scalar| !scalar.is_null()).map(|scalar| scalar.text.as_str())
     }
 
-    /// The value of a boolean (`true`, `True`, `TRUE` and the like), quoted or not, because interpolated values count as quoted.
+    /// Parses a boolean such as `true`, `True` or `TRUE`. It may be quoted, because interpolated values are treated as
+    /// quoted.
     pub fn as_bool(&self) -> Option<bool> {
         match self.as_str()? {
             "true" | "True" | "TRUE" => Some(true),
@@ -115,12 +118,12 @@ impl Node {
         }
     }
 
-    /// The value of an integer, quoted or not: decimal, `0x` or `0o`, as YAML 1.2 writes them.
+    /// Parses a quoted or unquoted YAML 1.2 integer: decimal, `0x` or `0o`.
     pub fn as_i64(&self) -> Option<i64> {
         super::scalar::parse_i64(self.as_str()?)
     }
 
-    /// The value of a finite number, quoted or not.
+    /// Parses a quoted or unquoted finite number.
     pub fn as_f64(&self) -> Option<f64> {
         let text = self.as_str()?;
         match super::scalar::parse_i64(text) {
@@ -129,7 +132,7 @@ impl Node {
         }
     }
 
-    /// The items of a list.
+    /// Returns the items if this is a list.
     pub fn as_list(&self) -> Option<&[Node]> {
         match &self.value {
             Value::List(items) => Some(items),
@@ -137,7 +140,7 @@ impl Node {
         }
     }
 
-    /// The entries of a map.
+    /// Returns the entries if this is a map.
     pub fn as_map(&self) -> Option<&[Entry]> {
         match &self.value {
             Value::Map(entries) => Some(entries),
@@ -145,22 +148,22 @@ impl Node {
         }
     }
 
-    /// The entries of a map; none for anything else.
+    /// Returns the entries of a map, or an empty slice for any other value.
     pub fn entries(&self) -> &[Entry] {
         self.as_map().unwrap_or_default()
     }
 
-    /// The value of `key` when this is a map that has it.
+    /// Returns the value of `key` if this is a map that contains it.
     pub fn get(&self, key: &str) -> Option<&Node> {
         self.entry(key).map(|entry| &entry.value)
     }
 
-    /// The entry of `key` when this is a map that has it.
+    /// Returns the entry for `key` if this is a map that contains it.
     pub fn entry(&self, key: &str) -> Option<&Entry> {
         self.entries().iter().find(|entry| entry.key == key)
     }
 
-    /// The value of `key`, to change it.
+    /// Returns a mutable reference to the value of `key`.
     pub fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
         match &mut self.value {
             Value::Map(entries) => entries.iter_mut().find(|entry| entry.key == key).map(|entry| &mut entry.value),
@@ -168,14 +171,14 @@ impl Node {
         }
     }
 
-    /// Takes `key` out of a map.
+    /// Removes `key` from a map and returns its entry.
     pub fn remove(&mut self, key: &str) -> Option<Entry> {
         let Value::Map(entries) = &mut self.value else { return None };
         let index = entries.iter().position(|entry| entry.key == key)?;
         Some(entries.remove(index))
     }
 
-    /// Sets `key` of a map; an existing key keeps its place in the order. Has no effect on a scalar or list.
+    /// Sets `key` in a map. An existing key keeps its position in the order. Has no effect on a scalar or list.
     pub fn set(&mut self, key: &str, at: &Position, value: Node) {
         let Value::Map(entries) = &mut self.value else { return };
         match entries.iter_mut().find(|entry| entry.key == key) {
@@ -184,7 +187,7 @@ impl Node {
         }
     }
 
-    /// The name of this kind of value in messages.
+    /// Describes the value's type for use in messages.
     pub fn kind(&self) -> &'static str {
         match &self.value {
             Value::Scalar(scalar) => scalar.kind(),
@@ -193,33 +196,33 @@ impl Node {
         }
     }
 
-    /// [`Node::as_str`], or an error that names the value found instead.
+    /// Like [`Node::as_str`], but returns an error that describes the actual value.
     pub fn expect_str(&self) -> Result<&str, Box<Diagnostic>> {
         self.as_str().ok_or_else(|| Box::new(self.mismatch("a string")))
     }
 
-    /// [`Node::as_bool`], or an error that names the value found instead.
+    /// Like [`Node::as_bool`], but returns an error that describes the actual value.
     pub fn expect_bool(&self) -> Result<bool, Box<Diagnostic>> {
         self.as_bool().ok_or_else(|| Box::new(self.mismatch("true or false")))
     }
 
-    /// [`Node::as_i64`], or an error that names the value found instead.
+    /// Like [`Node::as_i64`], but returns an error that describes the actual value.
     pub fn expect_i64(&self) -> Result<i64, Box<Diagnostic>> {
         self.as_i64().ok_or_else(|| Box::new(self.mismatch("an integer")))
     }
 
-    /// [`Node::as_list`], or an error that names the value found instead.
+    /// Like [`Node::as_list`], but returns an error that describes the actual value.
     pub fn expect_list(&self) -> Result<&[Node], Box<Diagnostic>> {
         self.as_list().ok_or_else(|| Box::new(self.mismatch("a list")))
     }
 
-    /// [`Node::as_map`], or an error that names the value found instead.
+    /// Like [`Node::as_map`], but returns an error that describes the actual value.
     pub fn expect_map(&self) -> Result<&[Entry], Box<Diagnostic>> {
         self.as_map().ok_or_else(|| Box::new(self.mismatch("a map")))
     }
 
-    /// The error for a value of the wrong type, with its position; the caller adds the field and the service. An interpolated value is
-    /// not shown, as it may be secret.
+    /// Returns a type mismatch error at this value's position. The caller adds the field and the service. An
+    /// interpolated value is not shown, because it may be secret.
     pub fn mismatch(&self, expected: &str) -> Diagnostic {
         let message = match self.as_scalar() {
             Some(scalar) if scalar.interpolated => format!("must be {expected}, not what the variables make of it"),
@@ -233,7 +236,7 @@ impl Node {
 }
 
 impl Scalar {
-    /// Whether this is an unquoted `null`, `Null`, `NULL`, `~`, or nothing at all.
+    /// Returns whether this is an unquoted `null`, `Null`, `NULL` or `~`, or an omitted value.
     pub fn is_null(&self) -> bool {
         self.plain && super::scalar::is_null(&self.text)
     }

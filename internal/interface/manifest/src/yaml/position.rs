@@ -1,14 +1,14 @@
-//! Defines the position that values and diagnostics refer to.
+//! Defines the source position of values and diagnostics.
 
 use std::sync::Arc;
 
 /// A position in a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Position {
-    /// File name as the user gave it.
+    /// The file name as the user specified it.
     pub file: Arc<str>,
-    /// Line, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// Column in characters, from 1.
+    /// The 1-based column, in characters.
     pub column: usize,
 }

@@ -1,4 +1,4 @@
-//! Determines the type of a plain scalar by the core schema of YAML 1.2.2 (chapter 10.3).
+//! Determines the type of a plain scalar according to the YAML 1.2.2 core schema (section 10.3).
 
 /// The types of the core schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub(super) enum Core {
     String,
 }
 
-/// The type of a plain scalar with this text.
+/// Returns the type of a plain scalar with this text.
 pub(super) fn resolve(text: &str) -> Core {
     if is_null(text) {
         return Core::Null;
@@ -24,7 +24,7 @@ pub(super) fn resolve(text: &str) -> Core {
     if is_float(text) { Core::Float } else { Core::String }
 }
 
-/// Whether a plain scalar with this text is null.
+/// Returns whether a plain scalar with this text is null.
 pub(super) fn is_null(text: &str) -> bool {
     matches!(text, "" | "~" | "null" | "Null" | "NULL")
 }
@@ -60,7 +60,7 @@ fn is_float(text: &str) -> bool {
     mantissa_ok && exponent.is_none_or(|exponent| digits(exponent, 10))
 }
 
-/// The integer with this text, when it fits.
+/// Parses an integer, if it fits in an `i64`.
 pub(super) fn parse_i64(text: &str) -> Option<i64> {
     if let Some(hex) = text.strip_prefix("0x") {
         return digits(hex, 16).then(|| i64::from_str_radix(hex, 16).ok()).flatten();
@@ -71,12 +71,12 @@ pub(super) fn parse_i64(text: &str) -> Option<i64> {
     is_integer(text).then(|| text.parse().ok()).flatten()
 }
 
-/// The finite number with this text.
+/// Parses a finite number.
 pub(super) fn parse_f64(text: &str) -> Option<f64> {
     is_float(text).then(|| text.parse::<f64>().ok()).flatten().filter(|number| number.is_finite())
 }
 
-/// A value as a message shows it: in backticks, escaped, and cut after 60 characters.
+/// Formats a value for a message: in backticks, escaped, and truncated to 60 characters.
 pub fn quote(text: &str) -> String {
     let mut shown: String = text.chars().take(60).flat_map(char::escape_debug).collect();
     if text.chars().nth(60).is_some() {
@@ -85,7 +85,7 @@ pub fn quote(text: &str) -> String {
     format!("`{shown}`")
 }
 
-/// Whether a string with this text must be quoted, so that no YAML parser, also one for version 1.1, takes it for another type.
+/// Returns whether a string must be quoted so that no YAML 1.1 or 1.2 parser interprets it as another type.
 pub(super) fn looks_typed(text: &str) -> bool {
     let lower = text.to_ascii_lowercase();
     resolve(text) != Core::String

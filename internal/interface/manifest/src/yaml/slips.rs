@@ -1,23 +1,23 @@
-//! Repairs the slips in a text that YAML forbids and docker compose accepts. No repair changes a value.
+//! Repairs syntax errors that the YAML specification forbids but Docker Compose tolerates. No repair changes a value.
 
 use std::collections::HashMap;
 
-/// Spaces that were added before a line, by line number.
+/// The number of spaces that repairs inserted at the start of a line, by line number.
 pub(super) type Padding = HashMap<usize, usize>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Slip {
-    /// A line inside brackets is indented too little, as when a list is closed in the column of its key.
+    /// A line inside brackets is not indented enough, such as a closing bracket in the column of its key.
     OutdentedInBrackets,
-    /// The same for a further line of a quoted text.
+    /// A continuation line of a quoted string is not indented enough.
     OutdentedInQuotes,
-    /// A comment follows a quote or a bracket without a blank.
+    /// A comment follows a quote or a bracket without whitespace.
     CloseComment,
     TabAfterColon,
 }
 
 impl Slip {
-    /// The slip behind a message of the parser.
+    /// Returns the quirk that a parser error message indicates.
     pub(super) fn of(message: &str) -> Option<Slip> {
         match message {
             "invalid indentation" | "invalid indentation in flow construct" => Some(Slip::OutdentedInBrackets),
@@ -28,7 +28,7 @@ impl Slip {
         }
     }
 
-    /// The text without this slip, which the parser has met at the character `index` of this line.
+    /// Returns the text with this quirk repaired. The parser reported it at character `index`, on line `line`.
     pub(super) fn repair(self, text: &str, index: usize, line: usize, padding: &mut Padding) -> Option<String> {
         let offset = text.char_indices().nth(index).map_or(text.len(), |(offset, _)| offset);
         let (before, rest) = text.split_at_checked(offset)?;
@@ -44,7 +44,7 @@ impl Slip {
                 let (quoted, after) = rest.split_at_checked(quoted_length(rest)?)?;
                 let pad = offset - line_start + 1;
                 let breaks = quoted.matches('\n').count();
-                // Anything else after the quote means that an earlier one was not closed.
+                // Any other character after the quote means that an earlier quote was not closed.
                 let ends_value =
                     after.trim_start_matches([' ', '\t']).chars().next().is_none_or(|next| ",]}#\r\n".contains(next));
                 if breaks == 0 || !ends_value || pad.saturating_mul(breaks) > MAX_PADDING {
@@ -62,10 +62,10 @@ impl Slip {
     }
 }
 
-/// Most spaces that one repair adds.
+/// Maximum number of spaces that one repair may insert.
 const MAX_PADDING: usize = 64 * 1024;
 
-/// The bytes of the quoted text with which `text` begins.
+/// Returns the length in bytes of the quoted string at the start of `text`.
 fn quoted_length(text: &str) -> Option<usize> {
     let mut chars = text.char_indices().peekable();
     let (_, quote) = chars.next().filter(|(_, first)| matches!(first, '"' | '\''))?;

@@ -15,7 +15,7 @@ fn refused(text: &[u8]) -> (ErrorCode, String) {
     }
 }
 
-/// A short form for the expected trees: strings have quotes, other scalars have none.
+/// Formats a tree compactly for comparison. Strings are quoted and other scalars are not.
 fn show(node: &Node) -> String {
     match &node.value {
         Value::Scalar(scalar) if scalar.is_null() => "null".to_owned(),

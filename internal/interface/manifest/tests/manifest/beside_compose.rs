@@ -1,7 +1,7 @@
-//! Compares how docker compose and this crate read the real files of the corpus, value by value.
+//! Compares how Docker Compose and this crate parse the real files in the corpus, value by value.
 //!
-//! `JACO_COMPOSE` names the program; the default is where `.ci/install` puts it. The differences that `docs/reference/compose.md` lists
-//! are allowed, and no others.
+//! `JACO_COMPOSE` is the path of the Docker Compose binary, and defaults to where `.ci/install` puts it. Only the
+//! differences listed in `docs/reference/compose.md` are allowed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::corpus::{Corpus, Row};
 
-/// The settings of one service, as texts by their names.
+/// The settings of one service as strings, by name.
 type Values = BTreeMap<String, String>;
 
 const NAME: &str = "corpus";
@@ -29,7 +29,7 @@ fn of_compose(program: &Path, file: &Path, variables: &[(String, String)]) -> Op
         .args(["config", "--format", "json"])
         .output()
         .unwrap();
-    // The output is a compose file again, so its dollar signs are doubled.
+    // The output is itself a compose file, so its dollar signs are doubled.
     let project: Value = serde_json::from_str(&String::from_utf8(output.stdout).ok()?.replace("$$", "$")).ok()?;
     Some(
         project["services"]
@@ -92,7 +92,7 @@ fn compose_values(service: &Value) -> Values {
 
 fn own_values(service: &ServiceSpec, theirs: &Values) -> Values {
     let (container, mut values) = (&service.container, Values::new());
-    // A service that is only built has an image of its own in both programs.
+    // For a service with only `build`, each tool generates its own image name.
     let image = Some(container.image.clone()).filter(|_| theirs.contains_key("image"));
     let texts = [
         ("image", &image),
@@ -130,7 +130,7 @@ fn own_values(service: &ServiceSpec, theirs: &Values) -> Values {
     values
 }
 
-/// Whether the table of differences allows this one.
+/// Returns whether this is one of the documented differences.
 fn is_listed(key: &str, ours: &Values, theirs: &Values) -> bool {
     let (kind, _) = key.split_once('.').unwrap_or((key, ""));
     match (kind, ours.get(key), theirs.get(key)) {
@@ -151,7 +151,7 @@ fn is_listed(key: &str, ours: &Values, theirs: &Values) -> bool {
     }
 }
 
-/// The number of values compared and the differences; `None` unless both programs accept the file as it is.
+/// Returns the number of compared values and the differences, or `None` unless both tools accept the file unmodified.
 fn compare(program: &Path, corpus: &Corpus, row: &Row) -> Option<(usize, Vec<String>)> {
     let file = corpus.root.join(row.name()).canonicalize().unwrap();
     let variables = corpus.variables.get(&row.name()).cloned().unwrap_or_default();

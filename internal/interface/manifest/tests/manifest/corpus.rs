@@ -1,10 +1,11 @@
-//! Checks that real compose files get their reviewed verdicts.
+//! Checks that real compose files produce their reviewed results.
 //!
-//! Each test runs on our own small corpus in `tests/corpus`, and on an external one if that is there. The external files belong to other
-//! projects; `JACO_COMPOSE_CORPUS` names their directory, by default `../shared/corpus/compose-dev` beside the workspace.
+//! Each test runs on our own small corpus in `tests/corpus`, and on an external corpus if it exists. The external files
+//! belong to other projects. `JACO_COMPOSE_CORPUS` sets their directory, which defaults to
+//! `../shared/corpus/compose-dev` next to the workspace.
 //!
-//! After a change that is meant to alter verdicts, `JACO_BLESS=1` writes both lists anew; review the difference.
-//! `JACO_EXPLAIN=<file>` writes every remark with its file, for that review.
+//! After a change that is meant to alter the results, set `JACO_BLESS=1` to regenerate both lists, and review the diff.
+//! `JACO_EXPLAIN=<file>` writes every diagnostic with its compose file to help with that review.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use jaco_manifest::{
 };
 use jaco_types::ErrorCode;
 
-/// One row of `INDEX.tsv`.
+/// A row of `INDEX.tsv`.
 pub(crate) struct Row {
     pub(crate) repository: String,
     pub(crate) path: String,
@@ -33,12 +34,12 @@ pub(crate) struct Corpus {
     pub(crate) root: PathBuf,
     pub(crate) rows: Vec<Row>,
     pub(crate) is_external: bool,
-    /// The variables that each file needs, with values that parse.
+    /// The variables that each file needs, with valid values.
     pub(crate) variables: BTreeMap<String, Vec<(String, String)>>,
 }
 
 impl Corpus {
-    /// Our own corpus, and the external one unless it is missing.
+    /// Returns our own corpus, and the external one if it exists.
     pub(crate) fn all() -> Vec<Corpus> {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
         let default = Some(folder.join("../../../../shared/corpus/compose-dev")).filter(|root| root.exists());
@@ -77,7 +78,8 @@ impl Corpus {
         Corpus { root, rows, is_external, variables }
     }
 
-    /// Reads and checks one file beside the smallest `jaco.yaml`. Every profile is active, so that each service is checked.
+    /// Reads and validates one file with a minimal `jaco.yaml`. All profiles are active, so that every service is
+    /// validated.
     fn check_file(&self, row: &Row) -> Checked {
         let directory = row.path.rsplit_once('/').map(|(directory, _)| format!("{directory}/")).unwrap_or_default();
         let disk = Disk::new(self.root.join(&row.repository));
@@ -101,7 +103,7 @@ impl Corpus {
     }
 }
 
-/// The directory of one repository, with a `jaco.yaml` and its environment file beside the compose file.
+/// A repository's directory, with a `jaco.yaml` and its env file added next to the compose file.
 struct WithJaco {
     jaco_path: String,
     environment_path: String,
@@ -116,7 +118,7 @@ impl Files for WithJaco {
         match path {
             path if path == self.jaco_path => Ok(JACO.as_bytes().to_vec()),
             path if path == self.environment_path => Ok(self.environment.clone()),
-            // Many projects name an environment file that the user must write. An empty file stands in for it.
+            // Many projects reference an env file that the user must create. Substitute an empty file.
             path => {
                 self.disk.read(path).or_else(|error| if path.contains(".env") { Ok(Vec::new()) } else { Err(error) })
             }
@@ -128,8 +130,9 @@ impl Files for WithJaco {
     }
 }
 
-/// The value of a variable of a file: mostly the suggested one. But the table suggests the same port for all ports of a file, which would
-/// conflict, and a relative path where a file needs a path in the container or the name of a volume.
+/// Returns the value to use for a variable, which is usually the suggested one. However, the table suggests the same
+/// port for all ports of a file, which would conflict, and a relative path where a file needs a container path or a
+/// volume name.
 fn value(variable: &str, suggested: &str, index: usize) -> String {
     match suggested {
         "18080" => (18080 + index).to_string(),
@@ -139,14 +142,14 @@ fn value(variable: &str, suggested: &str, index: usize) -> String {
     }
 }
 
-/// The rows of a table with a header, by column.
+/// Parses a table with a header into rows keyed by column name.
 fn table(text: &str) -> impl Iterator<Item = BTreeMap<&str, &str>> {
     let mut lines = text.lines();
     let header: Vec<&str> = lines.next().unwrap_or_default().split('\t').collect();
     lines.map(move |line| header.iter().copied().zip(line.split('\t').chain(std::iter::repeat(""))).collect())
 }
 
-/// The verdicts for a file: whether it is accepted, and each remark by kind and feature.
+/// Returns the results for a file: whether it is accepted, and the kind and feature of each diagnostic.
 fn verdicts<'a>(accepted: bool, diagnostics: impl Iterator<Item = &'a Diagnostic>) -> BTreeSet<String> {
     let mut verdicts: BTreeSet<String> = diagnostics.map(verdict).collect();
     if accepted {
@@ -158,7 +161,8 @@ fn verdicts<'a>(accepted: bool, diagnostics: impl Iterator<Item = &'a Diagnostic
 fn verdict(diagnostic: &Diagnostic) -> String {
     let feature = match diagnostic.details.get("feature") {
         Some(feature) => feature.as_str(),
-        // Remarks about a variable have no feature. A note is about a key without a value, a warning about a text that needs the variable.
+        // Diagnostics about a variable have no feature. A note is about a key without a value, and a warning is about a
+        // value that references the variable.
         None if diagnostic.details.contains_key("variable") && diagnostic.severity == Severity::Note => {
             "environment.unset"
         }
@@ -240,7 +244,7 @@ fn print_counts<'a>(files: usize, verdicts: impl Iterator<Item = &'a str>) {
     }
 }
 
-/// The daemon must build the same spec from the sent texts as the client from the files.
+/// The daemon must build the same spec from the sent documents as the client does from the files.
 #[test]
 fn the_text_that_is_sent_means_the_same_to_the_daemon() {
     for corpus in Corpus::all() {
@@ -259,7 +263,8 @@ fn the_text_that_is_sent_means_the_same_to_the_daemon() {
     }
 }
 
-/// Test data of other programs is odd on purpose: it may be accepted or refused, but it must get an answer.
+/// Test data from other tools is intentionally unusual. It may be accepted or rejected, but must produce a spec or an
+/// error.
 #[test]
 fn odd_files_get_an_answer() {
     for corpus in Corpus::all() {

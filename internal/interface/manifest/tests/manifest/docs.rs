@@ -1,11 +1,11 @@
-//! Checks that the compose reference lists every key with the verdict that the code has.
+//! Checks that the compose reference lists every key with the same support status as the code.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use jaco_manifest::reading::keys::{self, Table, Verdict};
 
-/// Every table of keys, with the name of its marker in the page.
+/// Every key table, with the name of its marker in the page.
 const TABLES: &[(&str, &Table)] = &[
     ("TOP", &keys::TOP),
     ("SERVICE", &keys::SERVICE),
@@ -42,7 +42,7 @@ const TABLES: &[(&str, &Table)] = &[
 
 type Rows = BTreeMap<String, String>;
 
-/// Key and verdict of each row, by the marker `<!-- keys: NAME -->` above its table.
+/// Returns the key and status of each row, grouped by the `<!-- keys: NAME -->` marker above its table.
 fn documented(page: &str) -> BTreeMap<String, Rows> {
     let mut tables: BTreeMap<String, Rows> = BTreeMap::new();
     let mut current: Option<&mut Rows> = None;

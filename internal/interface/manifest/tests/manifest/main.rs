@@ -1,6 +1,6 @@
-//! Tests the reader of manifests from outside: with real compose files, and against its reference.
+//! Tests the manifest parser through its public API, with real compose files and against the reference documentation.
 
-// Test code: it may panic, and it says what it skips.
+// Test code may panic, and prints which tests it skips.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout)]
 
 mod beside_compose;

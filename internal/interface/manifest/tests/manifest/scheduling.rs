@@ -1,4 +1,4 @@
-//! Checks how rollout settings, jobs, autoscaling and placeholders are read, and which mistakes are refused.
+//! Checks how rollout settings, jobs, autoscaling and placeholders are parsed, and which invalid settings are rejected.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tests the `build` of a service.
+//! Tests a service's `build` block.
 
 use jaco_types::{AdditionalContext, BuildContext, BuildNetwork, BuildSpec, Dockerfile, SecretSource, ServiceName};
 

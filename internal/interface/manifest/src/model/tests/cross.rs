@@ -1,4 +1,4 @@
-//! Tests the checks of several services, and of `jaco.yaml` together with the compose file.
+//! Tests the validation that spans several services, or `jaco.yaml` and the compose file.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{Options, build_with, check, compose, verdicts, web, with_web};
 
 const TWO: &str = "services: {web: {image: a}, db: {image: b}}\nnetworks: {front: , back: {internal: true}}";
 
-/// The verdicts for a `jaco.yaml` beside two plain services.
+/// Returns the diagnostic tags for a `jaco.yaml` with two simple services.
 fn jaco(text: &str) -> BTreeSet<String> {
     verdicts(&build_with(&format!("deployment: shop\n{text}"), TWO, &Options::default()).1)
 }

@@ -1,4 +1,4 @@
-//! Tests that no tree makes the model panic or take long.
+//! Tests that no input makes the model panic or run for too long.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ fn map(entries: Vec<(String, Node)>) -> Node {
     node(Value::Map(unique))
 }
 
-/// Keys of the tables, and a few words that are no keys.
+/// Generates keys from the key tables, and a few words that are not valid keys.
 fn any_key() -> impl Strategy<Value = String> {
     let tables = [
         &keys::TOP,
@@ -130,7 +130,7 @@ fn any_node() -> impl Strategy<Value = Node> {
     })
 }
 
-/// A service of known keys with any values.
+/// Generates a service with valid keys and arbitrary values.
 fn any_service() -> impl Strategy<Value = Node> {
     prop::collection::vec(
         (prop::sample::select(keys::SERVICE.names().collect::<Vec<_>>()).prop_map(str::to_owned), any_node()),
@@ -139,7 +139,7 @@ fn any_service() -> impl Strategy<Value = Node> {
     .prop_map(map)
 }
 
-/// A document whose services have known keys, so that the readers of these keys run.
+/// Generates a document whose services have valid keys, so that the parsers for those keys run.
 fn any_document() -> impl Strategy<Value = Node> {
     (any_service(), any_service(), any_node(), any_node()).prop_map(|(web, db, networks, volumes)| {
         let services = map(vec![("web".to_owned(), web), ("db".to_owned(), db)]);

@@ -1,11 +1,11 @@
-//! Tests that the table of keys is complete, and that every key has its verdict.
+//! Tests that the key table is complete, and that every key behaves according to its support status.
 
 use std::collections::BTreeSet;
 
 use super::{check, compose, web_verdicts, with_web};
 use crate::reading::keys::{self, Verdict};
 
-/// The service keys of the compose specification's JSON schema.
+/// The service keys in the JSON schema of the Compose specification.
 const SPECIFICATION: &str = "annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs \
     container_name cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset credential_spec \
     depends_on deploy develop device_cgroup_rules devices dns dns_opt dns_search domainname entrypoint env_file environment expose \
@@ -27,7 +27,8 @@ fn the_table_has_every_key_of_the_specification_and_the_legacy_ones_only() {
     assert_eq!(legacy, BTreeSet::from(["log_driver", "log_opt", "net", "volume_driver", "dockerfile"]));
 }
 
-/// A harmless value of each supported key, and the JSON that the spec has for it; empty where the spec does not change.
+/// A harmless value for each supported key, and the JSON that it produces in the spec. The JSON is empty if the spec
+/// does not change.
 const SUPPORTED: &[(&str, &str, &str)] = &[
     ("annotations", "{a: b}", r#""annotations":{"a":"b"}"#),
     ("build", ".", ""),

@@ -4,7 +4,7 @@ use jaco_types::{Mount, Protocol};
 
 use super::{check, compose, web, with_web};
 
-/// Host port, container port and protocol of each port that `web` publishes.
+/// Returns the host port, container port and protocol of each port that `web` publishes.
 fn published(keys: &str) -> Vec<(u16, u16, Protocol)> {
     web(keys).ports.iter().map(|p| (p.host_port, p.target, p.protocol)).collect()
 }

@@ -1,8 +1,8 @@
-//! Tests the `probe` of `jaco.yaml`.
+//! Tests `probe` in `jaco.yaml`.
 
 use super::*;
 
-/// The two checks in short, or the errors.
+/// Returns a summary of the two checks, or the errors.
 fn probe(text: &str, keys: &str) -> String {
     let jaco = format!("{{deployment: shop, services: [{{name: web, probe: {text}}}]}}");
     let (spec, diagnostics) = build_with(&jaco, &with_web(keys), &Options::default());

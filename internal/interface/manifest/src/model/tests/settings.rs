@@ -1,4 +1,4 @@
-//! Tests the settings of a service in each form that the specification allows.
+//! Tests service settings in every syntax that the Compose specification allows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-//! Tests the top-level keys: networks, volumes and the rest.
+//! Tests networks, volumes and the other top-level keys.
 
 use std::collections::BTreeSet;
 
 use super::{check, compose, verdicts, web};
 
-/// The verdicts for top-level keys beside a service that uses `net` and `vol`.
+/// Returns the diagnostic tags for top-level keys in a file with a service that uses `net` and `vol`.
 fn top(text: &str) -> BTreeSet<String> {
     verdicts(&compose(&format!("services: {{a: {{image: i, networks: [net], volumes: ['vol:/v']}}}}\n{text}")).1)
 }

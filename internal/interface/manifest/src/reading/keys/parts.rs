@@ -1,4 +1,4 @@
-//! Lists the keys of blocks inside a service, and of top-level networks, volumes, secrets and configs.
+//! Lists the keys of the blocks inside a service, and of top-level networks, volumes, secrets and configs.
 
 use super::{Table, later, no, note, yes};
 
@@ -62,10 +62,10 @@ pub static ROLLOUT: Table = Table {
     ],
 };
 
-/// One entry of `generic_resources`.
+/// An entry of `generic_resources`.
 pub static GENERIC_RESOURCE: Table = Table { scope: "generic_resources", keys: &[yes("discrete_resource_spec")] };
 
-/// Its `discrete_resource_spec`.
+/// The `discrete_resource_spec` of such an entry.
 pub static DISCRETE_RESOURCE: Table = Table { scope: "discrete_resource_spec", keys: &[yes("kind"), yes("value")] };
 
 /// `deploy.resources`.
@@ -80,16 +80,16 @@ pub static RESERVATIONS: Table = Table {
     keys: &[yes("cpus"), yes("devices"), yes("generic_resources"), yes("memory")],
 };
 
-/// One device request, of `gpus` or `deploy.resources.reservations.devices`.
+/// A device request in `gpus` or `deploy.resources.reservations.devices`.
 pub static DEVICE_REQUEST: Table = Table {
     scope: "devices",
     keys: &[yes("capabilities"), yes("count"), yes("device_ids"), yes("driver"), yes("options")],
 };
 
-/// The long form of `devices`.
+/// The long syntax of `devices`.
 pub static DEVICE: Table = Table { scope: "devices", keys: &[yes("permissions"), yes("source"), yes("target")] };
 
-/// One entry of the map form of `depends_on`.
+/// An entry in the mapping form of `depends_on`.
 pub static DEPENDENCY: Table =
     Table { scope: "depends_on", keys: &[yes("condition"), yes("required"), yes("restart")] };
 
@@ -110,7 +110,7 @@ pub static HEALTHCHECK: Table = Table {
 /// `logging`.
 pub static LOGGING: Table = Table { scope: "logging", keys: &[yes("driver"), yes("options")] };
 
-/// One entry of the map form of a service's `networks`.
+/// An entry in the mapping form of a service's `networks`.
 pub static ATTACHMENT: Table = Table {
     scope: "networks",
     keys: &[
@@ -126,7 +126,7 @@ pub static ATTACHMENT: Table = Table {
     ],
 };
 
-/// The long form of `ports`.
+/// The long syntax of `ports`.
 pub static PORT: Table = Table {
     scope: "ports",
     keys: &[
@@ -140,7 +140,7 @@ pub static PORT: Table = Table {
     ],
 };
 
-/// The long form of `volumes`.
+/// The long syntax of `volumes`.
 pub static MOUNT: Table = Table {
     scope: "volumes",
     keys: &[
@@ -156,7 +156,7 @@ pub static MOUNT: Table = Table {
     ],
 };
 
-/// `bind` of the long form.
+/// `bind` in the long syntax of `volumes`.
 pub static MOUNT_BIND: Table = Table {
     scope: "volumes.bind",
     keys: &[
@@ -167,16 +167,16 @@ pub static MOUNT_BIND: Table = Table {
     ],
 };
 
-/// `volume` of the long form.
+/// `volume` in the long syntax of `volumes`.
 pub static MOUNT_VOLUME: Table = Table {
     scope: "volumes.volume",
     keys: &[later("labels", "put them on the top-level volume"), yes("nocopy"), yes("subpath")],
 };
 
-/// `tmpfs` of the long form.
+/// `tmpfs` in the long syntax of `volumes`.
 pub static MOUNT_TMPFS: Table = Table { scope: "volumes.tmpfs", keys: &[yes("mode"), yes("size")] };
 
-/// One map of `ulimits`.
+/// The mapping form of an entry of `ulimits`.
 pub static ULIMIT: Table = Table { scope: "ulimits", keys: &[yes("hard"), yes("soft")] };
 
 /// A top-level network.
@@ -239,10 +239,10 @@ pub static RESTART_POLICY: Table = Table {
 pub static PLACEMENT: Table =
     Table { scope: "deploy.placement", keys: &[yes("constraints"), yes("max_replicas_per_node"), yes("preferences")] };
 
-/// One of its preferences.
+/// An entry of `deploy.placement.preferences`.
 pub static PREFERENCE: Table = Table { scope: "deploy.placement.preferences", keys: &[yes("spread")] };
 
-/// One entry of `post_start` or `pre_stop`.
+/// An entry of `post_start` or `pre_stop`.
 pub static HOOK: Table = Table {
     scope: "hook",
     keys: &[
@@ -254,6 +254,6 @@ pub static HOOK: Table = Table {
     ],
 };
 
-/// The long form of a service's `secrets` and `configs`.
+/// The long syntax of a service's `secrets` and `configs`.
 pub static SECRET_MOUNT: Table =
     Table { scope: "secrets", keys: &[yes("gid"), yes("mode"), yes("source"), yes("target"), yes("uid")] };

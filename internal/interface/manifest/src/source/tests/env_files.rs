@@ -72,7 +72,7 @@ fn keys_without_a_value_get_the_projects_variable() {
     let notes = warnings(&project);
     assert_eq!(notes.len(), 1, "{notes:?}");
     assert!(notes[0].contains("services.s.environment.NOPE: `NOPE`, `NOPE2` have no value here"), "{notes:?}");
-    // Every process has a `PATH`, but the process environment is not used.
+    // Every process has a `PATH`, so this shows that the process environment is not used.
     becomes("{environment: [PATH]}", "{environment: [PATH]}");
     let twice = Case::new(&[("compose.yml", "services: {a: {environment: [X]}, b: {environment: [X]}}")]).ok();
     assert_eq!(warnings(&twice).len(), 1);

@@ -98,7 +98,7 @@ fn the_length_of_a_chain_and_the_number_of_values_are_limited() {
         assert!(errors[0].contains("the project has more than 200000 values"), "{}", errors[0]);
         begin.spent()
     };
-    // Both pass the limit. Work that goes on after that makes the second many times longer.
+    // Both exceed the limit. If work continued after that point, the second would take many times longer.
     let (few, many) = (refusal_takes(20), refusal_takes(2000));
     assert!(many < few * 3, "{few:?} and {many:?}");
 }

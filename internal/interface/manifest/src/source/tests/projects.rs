@@ -1,4 +1,4 @@
-//! Tests the choice of files, variables, merging, profiles, and the text that is sent.
+//! Tests file selection, variables, merging, profiles, and the YAML that is sent to the daemon.
 
 use super::*;
 
@@ -100,7 +100,7 @@ fn variables_come_from_files_and_never_from_the_process_environment() {
     let dotenv = Case::new(&[compose, (".env", "IMAGE=y")]);
     dotenv.becomes("services: {web: {image: 'y:no path'}}");
     assert_eq!(warnings(&dotenv.ok()), ["variables come from `.env`; `environment:` in jaco.yaml chooses the file"]);
-    // A named file takes the place of `.env`.
+    // An explicit env file replaces `.env`.
     Case::new(&[compose, ("vars.env", ""), (".env", "IMAGE=y")]).becomes("services: {web: {image: 'none:no path'}}");
     let missing = Case::new(&[compose, ("jaco.yaml", "deployment: d\nenvironment: no.env")]);
     missing.fails("jaco.yaml:2:14: environment: the file of variables `no.env`: there is no such file");
@@ -242,7 +242,7 @@ fn a_text_that_grows_too_large_is_refused() {
     let services: String = (0..300).map(|i| format!("  s{i}: {{image: $A}}\n")).collect();
     let case = Case::new(&[("compose.yml", &format!("services:\n{services}")), ("vars.env", &format!("A={value}"))]);
     case.fails("the resolved compose text has");
-    // The client refuses a text that is too long for the daemon before it sends it.
+    // The client rejects a document that is too large for the daemon before sending it.
     let routes = format!("deployment: d\nx-notes: {}\n", "x".repeat(crate::MAX_TEXT_BYTES));
     Case::new(&[("jaco.yaml", &routes), ("compose.yml", "services: {a: {image: a}}\n")])
         .fails("at most 262144 are accepted");

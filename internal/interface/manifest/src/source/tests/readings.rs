@@ -1,9 +1,9 @@
-//! Tests where the two readings differ.
+//! Tests the differences between the two parsing modes.
 
 use super::Case;
 use crate::{Node, Reading};
 
-/// The value at a dotted path in each reading, or the diagnostics.
+/// Returns the value at a dotted path in each parsing mode, or the diagnostics.
 fn both(mut case: Case, path: &str) -> [String; 2] {
     case.request.current_folder = Some("/home/me/shop".to_owned());
     case.request.project_name = Some("shop".to_owned());

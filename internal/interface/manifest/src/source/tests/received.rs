@@ -1,4 +1,4 @@
-//! Tests how the daemon reads a text, which may come from any client.
+//! Tests how the daemon parses a received document, which may come from any client.
 
 use super::*;
 

@@ -1,15 +1,15 @@
-//! Tests that a file which cannot be read gets its own error, and none that only follows from it.
+//! Tests that an unreadable file produces its own error and no follow-on errors.
 
 use super::*;
 
-/// Without its variables, each key of this service gets a warning, a note or an error.
+/// Without its variables, each key of this service produces a warning, a note or an error.
 const NEEDS_VARIABLES: (&str, &str) =
     ("compose.yml", "services: {web: {image: 'web:${TAG}', environment: [A, 'B=${B:?}'], volumes: ['${DATA}/x:/x']}}");
 
 const ROUTE_TO_API: (&str, &str) =
     ("jaco.yaml", "deployment: d\nroutes: [{domain: a.example, service: api, port: 80}]");
 
-/// Asserts all diagnostics of reading and checking, by a part of each.
+/// Asserts that reading and validation produce exactly these diagnostics, each matched by a substring.
 #[track_caller]
 fn reports(case: &Case, expected: &[&str]) {
     let checked = crate::check(&MapFiles::new(case.files.clone()), &case.request, &Default::default());
