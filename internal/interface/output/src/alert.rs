@@ -1,4 +1,4 @@
-//! Formats the output of the commands below `alert`.
+//! Formats the output of the `alert` subcommands.
 
 use jaco_proto::v1;
 use jaco_types::{AlertSilence, ErrorCode, UserError};
@@ -15,11 +15,11 @@ use crate::text::{one_line, timestamp_seconds};
 pub struct AlertTarget {
     pub name: String,
     pub kind: String,
-    /// Only admins get it.
+    /// Shown only to admins.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host: String,
     pub added_at: String,
-    /// Why its last message has failed.
+    /// Why the last delivery failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub failure: String,
 }
@@ -31,7 +31,7 @@ pub struct OpenAlert {
     pub severity: &'static str,
     pub what: String,
     pub since: String,
-    /// The targets that have been told.
+    /// The targets that have been notified.
     pub told: Vec<String>,
     pub silenced: bool,
 }
@@ -39,7 +39,7 @@ pub struct OpenAlert {
 #[derive(Debug, Serialize)]
 pub struct Silence {
     pub subject: String,
-    /// `null` if it was ended.
+    /// `null` if the silence was removed.
     pub until: Option<String>,
     pub identity: String,
 }
@@ -58,7 +58,7 @@ pub struct RemovedTarget {
 
 #[derive(Serialize)]
 pub struct TestedTargets {
-    /// The node that has sent the message.
+    /// The node that sent the test message.
     pub hostname: String,
     pub targets: Vec<TestedTarget>,
 }
@@ -186,7 +186,7 @@ pub fn tested(v1::TestAlertsResponse { failures, hostname }: v1::TestAlertsRespo
     Listing::new(|targets| TestedTargets { hostname, targets }, ["TARGET", "RESULT"], failures.into_iter().map(row))
 }
 
-/// The error of a test that some target has not taken.
+/// Returns an error if the test message was not delivered to every target.
 pub fn test_failure(tested: &v1::TestAlertsResponse) -> Option<UserError> {
     let failed = tested.failures.iter().filter(|(_, failure)| !failure.is_empty());
     let reasons = Vec::from_iter(failed.map(|(name, failure)| format!("{name} ({failure})")));

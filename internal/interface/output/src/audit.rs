@@ -13,7 +13,7 @@ use crate::table::{Table, or_dash};
 use crate::text::{one_line, timestamp, timestamp_seconds};
 use crate::wrap::wrap;
 
-/// An event of the audit log.
+/// An audit event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Event {
     #[serde(rename = "type")]
@@ -53,14 +53,14 @@ impl Event {
     }
 }
 
-/// One line of a followed log. The columns have a fixed width, as the next lines are not known yet.
+/// One line of `--follow` output. The columns have fixed widths, because later lines are not known yet.
 impl Printable for Event {
     fn table(&self) -> String {
         let [time, kind, identity, index, payload] = self.cells().map(|cell| one_line(&cell));
         format!("{}\n", format!("{time}   {kind:<28}   {identity:<10}   {index:<10}   {payload}").trim_end())
     }
 
-    /// As the row of a table, it may fill the whole width.
+    /// Like a table row, the line may use the full terminal width.
     fn on_screen(&self, screen: &Screen) -> String {
         wrap(&self.table(), screen.columns)
     }

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::printable::Printable;
 
-/// The tokens and certificates that become invalid together with the old authority.
+/// The tokens and certificates that become invalid with the old CA.
 #[derive(Debug, Clone, Serialize)]
 pub struct Invalidated {
     pub join_tokens: u32,
@@ -19,7 +19,7 @@ impl From<&RotateCaResponse> for Invalidated {
 }
 
 impl Invalidated {
-    /// One line for people.
+    /// Returns a one-line summary.
     pub fn text(&self) -> String {
         let operators = match self.client_certificates.as_slice() {
             [] => "no client certificate".to_owned(),
@@ -32,7 +32,7 @@ impl Invalidated {
     }
 }
 
-/// The new authority.
+/// The new CA.
 #[derive(Debug, Serialize)]
 pub struct RotatedCa {
     pub ca_fingerprint: String,

@@ -1,4 +1,4 @@
-//! Formats what the autoscaler has chosen, for `status` and `explain`.
+//! Formats the autoscaler's decisions for `status` and `explain`.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub struct Autoscaling {
     pub replicas: u32,
     pub min: u32,
     pub max: u32,
-    /// By key of `autoscale`.
+    /// The target values, by `autoscale` key.
     pub targets: BTreeMap<String, u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_change: Option<Scaled>,
@@ -44,7 +44,7 @@ impl From<v1::Autoscaling> for Autoscaling {
 }
 
 impl Autoscaling {
-    /// A sentence without its subject.
+    /// Returns a sentence without its subject, which is the service name.
     pub fn text(&self) -> String {
         let Autoscaling { replicas, min, max, .. } = self;
         let state = match replicas {

@@ -11,7 +11,7 @@ pub struct Backup {
     pub bytes: u64,
     pub snapshot_index: u64,
     pub cluster_id: String,
-    /// Of the file, lower-case hex.
+    /// SHA-256 of the file, lower-case hex.
     pub sha256: String,
 }
 
@@ -32,7 +32,7 @@ pub struct Restored {
     pub cluster_id: String,
     pub snapshot_index: u64,
     pub hostname: String,
-    /// The host name in jacod.yaml, when that is another one.
+    /// The hostname in jacod.yaml, if it differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured_hostname: Option<String>,
 }

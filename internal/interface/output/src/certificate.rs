@@ -11,7 +11,7 @@ use crate::screen::Screen;
 use crate::table::{Table, or_dash};
 use crate::text::{age, timestamp_seconds};
 
-/// A time that is written as RFC 3339.
+/// A time that serializes as RFC 3339.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(into = "String")]
 struct Time(u64);
@@ -78,7 +78,8 @@ impl List {
         self.0.is_empty()
     }
 
-    /// The warnings and failures. Commands and DNS records in them get a line of their own, so that they can be copied.
+    /// Returns the warnings and failures. Commands and DNS records in them go on a separate line, so that they can be
+    /// copied.
     fn problems(&self, screen: Option<&Screen>) -> String {
         let texts = self.0.iter().flat_map(|row| {
             row.warning.clone().into_iter().chain(row.message.as_ref().map(|text| format!("{}: {text}", row.domain)))
@@ -177,7 +178,7 @@ impl Printable for Changed {
     }
 }
 
-/// `certificate authority`. Standard output has only the root, so that it can go into a file.
+/// `certificate authority`. Only the root certificate goes to standard output, so that it can be redirected to a file.
 #[derive(Debug, Serialize)]
 pub struct Root {
     pub domains: Vec<String>,
@@ -199,7 +200,7 @@ impl Printable for Root {
         self.root.clone()
     }
 
-    /// PEM is copied as a whole.
+    /// PEM must not be wrapped, because it is copied verbatim.
     fn on_screen(&self, _screen: &Screen) -> String {
         self.table()
     }

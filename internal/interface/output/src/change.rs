@@ -1,4 +1,4 @@
-//! Formats the output of `apply`, `rollback`, `delete`, and of dry runs.
+//! Formats the output of `apply`, `rollback`, `delete` and dry runs.
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,16 @@ pub struct Item {
     pub name: String,
 }
 
-/// A field that changes. The daemon does not send secret values, but a text in their place.
+/// A changed field. The daemon replaces secret values with a placeholder.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Update {
     pub kind: String,
     pub name: String,
     pub field: String,
-    /// Absent when the field was not set.
+    /// Absent if the field was not set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old: Option<String>,
-    /// Absent when the field is not set any more.
+    /// Absent if the field is no longer set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub new: Option<String>,
 }
@@ -40,10 +40,10 @@ pub struct Diff {
     pub removes: Vec<Item>,
     /// Replicas whose container is replaced.
     pub restarts: Vec<String>,
-    /// New and moving replicas, with their hosts.
+    /// New and rescheduled replicas, with their hosts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub placements: BTreeMap<String, String>,
-    /// Why the nodes refuse replicas, by service.
+    /// Why no node accepts a service's replicas, by service.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unplaced: BTreeMap<String, String>,
     /// The `pre_deploy` jobs that run first.
@@ -75,7 +75,7 @@ impl From<Option<v1::Diff>> for Diff {
 }
 
 impl Diff {
-    /// One line per difference; empty when there is none.
+    /// Returns one line per difference; empty if there is none.
     fn lines(&self) -> String {
         let adds = self.adds.iter().map(|item| format!("+ {}/{}", item.kind, item.name));
         let updates = self.updates.iter().map(|update| {
@@ -107,17 +107,17 @@ impl Diff {
     }
 }
 
-/// How a change ended, as far as the command waited for it.
+/// The result of a change, as far as the command waited for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     /// The change was accepted, and the command did not wait.
     Pending,
-    /// Every replica runs.
+    /// Every replica is running.
     Active,
     /// The new revision did not become healthy.
     Aborted,
-    /// The wait's deadline passed first.
+    /// The wait timed out.
     Timeout,
 }
 
@@ -139,7 +139,7 @@ pub struct Applied {
 }
 
 impl Applied {
-    /// The view of an answer; `outcome` is `None` when the command did not wait.
+    /// Creates the view from a response. `outcome` is `None` if the command did not wait.
     pub fn new(wire: v1::ApplyResponse, outcome: Option<Outcome>, local: Vec<Remark>) -> Result<Self, UserError> {
         Ok(Applied {
             deployment: wire.deployment,
@@ -181,7 +181,7 @@ pub struct RolledBack {
 }
 
 impl RolledBack {
-    /// The view of an answer; `outcome` is `None` when the command did not wait.
+    /// Creates the view from a response. `outcome` is `None` if the command did not wait.
     pub fn new(wire: v1::RollbackResponse, outcome: Option<Outcome>) -> Result<Self, UserError> {
         Ok(RolledBack {
             deployment: wire.deployment,
@@ -267,7 +267,7 @@ impl Printable for Deleted {
     }
 }
 
-/// The remarks of the client, and then those of the daemon that the client has not made.
+/// Returns the client's remarks, followed by the daemon's remarks that are not duplicates.
 fn joined(local: Vec<Remark>, wire: Vec<v1::Remark>) -> Result<Vec<Remark>, UserError> {
     let mut all = local;
     for remark in remarks(wire)? {

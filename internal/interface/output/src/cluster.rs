@@ -42,14 +42,14 @@ impl TryFrom<v1::NodeInfo> for NodeView {
     }
 }
 
-/// The nodes in the order in which people count: `n2` before `n10`.
+/// Converts the nodes and sorts them in natural order: `n2` before `n10`.
 pub fn nodes(wire: Vec<v1::NodeInfo>) -> Result<Vec<NodeView>, UserError> {
     let mut nodes = wire.into_iter().map(NodeView::try_from).collect::<Result<Vec<_>, _>>()?;
     nodes.sort_by(|a, b| natural(&a.hostname, &b.hostname));
     Ok(nodes)
 }
 
-/// The state of the cluster; `initialized` is false while there is none yet.
+/// The cluster status. `initialized` is false if the node is not in a cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Cluster {
     pub initialized: bool,
@@ -64,16 +64,16 @@ pub struct Cluster {
     pub raft_index: u64,
     pub quorum: bool,
     pub nodes: Vec<NodeView>,
-    /// 0 in the answer of an older daemon.
+    /// 0 in a response from an older daemon.
     #[serde(skip_serializing_if = "is_zero")]
     pub feature_level: u32,
-    /// The certificate authority is being replaced.
+    /// Whether a CA rotation is in progress.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub authority_changing: bool,
-    /// The nodes that cannot be reached, and for which the replacement waits.
+    /// The unreachable nodes that the rotation is waiting for.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub authority_waits_for: Vec<String>,
-    /// 0 in the answer of an older daemon, as is `store_quota_bytes`.
+    /// 0 in a response from an older daemon, like `store_quota_bytes`.
     #[serde(skip_serializing_if = "is_zero")]
     pub store_bytes: u64,
     #[serde(skip_serializing_if = "is_zero")]
@@ -85,7 +85,7 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Cluster {
-    /// The progress of a replacement of the certificate authority; empty when there is none.
+    /// Returns the progress of a CA rotation; empty if there is none.
     fn authority(&self) -> String {
         match (self.authority_changing, self.authority_waits_for.as_slice()) {
             (false, _) => String::new(),

@@ -1,4 +1,4 @@
-//! Formats the lists of secrets and of registry logins.
+//! Formats the lists of secrets and registry credentials.
 
 use jaco_proto::v1::{RegistryLogin, SecretSummary};
 

@@ -5,11 +5,11 @@ use serde::Serialize;
 use crate::printable::Printable;
 use crate::text::one_line;
 
-/// A node, and whether the bundle has its diagnostics.
+/// A node, and whether the bundle contains its diagnostics.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Node {
     pub hostname: String,
-    /// Whether its daemon sent the diagnostics.
+    /// Whether the node's daemon sent its diagnostics.
     pub collected: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -25,24 +25,24 @@ pub struct Summary {
     pub status: DeploymentStatus,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub status_details: BTreeMap<String, String>,
-    /// Absent if the daemon is of an older release.
+    /// Absent if the daemon is from an older release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<LatestChange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub autoscaling: Vec<Autoscaling>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preview: Option<Preview>,
-    /// The replicas that wait for a node.
+    /// The number of replicas that are waiting for a node.
     #[serde(skip)]
     pub unplaced_replicas: u32,
 }
 
-/// How the latest change of a deployment has ended.
+/// The outcome of a deployment's latest change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct LatestChange {
     pub revision: u64,
     pub state: ChangeState,
-    /// Why it has failed.
+    /// Why the change failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }
@@ -56,7 +56,7 @@ pub enum ChangeState {
 }
 
 impl LatestChange {
-    /// `None` for a state that this client does not know.
+    /// Returns `None` for a state that this client does not know.
     fn of(wire: v1::Outcome) -> Option<Self> {
         let state = match wire.state() {
             v1::outcome::State::Waiting => ChangeState::Waiting,
@@ -87,7 +87,7 @@ impl TryFrom<v1::Deployment> for Summary {
 }
 
 impl Summary {
-    /// The reason with its message, or all details as `k=v` when there is no reason.
+    /// Returns the reason with its message, or all details as `k=v` if there is no reason.
     pub fn details(&self) -> String {
         match (self.status_details.get("reason"), self.status_details.get("message")) {
             (Some(reason), Some(message)) => format!("{reason}: {message}"),
@@ -96,7 +96,7 @@ impl Summary {
         }
     }
 
-    /// The reason, and then all other details.
+    /// Returns the reason, followed by all other details.
     pub fn all_details(&self) -> String {
         let mut others = self.status_details.clone();
         if let [Some(reason), Some(service), Some(nodes)] = ["reason", "service", "nodes"].map(|key| others.get(key)) {
@@ -193,7 +193,7 @@ pub struct Service {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Detail {
     pub name: String,
-    /// The revision shown, which `--revision` may have chosen.
+    /// The revision that is shown, which `--revision` can select.
     pub revision: u64,
     pub applied_revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -241,7 +241,8 @@ impl TryFrom<v1::GetDeploymentResponse> for Detail {
 }
 
 impl Detail {
-    /// The whole text; `table` has the services. The files are the user's own, and are never wrapped.
+    /// Returns the full output; `table` lists the services. The manifests are the user's own files, and are never
+    /// wrapped.
     fn text(&self, heading: &str, table: &str, screen: Option<&Screen>) -> String {
         let mut text = format!(
             "Deployment:  {}\nRevision:    {}{}\nPrevious:    {}\nStatus:      {}\n",

@@ -1,4 +1,4 @@
-//! Formats the output of `events`: entries of the audit log, and the last states of replicas.
+//! Formats the output of `events`: audit log entries and recent replica state changes.
 
 use std::cmp::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,7 +14,7 @@ use crate::table::Table;
 use crate::text::{age, one_line, timestamp, timestamp_seconds};
 use crate::wrap::wrap;
 
-/// Something that happened.
+/// An audit event or a replica state change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Event {
     pub ts: String,
@@ -22,7 +22,7 @@ pub struct Event {
     pub object: String,
     /// The replica's new state, or the type of the audit event.
     pub event: String,
-    /// Further facts, for people.
+    /// Human-readable details.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub details: String,
     #[serde(skip)]
@@ -34,12 +34,12 @@ impl Event {
         Event { ts: timestamp(ts_ms), object: object.to_owned(), event: event.to_owned(), details, ts_ms }
     }
 
-    /// The order by time, and then by object.
+    /// Orders events by time, and then by object.
     pub fn order(&self, other: &Event) -> Ordering {
         (self.ts_ms, &self.object).cmp(&(other.ts_ms, &other.object))
     }
 
-    /// The last states of a replica.
+    /// Returns the recent state changes of a replica.
     pub fn of_replica(replica: &v1::Replica) -> Result<Vec<Event>, UserError> {
         let changed = |change: &v1::StateChange| {
             let cause = change.code.as_ref().map(|code| format!("{code} "));
@@ -50,7 +50,7 @@ impl Event {
     }
 }
 
-/// The details of an audit event that name its object, the most exact one first.
+/// The payload keys that can identify an audit event's object, most specific first.
 const OBJECTS: [&str; 8] =
     ["domain", "volume", "secret", "replica_id", "replica", "deployment", "hostname", "identity"];
 
@@ -68,7 +68,7 @@ impl From<v1::AuditEvent> for Event {
     }
 }
 
-/// One line of followed events. The columns have a fixed width, as the next lines are not known yet.
+/// One line of `--follow` output. The columns have fixed widths, because later lines are not known yet.
 impl Printable for Event {
     fn table(&self) -> String {
         let cells =
@@ -77,7 +77,7 @@ impl Printable for Event {
         format!("{}\n", format!("{time}   {object:<24}   {event:<14}   {details}").trim_end())
     }
 
-    /// As the row of a table, it may fill the whole width.
+    /// Like a table row, the line may use the full terminal width.
     fn on_screen(&self, screen: &Screen) -> String {
         wrap(&self.table(), screen.columns)
     }
@@ -108,7 +108,7 @@ impl Printable for List {
         self.layout().render()
     }
 
-    /// Shows ages in place of times, so that the details have more room.
+    /// Shows ages instead of timestamps, to leave more space for the details.
     fn on_screen(&self, screen: &Screen) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut table = Table::new(&["AGE", "OBJECT", "EVENT", "DETAILS"]);

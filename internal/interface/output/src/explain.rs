@@ -1,7 +1,7 @@
-//! Explains why replicas do not run.
+//! Explains why replicas are not running.
 //!
-//! An explanation has the whole reason, the last output of the health check and of the
-//! container, and a command that shows more.
+//! An explanation contains the full reason, the last output of the health check and the container, and a command that
+//! shows more.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,18 @@ use crate::screen::{Screen, Tone, wrapped};
 use crate::text::one_line;
 use crate::wrap::wrap_with_indent;
 
-/// Details that hold the output of a program, and the heading for each.
+/// The details that contain process output, each with its heading.
 const OUTPUTS: [(&str, &str); 2] =
     [("health_output", "its health check printed:"), ("last_log", "the last lines of its log:")];
 
-/// How many lines of an output are shown, from its end.
+/// The number of trailing output lines to show.
 const MAX_LINES: usize = 10;
 
-/// How many replicas are named; the others are only counted.
+/// The number of replicas to list by name; the rest are only counted.
 const MAX_NAMES: usize = 3;
 
-/// Explains every replica that has a reason, the most urgent first. Replicas of a service with
-/// the same reason share one explanation.
+/// Explains every replica that has a reason, most urgent first. Replicas of one service with the same reason share an
+/// explanation.
 pub fn explain<'r>(replicas: impl IntoIterator<Item = &'r Summary>, screen: Option<&Screen>) -> String {
     let mut groups: BTreeMap<(Urgency, &str, &str, String), Vec<&Summary>> = BTreeMap::new();
     for replica in replicas {
@@ -54,14 +54,14 @@ fn names(replicas: &[&Summary]) -> String {
     }
 }
 
-/// A paragraph that begins with a mark: a red cross for a failure.
+/// Formats a paragraph that starts with a status symbol: a red cross for a failure.
 pub fn marked(failed: bool, text: &str, screen: Option<&Screen>) -> String {
     let (mark, tone) = if failed { ("✗", Tone::Bad) } else { ("…", Tone::Waiting) };
     let mark = screen.map_or_else(|| mark.to_owned(), |screen| screen.paint(tone, mark));
     hanging(&format!("{mark} {}", one_line(text).trim()), 2, screen)
 }
 
-/// The last output of the health check and of the container, if the details have it. It is never wrapped.
+/// Returns the last output of the health check and the container, if the details contain any. It is never wrapped.
 pub fn outputs(details: &BTreeMap<String, String>, indent: &str) -> String {
     let mut text = String::new();
     for (name, heading) in OUTPUTS {
@@ -75,18 +75,18 @@ pub fn outputs(details: &BTreeMap<String, String>, indent: &str) -> String {
     text
 }
 
-/// The details without the output of programs, which is printed separately.
+/// Returns the details without process output, which is printed separately.
 pub fn without_outputs(details: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let is_output = |name: &str| OUTPUTS.iter().any(|(output, _)| *output == name);
     details.iter().filter(|(name, _)| !is_output(name)).map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// A line with its line break. On a terminal it is wrapped, and its further lines are indented by `indent` columns.
+/// Returns the line with a trailing newline. On a terminal it is wrapped, with a hanging indent of `indent` columns.
 pub(super) fn hanging(line: &str, indent: usize, screen: Option<&Screen>) -> String {
     screen.map_or_else(|| line.to_owned(), |screen| wrap_with_indent(line, indent, screen.text_width())) + "\n"
 }
 
-/// The command that shows more: the log if the container has run, or else the replica's history.
+/// Returns the command that shows more: the logs if the container has run, or else the replica's history.
 fn more(replica: &Summary) -> String {
     let has_run = replica.state == ReplicaState::Degraded || replica.details.contains_key("exit_code");
     if !has_run && replica.code.as_deref() != Some(ErrorCode::RestartExhausted.as_str()) {

@@ -1,8 +1,8 @@
-//! Defines the JSON and YAML output of the commands whose text is one sentence or one table. Times are RFC 3339.
+//! Defines the JSON and YAML output of commands whose text output is one sentence or one table. Times are RFC 3339.
 
 use serde::Serialize;
 
-/// Of `backup --dir`.
+/// The output of `backup --dir`.
 #[derive(Serialize)]
 pub struct BackupSet {
     pub path: String,
@@ -10,7 +10,7 @@ pub struct BackupSet {
     pub removed: usize,
 }
 
-/// Of `backup schedule`, on a node that has one.
+/// The output of `backup schedule` on a node that has a schedule.
 #[derive(Serialize)]
 pub struct BackupSchedule {
     pub at: String,
@@ -21,14 +21,14 @@ pub struct BackupSchedule {
     pub failed: bool,
 }
 
-/// Of `backup schedule`, on a node that has none.
+/// The output of `backup schedule` on a node that has no schedule.
 #[derive(Default, Serialize)]
 pub struct NoBackupSchedule {
     pub at: String,
     pub scheduled: bool,
 }
 
-/// Of `cluster upgrade`.
+/// The output of `cluster upgrade`.
 #[derive(Serialize)]
 pub struct UpgradedNodes {
     pub nodes: Vec<UpgradedNode>,
@@ -41,7 +41,7 @@ pub struct UpgradedNode {
     pub to: String,
 }
 
-/// Of `explain` for a replica.
+/// The output of `explain` for a replica.
 #[derive(Serialize)]
 pub struct Placement {
     pub replica_id: String,
@@ -60,7 +60,7 @@ pub struct NodeFit {
     pub remedy: Option<String>,
 }
 
-/// Of `job list` for deployments.
+/// The output of `job list` for deployments.
 #[derive(Serialize)]
 pub struct Jobs {
     pub jobs: Vec<JobFacts>,
@@ -77,7 +77,7 @@ pub struct JobFacts {
     pub runs: Vec<RunFacts>,
 }
 
-/// Of `job list` for one job.
+/// The output of `job list` for one job.
 #[derive(Serialize)]
 pub struct Runs {
     pub runs: Vec<RunFacts>,
@@ -96,34 +96,34 @@ pub struct RunFacts {
     pub ended_at: Option<String>,
 }
 
-/// Of `job run --no-wait`.
+/// The output of `job run --no-wait`.
 #[derive(Serialize)]
 pub struct StartedRun {
     pub run: u32,
 }
 
-/// Of `logs purge`.
+/// The output of `logs purge`.
 #[derive(Serialize)]
 pub struct PurgedLogs {
-    /// Those that had the text. Absent if all lines were deleted.
+    /// The number of lines that contained the text. Absent if all lines were deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lines: Option<u64>,
 }
 
-/// Of `node cordon`.
+/// The output of `node cordon`.
 #[derive(Serialize)]
 pub struct Cordoned {
     pub hostname: String,
     pub schedulable: bool,
 }
 
-/// Of `node accept-data` and `node reset`.
+/// The output of `node accept-data` and `node reset`.
 #[derive(Serialize)]
 pub struct NamedNode {
     pub hostname: String,
 }
 
-/// Of `node label`.
+/// The output of `node label`.
 #[derive(Serialize)]
 pub struct Labels {
     pub labels: Vec<Label>,
@@ -135,31 +135,31 @@ pub struct Label {
     pub value: String,
 }
 
-/// Of `port-forward`.
+/// The output of `port-forward`.
 #[derive(Serialize)]
 pub struct Forwarding {
     pub address: String,
 }
 
-/// Of `ui`.
+/// The output of `ui`.
 #[derive(Serialize)]
 pub struct DashboardLink {
     pub url: String,
 }
 
-/// Of `ui --log-out`.
+/// The output of `ui --log-out`.
 #[derive(Serialize)]
 pub struct EndedLogins {
     pub ended: u32,
 }
 
-/// Of `registry list`.
+/// The output of `registry list`.
 #[derive(Serialize)]
 pub struct Logins {
     pub credentials: Vec<Login>,
 }
 
-/// Of `registry login`.
+/// The output of `registry login`.
 #[derive(Serialize)]
 pub struct Login {
     pub registry: String,
@@ -167,21 +167,21 @@ pub struct Login {
     pub updated_at: String,
 }
 
-/// Of `registry logout`.
+/// The output of `registry logout`.
 #[derive(Serialize)]
 pub struct Logout {
     pub registry: String,
     pub removed: bool,
 }
 
-/// Of `rollout pause`, `resume` and `abort`.
+/// The output of `rollout pause`, `resume` and `abort`.
 #[derive(Serialize)]
 pub struct RolloutChanged {
     pub deployment: String,
     pub state: &'static str,
 }
 
-/// Of `secret list`.
+/// The output of `secret list`.
 #[derive(Serialize)]
 pub struct Secrets {
     pub secrets: Vec<SecretFacts>,
@@ -194,20 +194,20 @@ pub struct SecretFacts {
     pub deployments: Vec<String>,
 }
 
-/// Of `secret set` and `rotate`.
+/// The output of `secret set` and `rotate`.
 #[derive(Serialize)]
 pub struct SecretStored {
     pub secret: String,
     pub restarted: Vec<String>,
 }
 
-/// Of `secret remove`.
+/// The output of `secret remove`.
 #[derive(Serialize)]
 pub struct SecretRemoved {
     pub secret: String,
 }
 
-/// Of `volume list`.
+/// The output of `volume list`.
 #[derive(Serialize)]
 pub struct Volumes {
     pub volumes: Vec<VolumeFacts>,
@@ -215,7 +215,7 @@ pub struct Volumes {
     pub replaced: Vec<VolumeFacts>,
 }
 
-/// Of `cluster readdress`.
+/// The output of `cluster readdress`.
 #[derive(Serialize)]
 pub struct Readdressed {
     /// The address of each node that was found.
@@ -223,14 +223,14 @@ pub struct Readdressed {
     pub missing: Vec<String>,
 }
 
-/// Of `volume prune`.
+/// The output of `volume prune`.
 #[derive(Serialize)]
 pub struct Pruned {
     pub volumes: Vec<VolumeFacts>,
     pub dry_run: bool,
 }
 
-/// Of `volume inspect`.
+/// The output of `volume inspect`.
 #[derive(Serialize)]
 pub struct VolumeFacts {
     pub volume: String,
@@ -243,28 +243,28 @@ pub struct VolumeFacts {
     pub generation: u64,
     pub kind: String,
     pub bytes: Option<u64>,
-    /// The period of the writes that only a diverged copy has.
+    /// The time range of the writes that exist only in a diverged copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diverged_from: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diverged_until: Option<String>,
 }
 
-/// Of `volume backup`, `restore`, `move`, `remove`, `use` and `start-empty`.
+/// The output of `volume backup`, `restore`, `move`, `remove`, `use` and `start-empty`.
 #[derive(Serialize)]
 pub struct VolumeDone {
     pub volume: String,
     pub host: String,
 }
 
-/// Of `image list`.
+/// The output of `image list`.
 #[derive(Serialize)]
 pub struct Images {
     pub images: Vec<ImageFacts>,
     pub nodes: Vec<ImageStoreFacts>,
 }
 
-/// An image of `image list`.
+/// An image in `image list`.
 #[derive(Serialize)]
 pub struct ImageFacts {
     pub image: String,
@@ -281,7 +281,7 @@ pub struct ImageFacts {
     pub lookup_error: Option<String>,
 }
 
-/// A service that runs an image, or has run it.
+/// A service that uses an image, or used it in an earlier revision.
 #[derive(Serialize)]
 pub struct ImageUserFacts {
     pub deployment: String,
@@ -302,7 +302,7 @@ pub struct ImageStoreFacts {
     pub error: Option<String>,
 }
 
-/// Of `image prune`.
+/// The output of `image prune`.
 #[derive(Serialize)]
 pub struct ImagePrune {
     pub dry_run: bool,
@@ -310,13 +310,13 @@ pub struct ImagePrune {
     pub tags: Vec<String>,
 }
 
-/// Of `image remove`.
+/// The output of `image remove`.
 #[derive(Serialize)]
 pub struct RemovedImage {
     pub image: String,
 }
 
-/// Of `push`.
+/// The output of `push`.
 #[derive(Serialize)]
 pub struct Push {
     pub image: String,
@@ -326,7 +326,7 @@ pub struct Push {
     pub sent_bytes: u64,
 }
 
-/// What `image prune` has removed on a node.
+/// What `image prune` removed on a node.
 #[derive(Serialize)]
 pub struct PrunedNode {
     pub hostname: String,

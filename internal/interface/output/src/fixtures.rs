@@ -1,18 +1,18 @@
-//! Makes answers of a daemon for tests.
+//! Builds daemon responses for tests.
 
 use std::collections::BTreeMap;
 
 use jaco_proto::v1;
 
-/// The time of the answers, 2023-11-14T22:13:20Z; milliseconds since the Unix epoch.
+/// The time of the responses, 2023-11-14T22:13:20Z, in milliseconds since the Unix epoch.
 pub const TIME: u64 = 1_700_000_000_000;
 
-/// A sorted map of text.
+/// Builds a sorted string map.
 pub fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// A deployment at revision 4, active.
+/// Returns an active deployment at revision 4.
 pub fn deployment() -> v1::Deployment {
     v1::Deployment {
         autoscaling: Vec::new(),
@@ -29,7 +29,7 @@ pub fn deployment() -> v1::Deployment {
     }
 }
 
-/// A healthy replica of that deployment.
+/// Returns a healthy replica of that deployment.
 pub fn replica(id: &str) -> v1::Replica {
     v1::Replica {
         id: id.into(),
@@ -51,7 +51,7 @@ pub fn replica(id: &str) -> v1::Replica {
     }
 }
 
-/// A replica whose process ends again and again.
+/// Returns a replica in a crash loop.
 pub fn failing(id: &str) -> v1::Replica {
     v1::Replica {
         state: v1::ReplicaState::Failed.into(),
@@ -82,7 +82,7 @@ pub fn route() -> v1::Route {
     }
 }
 
-/// The deployment with a healthy replica, a failed one and a route.
+/// Returns the deployment with a healthy replica, a failed replica and a route.
 pub fn status() -> v1::StatusResponse {
     v1::StatusResponse {
         deployments: vec![deployment()],
@@ -93,7 +93,7 @@ pub fn status() -> v1::StatusResponse {
     }
 }
 
-/// A difference with one change of each kind.
+/// Returns a diff with one change of each kind.
 pub fn diff() -> v1::Diff {
     v1::Diff {
         adds: vec![v1::DiffItem { kind: "service".into(), name: "cache".into() }],

@@ -1,4 +1,4 @@
-//! Formats the list of images, and what a prune has removed.
+//! Formats the output of `image list` and `image prune`.
 
 use jaco_proto::v1::{ClusterImage, ImageStore, ListImagesResponse, PruneImagesResponse, PrunedImages};
 use jaco_types::size_text;

@@ -24,7 +24,7 @@ pub struct Initialized {
 }
 
 impl Initialized {
-    /// `in_advice` stands where the advice has a line break in a pipe.
+    /// `separator` is inserted in the middle of the advice: a newline for piped output, or a space on a terminal.
     fn text(&self, in_advice: &str) -> String {
         let mut text = format!(
             "cluster_id: {}\noperator_token: {}\nrecovery_key: {}\ncluster_name: {}\nca_fingerprint: {}\n",

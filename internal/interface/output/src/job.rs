@@ -1,4 +1,4 @@
-//! Formats the lists of jobs and of their runs.
+//! Formats the lists of jobs and job runs.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ pub fn runs(job: &Job) -> Listing {
         .with_notes(newest_first().filter_map(|run| reason(job, run)))
 }
 
-/// Whether a run has failed, and why it has or why it waits.
+/// Returns whether a run has failed, and why it failed or is waiting.
 pub fn reason(job: &Job, run: &JobRun) -> Option<(bool, String)> {
     (!run.reason.is_empty()).then(|| {
         (run.ended_at_ms.is_some(), format!("job {}/{}, run {}: {}", job.deployment, job.name, run.number, run.reason))

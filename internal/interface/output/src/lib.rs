@@ -1,4 +1,5 @@
-//! Turns the daemon's answers into the documented output: the tables of `jaco`, and the JSON of `jaco -o json` and of the HTTP API. Pure.
+//! Converts the daemon's responses into the documented output: `jaco` tables, and the JSON for `jaco -o json` and the
+//! HTTP API. Does no I/O.
 
 #![expect(missing_docs, reason = "the fields of a view are its JSON keys, which `docs/reference/jaco.md` explains")]
 
@@ -55,7 +56,7 @@ pub mod wrap;
 use jaco_proto::{Unknown, v1};
 use jaco_types::{DeploymentStatus, ErrorCode, NodeState, ReplicaState, UserError};
 
-/// The error for a value that this version of the client does not know.
+/// Returns the error for a value that this client version does not support.
 fn newer_daemon(unknown: &Unknown) -> UserError {
     UserError::new(
         ErrorCode::VersionIncompatible,
@@ -65,35 +66,35 @@ fn newer_daemon(unknown: &Unknown) -> UserError {
     )
 }
 
-/// The error for a number that the enumeration on the wire does not have.
+/// Returns the error for a number that the protobuf enum does not define.
 fn out_of_range(what: &'static str, value: i32) -> UserError {
     newer_daemon(&Unknown { what, value })
 }
 
-/// The state of a replica on the wire.
+/// Decodes a replica state from its protobuf value.
 pub fn replica_state(value: i32) -> Result<ReplicaState, UserError> {
     let wire = v1::ReplicaState::try_from(value).map_err(|_| out_of_range("replica state", value))?;
     ReplicaState::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
 }
 
-/// The status of a deployment on the wire.
+/// Decodes a deployment status from its protobuf value.
 pub fn deployment_status(value: i32) -> Result<DeploymentStatus, UserError> {
     let wire = v1::DeploymentStatus::try_from(value).map_err(|_| out_of_range("deployment status", value))?;
     DeploymentStatus::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
 }
 
-/// The state of a node on the wire.
+/// Decodes a node state from its protobuf value.
 pub fn node_state(value: i32) -> Result<NodeState, UserError> {
     let wire = v1::NodeState::try_from(value).map_err(|_| out_of_range("node state", value))?;
     NodeState::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
 }
 
-/// Upper case, as tables show enumerations.
+/// Converts an enum value to upper case, as tables show it.
 fn upper(word: &str) -> String {
     word.to_ascii_uppercase()
 }
 
-/// `k=v` pairs in the map's order.
+/// Formats `k=v` pairs in map order.
 fn pairs(details: &std::collections::BTreeMap<String, String>) -> String {
     details.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
 }

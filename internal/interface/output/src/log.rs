@@ -19,10 +19,10 @@ pub struct Line {
     pub service: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// Whether the text begins with the time.
+    /// Whether to prefix the line with its timestamp.
     #[serde(skip)]
     pub shows_time: bool,
-    /// The terminal's code of the colour that marks the replica.
+    /// The ANSI color code that identifies the replica.
     #[serde(skip)]
     pub colour: Option<u8>,
 }
@@ -46,11 +46,11 @@ impl From<v1::LogLine> for Line {
 impl Printable for Line {
     fn table(&self) -> String {
         let time = if self.shows_time { format!("{} ", self.ts) } else { String::new() };
-        // The host of such a line is that of the ingress, and the line names the replica.
+        // For an ingress line, the host is the ingress node, and the line itself names the replica.
         let name = if self.stream == "ingress" { &self.stream } else { &self.replica_id };
         let origin = format!("{time}[{name}@{}]", self.host);
         match self.colour {
-            // The colour is reset first, as the previous line may have left its own.
+            // Reset the color first, because the previous line may have left one set.
             Some(colour) => format!("\x1b[0;{colour}m{origin}\x1b[0m {}\n", self.line),
             None => format!("{origin} {}\n", self.line),
         }

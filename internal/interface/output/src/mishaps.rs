@@ -1,18 +1,18 @@
-//! Formats what has gone wrong with a replica, also if it runs again.
+//! Formats a replica's past failures, which are shown even after it recovers.
 
 use jaco_proto::v1;
 use serde::Serialize;
 
 use crate::text::{timestamp, timestamp_seconds};
 
-/// A replica's last failure, and its last kills for memory.
+/// A replica's last failure and its recent OOM kills.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Mishaps {
     #[serde(skip_serializing_if = "Option::is_none")]
     last_ending: Option<LastEnding>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     memory_kills: Vec<String>,
-    /// The newest of them in words; empty if it concerns an earlier container.
+    /// A description of the most recent event; empty if it concerns an earlier container.
     #[serde(skip)]
     pub text: String,
 }

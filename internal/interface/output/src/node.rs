@@ -13,7 +13,7 @@ use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
 use crate::text::{duration, timestamp};
 
-/// A loop of the daemon.
+/// One of the daemon's control loops.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Loop {
     pub name: String,
@@ -24,13 +24,13 @@ pub struct Loop {
     pub last_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_run_at: Option<String>,
-    /// How long the loop has been due to run, milliseconds; 0 when it is up to date.
+    /// How long the loop has been overdue, in milliseconds; 0 if it is up to date.
     pub lag_ms: u64,
     #[serde(skip)]
     last_run_at_ms: Option<u64>,
 }
 
-/// A node's daemon.
+/// The status of a node's daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Node {
     pub hostname: String,
@@ -68,7 +68,7 @@ impl TryFrom<v1::NodeStatusResponse> for Node {
 }
 
 impl Node {
-    /// The text before the table.
+    /// Returns the text above the table.
     fn facts(&self) -> String {
         let mut text = format!(
             "Node:      {}\nVersion:   {}\nStatus:    {}\nLog level: {}\n",

@@ -79,7 +79,7 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    /// The view of an answer and of the token that the client made.
+    /// Creates the view from the response and the client-generated token.
     pub fn new(token: String, wire: v1::IssueJoinTokenResponse, show_ca: bool) -> Self {
         JoinToken {
             token,
@@ -118,7 +118,7 @@ pub struct Joined {
     pub hostname: String,
     pub status: NodeState,
     pub systemd_enabled: bool,
-    /// Why the mesh does not reach the other nodes.
+    /// Why the node cannot reach the other nodes over the mesh.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh_problem: Option<String>,
     /// A sentence about the systemd unit.
@@ -136,7 +136,7 @@ impl Printable for Joined {
     }
 }
 
-/// A replica that moved.
+/// A rescheduled replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Migrated {
     pub replica_id: String,
@@ -160,7 +160,7 @@ fn moved(migrated: &[Migrated], dropped: &[String]) -> String {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Removed {
     pub hostname: String,
-    /// Whether the node has left the cluster already.
+    /// Whether the node has already left the cluster.
     pub removed: bool,
     pub forced: bool,
     pub migrated: Vec<Migrated>,
@@ -168,7 +168,7 @@ pub struct Removed {
 }
 
 impl Removed {
-    /// The view of the last progress, which is `None` when the command did not wait.
+    /// Creates the view from the last progress report, which is `None` if the command did not wait.
     pub fn new(hostname: String, forced: bool, progress: Option<v1::NodeProgressResponse>) -> Self {
         let removed = progress.is_some();
         let progress = progress.unwrap_or_default();
@@ -194,10 +194,10 @@ pub struct Drained {
     pub hostname: String,
     /// Whether no replica is left on the node.
     pub drained: bool,
-    /// The replicas that cannot move, with the reason.
+    /// The replicas that cannot be rescheduled, with the reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub staying: BTreeMap<String, String>,
-    /// After `--force`: the volumes that the node keeps.
+    /// After `--force`: the volumes that remain on the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_volumes: Vec<String>,
     pub migrated: Vec<Migrated>,
@@ -205,7 +205,7 @@ pub struct Drained {
 }
 
 impl Drained {
-    /// The view of the last progress, which is `None` when the command did not wait.
+    /// Creates the view from the last progress report, which is `None` if the command did not wait.
     pub fn new(hostname: String, progress: Option<v1::NodeProgressResponse>) -> Self {
         let drained = progress.as_ref().is_some_and(|progress| progress.staying.is_empty());
         let progress = progress.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Formats what a deployment has as a preview.
+//! Formats the details of a preview deployment.
 
 use jaco_proto::v1;
 use serde::Serialize;
@@ -21,13 +21,13 @@ impl From<v1::Preview> for Preview {
 }
 
 impl Preview {
-    /// For the end of its apply. Each URL stands alone on its line, to be copied.
+    /// Returns the lines printed after an apply. Each URL is on its own line, so that it can be copied.
     pub(crate) fn lines(&self, name: &str) -> String {
         let urls = String::from_iter(self.urls.iter().map(|url| one_line(url) + "\n"));
         format!("Preview {name} will be deleted with its data at {}\n{urls}", self.expires_at)
     }
 
-    /// For a status.
+    /// Returns the line shown in `status`.
     pub(crate) fn sentence(&self, name: &str) -> String {
         format!("{name} {}is deleted at {}", if self.asleep { "sleeps, and " } else { "" }, self.expires_at)
     }

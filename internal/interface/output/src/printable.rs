@@ -1,4 +1,4 @@
-//! Defines what a result needs in order to be printed.
+//! Defines the traits that command results implement to be printed.
 
 use std::fmt::Display;
 
@@ -7,30 +7,31 @@ use serde::Serialize;
 use crate::screen::Screen;
 use crate::table::Table;
 
-/// A result that a command prints. Its serialised form is the JSON and YAML output: fields keep the documented order, and
-/// maps are sorted.
+/// A result that a command prints. Its serialized form is the JSON and YAML output: fields keep the documented order,
+/// and maps are sorted.
 pub trait Printable: Serialize {
-    /// The text for a pipe or a file. Every line ends with a line break, and nothing is cut.
+    /// Returns the text for a pipe or a file. Every line ends with a newline, and nothing is truncated.
     fn table(&self) -> String;
 
-    /// The text for a terminal: by default that for a pipe, wrapped. A view with tables fits those and wraps the rest itself, and one with
-    /// the user's own text leaves that as it is. Nothing may be cut: users copy names, commands, tokens and fingerprints.
+    /// Returns the text for a terminal; by default, the piped text, wrapped. A view with tables fits them to the
+    /// terminal and wraps the rest itself. The user's own text is left unchanged. Nothing may be truncated, because
+    /// users copy names, commands, tokens and fingerprints.
     fn on_screen(&self, screen: &Screen) -> String {
         screen.wrap(&self.table())
     }
 
-    /// Only the essential value, for `--quiet`. Every line ends with a line break.
+    /// Returns only the essential value, for `--quiet`. Every line ends with a newline.
     fn quiet(&self) -> String;
 }
 
 /// A result whose text is one table.
 pub trait Tabular: Serialize {
-    /// Whether a terminal gets the cells of the last column wrapped in that column, and not below their rows.
+    /// Whether, on a terminal, the last column wraps within the column instead of moving below its row.
     const WRAPS_LAST_COLUMN: bool = false;
 
     fn layout(&self) -> Table;
 
-    /// What `--quiet` prints of each row.
+    /// Returns what `--quiet` prints for each row.
     fn subjects(&self) -> impl Iterator<Item = impl Display>;
 }
 
@@ -48,7 +49,7 @@ impl<T: Tabular> Printable for T {
     }
 }
 
-/// A view with the field `stale` after its own fields. It is for the answers of a node that has no majority.
+/// A view followed by a `stale` field, for responses from a node that has no quorum.
 #[derive(Serialize)]
 pub struct Marked<'a, V> {
     #[serde(flatten)]

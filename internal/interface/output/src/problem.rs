@@ -1,4 +1,4 @@
-//! Formats the problems of the cluster.
+//! Formats the list of cluster problems.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use super::explain::{hanging, marked};
 use crate::screen::Screen;
 use crate::text::{age, one_line, timestamp_seconds};
 
-/// On a screen, so many of the problems that follow from one cause are named.
+/// The number of symptoms per root cause that are listed on a terminal.
 const MAX_EFFECTS: usize = 3;
 
-/// Something that is wrong.
+/// A condition that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Problem {
     pub kind: String,
@@ -25,7 +25,7 @@ pub struct Problem {
     pub advice: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
-    /// `<kind>:<subject>` of the problem that explains it.
+    /// The `<kind>:<subject>` of the root cause.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cause: String,
     #[serde(skip)]
@@ -43,7 +43,7 @@ impl From<v1::Problem> for Problem {
     }
 }
 
-/// Each cause with its advice, and below it what follows from it. In a pipe nothing is left out.
+/// Formats each root cause with its symptoms and advice. Piped output omits nothing.
 pub fn text(problems: &[Problem], screen: Option<&Screen>) -> String {
     let id = |problem: &Problem| format!("{}:{}", problem.kind, problem.subject);
     let ids = std::collections::BTreeSet::from_iter(problems.iter().map(id));

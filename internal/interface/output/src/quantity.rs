@@ -1,18 +1,18 @@
-//! Lists the quantities of the usage history, and how each is shown in a terminal and on the dashboard.
+//! Lists the metrics in the usage history, and how each is displayed in a terminal and on the dashboard.
 
 use jaco_text::number;
 use jaco_types::size_text;
 
 pub struct Quantity {
-    /// As a curve names it.
+    /// The name that time series use.
     pub name: &'static str,
-    /// For a narrow column.
+    /// A short label for a narrow column.
     pub label: &'static str,
     pub title: &'static str,
-    /// A terminal draws it also when it shows all subjects.
+    /// Whether a terminal charts this metric even when it shows all subjects.
     pub is_main: bool,
     pub figure: fn(f32) -> String,
-    /// The least value at the top of a chart, so that the noise of an idle subject is not drawn as a storm.
+    /// The minimum value for the top of a chart's axis, so that noise from an idle subject does not look like a spike.
     pub least_top: f32,
 }
 
@@ -29,7 +29,7 @@ const fn flow(name: &'static str, label: &'static str, title: &'static str) -> Q
     Quantity { name, label, title, is_main: false, figure, least_top: 1000.0 }
 }
 
-/// In the order of the dashboard.
+/// All metrics, in dashboard order.
 pub static QUANTITIES: [Quantity; 11] = [
     rate("requests_per_second", "answers", "Requests"),
     rate("errors_per_second", "5xx", "Answers with 5xx"),

@@ -1,4 +1,4 @@
-//! Formats notes and warnings about a manifest, or about the way in which it is served.
+//! Formats notes and warnings about a manifest or how it is served.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub struct Remark {
     pub code: String,
     /// What was found, and what to do about it.
     pub message: String,
-    /// Further facts by name.
+    /// Additional details by key.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub details: BTreeMap<String, String>,
 }
@@ -32,13 +32,13 @@ impl TryFrom<v1::Remark> for Remark {
 }
 
 impl Remark {
-    /// A remark of this client that is about no place in the files.
+    /// Creates a client-side remark that does not refer to a location in the files.
     pub fn plain(severity: &'static str, message: String) -> Self {
         Remark { severity, code: ErrorCode::ValidationFailed.as_str().to_owned(), message, details: BTreeMap::new() }
     }
 
-    /// Whether another remark is about the same finding. Client and daemon check the same
-    /// texts, but have other names for the files.
+    /// Whether `other` reports the same finding. The client and the daemon check the same content, but use different
+    /// file names.
     pub fn says_the_same(&self, other: &Remark) -> bool {
         let subject = |remark: &Remark| (remark.details.get("service").cloned(), remark.details.get("field").cloned());
         let is_unset = |remark: &Remark| remark.severity == "note" && remark.details.contains_key("variable");
@@ -47,7 +47,7 @@ impl Remark {
             || (self.code == other.code && subject(self) == subject(other) && subject(self) != (None, None))
     }
 
-    /// The line on standard error.
+    /// Returns the line to print to standard error.
     pub fn line(&self) -> String {
         let word = if self.severity == "warning" { "Warning" } else { "Note" };
         format!("{word}: {}", one_line(&self.message))

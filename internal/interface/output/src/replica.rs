@@ -35,7 +35,7 @@ pub struct Summary {
     pub restart_count: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_at: Option<String>,
-    /// Published ports that lead to its service.
+    /// The published ports that forward to the replica's service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,9 +67,9 @@ impl From<v1::PullProgress> for Pull {
 }
 
 impl Pull {
-    /// For people: `layers 2/5, 10.0MB of 45.0MB`.
+    /// Returns a summary such as `layers 2/5, 10.0MB of 45.0MB`.
     pub fn text(&self) -> String {
-        // The engine names the layers only when it has the manifest.
+        // Docker lists the layers only after it has fetched the manifest.
         if self.layers_total == 0 {
             return "asking for the layers".to_owned();
         }
@@ -110,12 +110,12 @@ impl TryFrom<v1::Replica> for Summary {
 }
 
 impl Summary {
-    /// How much the replica needs attention.
+    /// Returns how urgently the replica needs attention.
     pub fn urgency(&self) -> Urgency {
         Urgency::of(self.state, self.code.as_deref())
     }
 
-    /// Why the replica does not run; empty for a healthy one.
+    /// Returns why the replica is not running; empty if it is healthy.
     pub fn reason(&self) -> String {
         let reason = reason(self.code.as_deref(), self.message.as_deref(), &self.details);
         match (&self.pull, reason.is_empty()) {
@@ -125,7 +125,7 @@ impl Summary {
     }
 }
 
-/// `code: message`, with the exit code of the container's process. Without a message, the `reason` of the details is used.
+/// Formats `code: message`, with the container's exit code. If there is no message, the `reason` detail is used.
 pub fn reason(code: Option<&str>, message: Option<&str>, details: &BTreeMap<String, String>) -> String {
     let message = message.or_else(|| details.get("reason").map(String::as_str)).filter(|text| !text.is_empty());
     let mut text = match (code, message) {
@@ -140,7 +140,7 @@ pub fn reason(code: Option<&str>, message: Option<&str>, details: &BTreeMap<Stri
     text
 }
 
-/// The first twelve characters, as engines show ids.
+/// Returns the first twelve characters, as Docker shows IDs.
 pub fn short_id(container_id: &str) -> String {
     if container_id.is_empty() { "-".to_owned() } else { container_id.chars().take(12).collect() }
 }
@@ -148,9 +148,9 @@ pub fn short_id(container_id: &str) -> String {
 /// Headings of the replica table that `status` prints on a terminal.
 pub const SCREEN_HEADINGS: [&str; 7] = ["REPLICA", "STATE", "HOST", "AGE", "RESTARTS", "IMAGE", "PORTS"];
 
-/// A row of that table.
+/// Returns a row of that table.
 pub fn screen_row(replica: &Summary, now_ms: u64) -> [String; 7] {
-    // The start time is useless while the container does not run.
+    // The start time is meaningless while the container is not running.
     let started = if replica.urgency() == Urgency::Running { replica.started_at_ms } else { None };
     [
         replica.id.clone(),
@@ -158,13 +158,13 @@ pub fn screen_row(replica: &Summary, now_ms: u64) -> [String; 7] {
         replica.host.clone(),
         or_dash(started.map(|started| age(Duration::from_millis(now_ms.saturating_sub(started))))),
         replica.restart_count.to_string(),
-        // The registry is left out here; `get replica` shows it.
+        // Omit the registry here; `get replica` shows it.
         replica.image.rsplit('/').next().unwrap_or_default().to_owned(),
         replica.ports.join(","),
     ]
 }
 
-/// A row of the replica table of `status` in a pipe.
+/// Returns a row of the replica table that `status` prints to a pipe.
 pub fn status_row(replica: &Summary) -> [String; 6] {
     let health = replica.last_health_at.as_deref().map(seconds_only);
     [
@@ -177,7 +177,7 @@ pub fn status_row(replica: &Summary) -> [String; 6] {
     ]
 }
 
-/// Tables show whole seconds.
+/// Truncates a timestamp to whole seconds, as tables show it.
 fn seconds_only(timestamp: &str) -> String {
     match timestamp.split_once('.') {
         Some((seconds, _)) => format!("{seconds}Z"),
@@ -185,7 +185,7 @@ fn seconds_only(timestamp: &str) -> String {
     }
 }
 
-/// The table cell for a time from the wire.
+/// Returns the table cell for a timestamp from a response.
 pub fn cell_time(ms: Option<u64>) -> String {
     or_dash(ms.map(timestamp_seconds))
 }

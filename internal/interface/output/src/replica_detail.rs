@@ -15,7 +15,7 @@ use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
 use crate::text::{natural, timestamp};
 
-/// The width of the names of the facts, up to where their values begin.
+/// The width of the field name column.
 const NAME_COLUMNS: usize = 17;
 
 /// A replica's index: a number, or the host for a global service.
@@ -76,7 +76,7 @@ pub struct Detail {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<DependsOn>,
     pub state_history: Vec<StateChange>,
-    /// Published ports that lead to its service.
+    /// The published ports that forward to the replica's service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -142,7 +142,7 @@ impl Detail {
         depends_on.into_iter().chain((!self.state_history.is_empty()).then_some(("History", history)))
     }
 
-    /// The text before the tables.
+    /// Returns the text above the tables.
     fn facts(&self, screen: Option<&Screen>) -> String {
         let lines = [
             ("Replica", self.id.clone()),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jaco_types::UserError;
 use serde::Serialize;
 
-/// An error for programs.
+/// A machine-readable error.
 #[derive(Serialize)]
 struct ErrorReport<'a> {
     error: ErrorObject<'a>,
@@ -20,7 +20,7 @@ struct ErrorObject<'a> {
     retryable: bool,
 }
 
-/// A warning for programs.
+/// A machine-readable warning.
 #[derive(Serialize)]
 struct WarningReport<'a> {
     warning: WarningObject<'a>,
@@ -33,14 +33,14 @@ struct WarningObject<'a> {
     message: &'a str,
 }
 
-/// An error as one line of JSON.
+/// Formats an error as one line of JSON.
 pub fn json_error(error: &UserError, exit_code: u8) -> String {
     let UserError { code, message, details } = error;
     let error = ErrorObject { code: code.as_str(), message, details, exit_code, retryable: code.retryable() };
     serde_json::json!(ErrorReport { error }).to_string()
 }
 
-/// A warning as one line of JSON.
+/// Formats a warning as one line of JSON.
 pub fn json_warning(code: Option<&str>, message: &str) -> String {
     serde_json::json!(WarningReport { warning: WarningObject { code, message } }).to_string()
 }

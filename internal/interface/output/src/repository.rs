@@ -13,17 +13,17 @@ use crate::screen::{Screen, wrapped};
 use crate::table::{Table, or_dash};
 use crate::text::{age, one_line, timestamp_seconds};
 
-/// The time from `then_ms` until now.
+/// Formats the time elapsed since `then_ms`.
 pub(super) fn since(then_ms: u64, now_ms: u64) -> String {
     age(Duration::from_millis(now_ms.saturating_sub(then_ms)))
 }
 
-/// Each text as a paragraph that fits the screen.
+/// Formats each string as a paragraph that fits the terminal.
 fn paragraphs<'a>(texts: impl IntoIterator<Item = &'a String>, screen: Option<&Screen>) -> String {
     texts.into_iter().map(|text| wrapped(&one_line(text), screen) + "\n").collect()
 }
 
-/// What the cluster has done on its repository.
+/// The result of an operation on the backup repository.
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub lines: Vec<String>,
@@ -39,19 +39,19 @@ impl Printable for Report {
     }
 }
 
-/// Of `backup list`, the newest first.
+/// The output of `backup list`, newest first.
 #[derive(Debug, Serialize)]
 pub struct Backups {
     pub backups: Vec<ListedBackup>,
 }
 
-/// The store, or the volumes of one deployment, at one time.
+/// One backup: either the cluster state, or the volumes of one deployment.
 #[derive(Debug, Serialize)]
 pub struct ListedBackup {
     taken_at: String,
     #[serde(skip)]
     taken_at_ms: u64,
-    /// `None` for the store.
+    /// `None` for the cluster state.
     deployment: Option<String>,
     revision: Option<u64>,
     whole: bool,
@@ -118,20 +118,20 @@ impl Printable for Backups {
     }
 }
 
-/// Of `backup restore`.
+/// The output of `backup restore`.
 #[derive(Debug, Default, Serialize)]
 pub struct RestorePlan {
     pub dry_run: bool,
     pub volumes: Vec<PlannedVolume>,
     pub notes: Vec<String>,
-    /// The volumes that it cannot bring back, each with the reason.
+    /// The volumes that cannot be restored, each with the reason.
     pub unmet: Vec<String>,
     #[serde(skip)]
     pub digest: String,
     /// What was done.
     #[serde(skip)]
     pub lines: Vec<String>,
-    /// The name of the second deployment, or nothing.
+    /// The name of the second deployment; empty if there is none.
     #[serde(skip)]
     pub second: String,
     #[serde(skip)]
@@ -177,7 +177,7 @@ impl RestorePlan {
         }
     }
 
-    /// The plan, for the question.
+    /// Returns the plan for the confirmation prompt.
     pub fn text(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         let mut table = Table::new(&["VOLUME", "NODE", "BACKUP", "AGE", "SIZE"]);
         for volume in &self.volumes {
@@ -257,7 +257,7 @@ struct NeededVolume {
 }
 
 impl ClusterPlan {
-    /// The plan, for the question.
+    /// Returns the plan for the confirmation prompt.
     pub fn text(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         let mut table = Table::new(&["DATA", "WAS_ON", "BACKUP", "AGE", "SIZE"]);
         let when = |time_ms: u64| (timestamp_seconds(time_ms), since(time_ms, now_ms));
@@ -300,15 +300,15 @@ impl Printable for ClusterPlan {
     }
 }
 
-/// Of `restore --repository`.
+/// The output of `restore --repository`.
 #[derive(Debug, Serialize)]
 pub struct RestoredCluster {
     cluster_id: String,
     hostname: String,
-    /// The host name in jacod.yaml, when that is another one.
+    /// The hostname in jacod.yaml, if it differs.
     pub configured_hostname: Option<String>,
     pub is_started: bool,
-    /// A sentence for each restored volume; `None` while they are still to be fetched.
+    /// A sentence for each restored volume; `None` if the volumes have not been fetched yet.
     pub volumes: Option<Vec<String>>,
     #[serde(skip)]
     pub fetch_command: String,

@@ -1,4 +1,4 @@
-//! Formats the schedules and results of the backups in a repository, for `backup status` and for `status`.
+//! Formats the schedules and results of repository backups, for `backup status` and `status`.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::screen::{Screen, wrapped};
 use crate::table::{Table, or_dash};
 use crate::text::{age, duration, one_line, timestamp_seconds};
 
-/// It has no tasks while the cluster has no repository.
+/// The backup status. It has no tasks if the cluster has no repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RepositoryStatus {
     repository: Option<String>,
@@ -158,7 +158,7 @@ impl TaskPolicy {
 }
 
 impl RepositoryStatus {
-    /// The age of each volume's newest backup, and the warnings. Empty if there is neither.
+    /// Returns the age of each volume's latest backup, and the warnings. Empty if there are neither.
     pub(super) fn volumes(&self, screen: Option<&Screen>, now_ms: u64) -> String {
         let mut table = Table::new(&["VOLUME", "NODE", "NEWEST_BACKUP", "SIZE"]);
         for volume in &self.volumes {

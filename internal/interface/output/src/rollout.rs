@@ -11,7 +11,7 @@ use crate::printable::Printable;
 use crate::screen::Screen;
 use crate::table::Table;
 
-/// The latest change of a service's containers.
+/// The latest rolling update of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Rollout {
     deployment: String,
@@ -28,7 +28,7 @@ pub struct Rollout {
     warning: String,
 }
 
-/// The output of `rollout status`, and a part of `status`.
+/// The output of `rollout status`, which is also part of `status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Rollouts {
     rollouts: Vec<Rollout>,
@@ -72,7 +72,7 @@ impl Rollouts {
         table.text(screen) + &reasons
     }
 
-    /// The rollouts that have not completed, or have a warning; `None` when there are none.
+    /// Formats the rollouts that are unfinished or have a warning. Returns `None` if there are none.
     pub fn unfinished(&self, screen: Option<&Screen>) -> Option<String> {
         let rollouts: Vec<Rollout> = self
             .rollouts

@@ -21,9 +21,9 @@ pub struct Route {
     pub port: u32,
     pub tls: String,
     pub strip_path: bool,
-    /// Nodes that serve the route now.
+    /// The nodes that currently serve the route.
     pub hosts: Vec<String>,
-    /// It leads to the sandboxes of the deployment, and to no service.
+    /// Whether the route forwards to the deployment's sandboxes instead of a service.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_for_sandboxes: bool,
 }
@@ -45,7 +45,7 @@ impl From<v1::Route> for Route {
 }
 
 impl Route {
-    /// The service and the port, for people.
+    /// Returns the service and port for display.
     fn shown_target(&self) -> (String, String) {
         if self.is_for_sandboxes {
             return ("(sandboxes)".to_owned(), "any".to_owned());
@@ -54,17 +54,17 @@ impl Route {
     }
 }
 
-/// A path for people. That of a catch-all route is empty, and shown as `/`.
+/// Returns a path for display. The empty path of a catch-all route is shown as `/`.
 pub fn shown_path(path: &str) -> String {
     if path.is_empty() { "/".to_owned() } else { path.to_owned() }
 }
 
-/// Names of nodes for people.
+/// Returns node names for display.
 fn shown_hosts(hosts: &[String]) -> String {
     if hosts.is_empty() { "-".to_owned() } else { hosts.join(",") }
 }
 
-/// A row of the route table of `status`.
+/// Returns a row of the route table in `status`.
 pub fn status_row(route: &Route) -> [String; 7] {
     let (service, port) = route.shown_target();
     [
@@ -125,7 +125,7 @@ pub struct DomainRoute {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Domain {
     pub domain: String,
-    /// In the order in which they are matched.
+    /// The routes in match order.
     pub routes: Vec<DomainRoute>,
 }
 
@@ -149,7 +149,7 @@ impl From<v1::GetRouteResponse> for Domain {
 }
 
 impl Domain {
-    /// The options of each route that has any.
+    /// Formats the options of each route that has any.
     fn options(&self) -> String {
         let mut text = String::new();
         for route in self.routes.iter().filter(|route| !route.options.is_empty()) {

@@ -30,11 +30,11 @@ pub struct Sandbox {
     reason: String,
     created_at: String,
     expires_at: String,
-    /// With `PORT` in the place of the port.
+    /// The URL, with `PORT` as a placeholder for the port.
     #[serde(skip_serializing_if = "Option::is_none")]
     url: Option<String>,
     private: bool,
-    /// Only in the answers to those who may use it.
+    /// Included only for callers who may use the sandbox.
     #[serde(skip_serializing_if = "Option::is_none")]
     url_token: Option<String>,
     metadata: BTreeMap<String, String>,

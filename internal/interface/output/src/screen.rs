@@ -1,42 +1,42 @@
-//! Describes a terminal, and colours and wraps text for it. Pure.
+//! Describes a terminal, and colors and wraps text for it. Does no I/O.
 
 use crate::wrap::wrap;
 
-/// Longer lines of text are hard to read, also on a terminal that has room for them.
+/// Longer lines are hard to read, even on a wide terminal.
 const WIDEST_TEXT: usize = 80;
 
 /// The properties of a terminal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Screen {
-    /// Characters in a line.
+    /// The width in characters.
     pub columns: usize,
-    /// Lines.
+    /// The height in lines.
     pub rows: usize,
-    /// Whether text may have colours.
+    /// Whether to use colors.
     pub colours: bool,
-    /// Whether the cursor can be moved, so that text is replaced by newer text.
+    /// Whether the terminal supports cursor movement, so that output can be redrawn.
     pub replaces: bool,
-    /// The current time, from which ages are calculated; milliseconds since the Unix epoch.
+    /// The current time, for calculating ages, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
-/// The meaning of a colour.
+/// The meaning of a color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tone {
-    /// As it should be.
+    /// Healthy.
     Good,
-    /// On its way, or worth a look.
+    /// In progress, or worth checking.
     Waiting,
     /// A failure.
     Bad,
-    /// The head of a column or section.
+    /// A column or section heading.
     Heading,
     /// Of little interest.
     Faint,
 }
 
 impl Tone {
-    /// The tone for the state of a replica, deployment or node, as tables print it. `None` for any other word.
+    /// Returns the tone for a replica, deployment or node state as printed in tables, or `None` for any other word.
     pub fn of_state(word: &str) -> Option<Tone> {
         match word {
             "RUNNING" | "COMPLETED" | "ACTIVE" | "READY" => Some(Tone::Good),
@@ -51,7 +51,7 @@ impl Tone {
 }
 
 impl Screen {
-    /// A terminal as its size and the environment describe it.
+    /// Describes a terminal from its size and the environment variables.
     pub fn new((rows, columns): (u16, u16), variable: impl Fn(&str) -> Option<String>, now_ms: u64) -> Screen {
         let is_set = |name: &str| variable(name).is_some_and(|value| !value.is_empty());
         let replaces = variable("TERM").is_some_and(|name| !matches!(name.as_str(), "" | "dumb"));
@@ -64,7 +64,7 @@ impl Screen {
         }
     }
 
-    /// The text in the colour of a tone, if this terminal shows colours.
+    /// Returns the text in the tone's color, if this terminal uses colors.
     pub fn paint(&self, tone: Tone, text: &str) -> String {
         if !self.colours || text.is_empty() {
             return text.to_owned();
@@ -79,28 +79,28 @@ impl Screen {
         format!("\x1b[{code}m{text}\x1b[0m")
     }
 
-    /// The columns that text may fill. Tables take all columns of the terminal.
+    /// Returns the width for prose. Tables use the full terminal width.
     pub fn text_width(&self) -> usize {
         self.columns.min(WIDEST_TEXT)
     }
 
-    /// The text with its long lines broken between words.
+    /// Wraps long lines at word boundaries.
     pub fn wrap(&self, text: &str) -> String {
         wrap(text, self.text_width())
     }
 
-    /// The number of rows that a text takes, with those of the lines that the terminal folds.
+    /// Returns the number of rows that the text occupies, including lines that the terminal wraps.
     pub fn rows_of(&self, text: &str) -> usize {
         text.split('\n').map(|line| console::measure_text_width(line).div_ceil(self.columns.max(1)).max(1)).sum()
     }
 
-    /// A terminal without colours, at a fixed time, for tests.
+    /// Returns a terminal without colors and with a fixed time, for tests.
     pub fn plain(columns: usize, rows: usize) -> Screen {
         Screen { columns, rows, colours: false, replaces: true, now_ms: 1_700_000_060_000 }
     }
 }
 
-/// The text wrapped for a terminal, or as it is for a pipe.
+/// Wraps the text for a terminal, or returns it unchanged for a pipe.
 pub fn wrapped(text: &str, screen: Option<&Screen>) -> String {
     screen.map_or_else(|| text.to_owned(), |screen| screen.wrap(text))
 }

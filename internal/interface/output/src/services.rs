@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::change::{Applied, Outcome};
 use crate::printable::Printable;
 
-/// The changes of services.
+/// The command that changed the services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
     Scale,
@@ -16,7 +16,7 @@ pub enum Verb {
     Start,
 }
 
-/// The result of the change. In JSON it is the same as that of `apply`.
+/// The result of the change. Its JSON is the same as for `apply`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ServicesChanged {
     #[serde(flatten)]
@@ -29,7 +29,7 @@ pub struct ServicesChanged {
 }
 
 impl ServicesChanged {
-    /// The view of an answer; `outcome` is `None` when the command did not wait.
+    /// Creates the view from a response. `outcome` is `None` if the command did not wait.
     pub fn new(
         answer: v1::ApplyResponse,
         outcome: Option<Outcome>,

@@ -7,7 +7,7 @@ use crate::printable::Printable;
 use crate::screen::Screen;
 use crate::table::Table;
 
-/// A text for people, and its facts for programs.
+/// A human-readable message, with its machine-readable fields.
 #[derive(Debug, Serialize)]
 pub struct Sentence {
     #[serde(skip)]
@@ -19,7 +19,8 @@ pub struct Sentence {
 }
 
 impl Sentence {
-    /// `subject` is all that `--quiet` prints. `facts` is a struct of `view::facts`; its keys are printed sorted.
+    /// `subject` is all that `--quiet` prints. `facts` is a struct from `view::facts`; its keys are printed in sorted
+    /// order.
     pub fn new(text: String, subject: impl std::fmt::Display, facts: &impl Serialize) -> Self {
         Sentence { text, subject: subject.to_string(), facts: json!(facts) }
     }
@@ -35,7 +36,7 @@ impl Printable for Sentence {
     }
 }
 
-/// A table for people, and a list of objects for programs.
+/// A human-readable table, with a machine-readable list of objects.
 #[derive(Serialize)]
 pub struct Listing {
     #[serde(skip)]
@@ -49,7 +50,7 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// `--quiet` prints the first column. `facts` puts the objects of the rows into a struct of `view::facts`.
+    /// `--quiet` prints the first column. `facts` wraps the row objects in a struct from `view::facts`.
     pub fn new<Object, Facts: Serialize, const N: usize>(
         facts: impl FnOnce(Vec<Object>) -> Facts,
         headings: [&str; N],
@@ -66,7 +67,7 @@ impl Listing {
         Listing { table, names, notes: Vec::new(), objects: json!(facts(objects)) }
     }
 
-    /// Adds paragraphs below the table, each with whether it tells of a failure.
+    /// Adds paragraphs below the table, each with whether it reports a failure.
     pub fn with_notes(self, notes: impl Iterator<Item = (bool, String)>) -> Self {
         Listing { notes: notes.collect(), ..self }
     }
@@ -86,7 +87,7 @@ impl Printable for Listing {
     }
 }
 
-/// Names with commas between them, or a dash.
+/// Returns a comma-separated list of names, or a dash if there are none.
 pub(super) fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
     if names.is_empty() { "-".to_owned() } else { names.join(",") }

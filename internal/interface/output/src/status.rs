@@ -15,7 +15,7 @@ use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
 use crate::text::{natural, one_line};
 
-/// The whole status, in the order of names. Tables show first what needs attention.
+/// The full status, sorted by name. Tables list the items that need attention first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Status {
     pub deployments: Vec<deployment::Summary>,
@@ -29,7 +29,7 @@ pub struct Status {
     pub backups: Option<RepositoryStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
-    /// The jobs whose last run has failed or waits.
+    /// The jobs whose last run failed or is waiting.
     #[serde(skip)]
     job_notes: Vec<(bool, String)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -61,7 +61,7 @@ impl TryFrom<v1::StatusResponse> for Status {
 }
 
 impl Status {
-    /// The rows that have this text in a name or state, in any letter case.
+    /// Returns the rows whose name or state contains `text`, ignoring case.
     pub fn matching(&self, text: &str) -> Status {
         let text = text.to_lowercase();
         let has = |words: &[&str]| words.iter().any(|word| word.to_lowercase().contains(&text));
@@ -120,7 +120,7 @@ impl Status {
         Some(String::from_iter(lines)).filter(|text| !text.is_empty())
     }
 
-    /// How many replicas of a deployment run, and how many are wanted: `2/3`.
+    /// Returns a deployment's running and desired replica counts, such as `2/3`.
     fn ready(&self, deployment: &deployment::Summary) -> String {
         let replicas = self.replicas.iter().filter(|row| row.deployment == deployment.name);
         let wanted = replicas.filter(|row| row.urgency() != Urgency::Going);
@@ -130,7 +130,7 @@ impl Status {
         format!("{running}/{all}")
     }
 
-    /// The mishaps of replicas that have no reason to show now.
+    /// Formats the past failures of replicas that have no current problem.
     fn mishaps(&self, screen: &Screen) -> String {
         let recovered = self.replicas.iter().filter(|row| !row.mishaps.text.is_empty() && row.reason().is_empty());
         recovered
@@ -138,7 +138,7 @@ impl Status {
             .collect()
     }
 
-    /// Explains deployments whose problem none of their replicas shows, such as a missing host.
+    /// Explains deployments whose problem does not show in any replica, such as a missing host.
     fn explained_deployments(&self, screen: &Screen) -> String {
         let is_explained =
             |name: &str| self.replicas.iter().any(|row| row.deployment == name && row.urgency() < Urgency::Running);
@@ -185,7 +185,7 @@ impl Printable for Status {
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        // Last, as the beginning of a long status scrolls out of sight.
+        // Print problems last, because the start of a long status scrolls out of view.
         joined([self.sections(screen), self.problems(screen)])
     }
 
@@ -199,7 +199,7 @@ fn joined(sections: impl IntoIterator<Item = String>) -> String {
 }
 
 impl Status {
-    /// For a live view, which shows the beginning.
+    /// Formats the status with problems first, for a live view, which shows the top.
     pub fn problems_first(&self, screen: &Screen) -> String {
         joined([self.problems(screen), self.sections(screen)])
     }

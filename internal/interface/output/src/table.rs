@@ -1,7 +1,8 @@
-//! Formats plain tables: a header line, and columns that are separated by blanks.
+//! Formats plain tables: a header line, and columns separated by spaces.
 //!
-//! There are no borders and no trailing blanks. No cell is ever cut, as users copy names, domains and addresses. In a pipe a table is as
-//! wide as it needs to be. On a terminal, a column for which there is no room is left out, and its cells stand below their rows:
+//! Tables have no borders and no trailing spaces. Cells are never truncated, because users copy names, domains and
+//! addresses. In a pipe, a table is as wide as it needs to be. On a terminal, a column that does not fit is dropped,
+//! and its cells are printed below their rows:
 //!
 //! ```text
 //! DOMAIN            SERVICE  PORT
@@ -9,8 +10,8 @@
 //!   hosts: node-1.example.org,node-2.example.org
 //! ```
 //!
-//! A very long name in the first column would take that room from every row. If it saves lines, such a name stands alone above its other
-//! cells, and the columns are as wide as the remaining rows need them.
+//! A very long name in the first column would take space from every row. If it saves lines, such a name is printed
+//! alone above its other cells, and the columns are sized for the remaining rows.
 
 use console::measure_text_width;
 
@@ -18,19 +19,19 @@ use crate::screen::{Screen, Tone};
 use crate::text::one_line;
 use crate::wrap::{wrap, wrap_with_indent};
 
-/// Blanks between two columns in a pipe.
+/// The spaces between two columns in a pipe.
 const GAP: usize = 3;
 
-/// Blanks between two columns on a terminal, which has little room.
+/// The spaces between two columns on a terminal, where width is limited.
 const NARROW_GAP: usize = 2;
 
-/// Blanks before the cells that stand below their row.
+/// The indent of cells that are printed below their row.
 const INDENT: usize = 2;
 
-/// The cell for no value.
+/// The placeholder for a missing value.
 const DASH: &str = "-";
 
-/// A table that is being filled.
+/// A table under construction.
 #[derive(Debug)]
 pub struct Table {
     headings: Vec<String>,
@@ -42,23 +43,24 @@ impl Table {
         Table { headings: headings.iter().map(|heading| (*heading).to_owned()).collect(), rows: Vec::new() }
     }
 
-    /// Adds a row. Control characters in its cells become blanks.
+    /// Adds a row. Control characters in its cells are replaced with spaces.
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.rows.push(cells.map(|cell| one_line(&cell)).into());
     }
 
-    /// The text for a terminal, or without one for a pipe.
+    /// Renders the table for a terminal, or for a pipe if `screen` is `None`.
     pub fn text(&self, screen: Option<&Screen>) -> String {
         screen.map_or_else(|| self.render(), |screen| self.fit(screen))
     }
 
-    /// The text for a pipe. Every line ends with a line break.
+    /// Renders the table for a pipe. Every line ends with a newline.
     pub fn render(&self) -> String {
         let widths = self.widths();
         self.lines().map(|cells| line(cells.iter().map(|cell| (cell.clone(), None)), &widths, GAP, None)).collect()
     }
 
-    /// The text for a terminal, with bold headings and coloured states. A line is wider than the screen only if one word in it is.
+    /// Renders the table for a terminal, with bold headings and colored states. A line exceeds the terminal width only
+    /// if a single word does.
     pub fn fit(&self, screen: &Screen) -> String {
         let aligned = self.painted(&fitted(&self.widths(), screen.columns), screen);
         if !self.rows.iter().any(|cells| has_long_name(cells, screen)) {
@@ -68,7 +70,8 @@ impl Table {
         if apart.lines().count() < aligned.lines().count() { apart } else { aligned }
     }
 
-    /// The same for a table whose last column has sentences: a long cell there goes on in the next lines.
+    /// Like [`Self::fit`], for a table whose last column contains sentences: a long cell there wraps onto the following
+    /// lines.
     pub fn fit_and_wrap(&self, screen: &Screen) -> String {
         let widths = self.widths();
         let mut least = widths.clone();
@@ -80,13 +83,14 @@ impl Table {
         wrap(&self.painted(&Vec::from_iter(widths.into_iter().map(Some)), screen), screen.columns)
     }
 
-    /// The lines for a terminal. The cells of a column without a width stand below their rows.
+    /// Renders the lines for a terminal. Cells in a column without a width are printed below their rows.
     fn painted(&self, widths: &[Option<usize>], screen: &Screen) -> String {
         let rows = self.rows.iter().map(|cells| self.painted_row(cells, widths, screen));
         self.painted_header(widths, screen) + &String::from_iter(rows)
     }
 
-    /// The lines for a terminal, with columns that are fitted to the rows without a long name. The other rows keep only their first column.
+    /// Renders the lines for a terminal, with columns sized for the rows that have no long name. The other rows keep
+    /// only their first column inline.
     fn with_long_names_apart(&self, screen: &Screen) -> String {
         let usual_rows = self.rows.iter().filter(|cells| !has_long_name(cells, screen));
         let usual = Table { headings: self.headings.clone(), rows: usual_rows.cloned().collect() };
@@ -131,7 +135,7 @@ impl Table {
     }
 }
 
-/// Whether the first cell of a row takes more than half of the screen.
+/// Whether a row's first cell takes more than half of the terminal width.
 fn has_long_name(cells: &[String], screen: &Screen) -> bool {
     cells.first().is_some_and(|name| measure_text_width(name) > screen.columns / 2)
 }
@@ -140,7 +144,7 @@ fn kept_widths(widths: &[Option<usize>]) -> Vec<usize> {
     widths.iter().flatten().copied().collect()
 }
 
-/// One line of cells that are no wider than their columns.
+/// Renders one line of cells that fit their columns.
 fn line(
     cells: impl Iterator<Item = (String, Option<Tone>)>,
     widths: &[usize],
@@ -148,7 +152,7 @@ fn line(
     screen: Option<&Screen>,
 ) -> String {
     let mut line = String::new();
-    // Blanks are written before the next cell that has text, so that no line ends with them.
+    // Write padding only before the next non-empty cell, so that no line has trailing spaces.
     let mut blanks = 0;
     for ((cell, tone), width) in cells.zip(widths) {
         let length = measure_text_width(&cell);
@@ -170,8 +174,8 @@ fn tone_of(heading: &str, cell: &str) -> Option<Tone> {
     if matches!(heading, "STATE" | "STATUS") { Tone::of_state(cell) } else { None }
 }
 
-/// The widths of the columns that fit into `room`, from left to right, and `None` for the others. The first column always stays, as it
-/// names the rows.
+/// Returns the widths of the columns that fit into `max_width`, from left to right, and `None` for the others. The
+/// first column is always kept, because it identifies the rows.
 fn fitted(wanted: &[usize], room: usize) -> Vec<Option<usize>> {
     let mut widths = Vec::new();
     let mut begin = 0;
@@ -186,7 +190,8 @@ fn fitted(wanted: &[usize], room: usize) -> Vec<Option<usize>> {
     widths
 }
 
-/// A cell after the name of its column. A list that is too long for a line gets blanks after its commas, so that it can break there.
+/// Prefixes a cell with its column name. A list that is too long for one line gets spaces after its commas, so that it
+/// can wrap.
 fn labelled(heading: &str, cell: &str, screen: &Screen) -> String {
     let label = heading.to_lowercase().replace('_', " ") + ": ";
     let is_too_long = INDENT + label.len() + measure_text_width(cell) > screen.columns;
@@ -197,7 +202,7 @@ fn labelled(heading: &str, cell: &str, screen: &Screen) -> String {
     }
 }
 
-/// The labelled cells of one row, with as many on each line as fit.
+/// Lays out a row's labeled cells, with as many per line as fit.
 fn lines_below(cells: &[String], room: usize) -> String {
     let mut lines: Vec<String> = Vec::new();
     for cell in cells {
@@ -212,7 +217,7 @@ fn lines_below(cells: &[String], room: usize) -> String {
     lines.iter().map(|line| wrap_with_indent(line, 2 * INDENT, room) + "\n").collect()
 }
 
-/// The cell for a value, or `-` if there is none.
+/// Returns the cell for a value, or `-` if there is none.
 pub fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| DASH.to_owned(), |value| value.to_string())
 }

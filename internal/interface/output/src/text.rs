@@ -1,15 +1,15 @@
-//! Makes texts fit for a terminal, and has the texts that the dashboard shares.
+//! Sanitizes text for a terminal, and re-exports the formatters that the dashboard shares.
 
 pub use jaco_text::{age, duration, natural, now_ms, parse_duration, parse_time, timestamp, timestamp_seconds};
 
-/// A text from another program as one printable line. Line ends and control characters become spaces, so that no
-/// message can move the cursor or forge another line.
+/// Converts untrusted text to one printable line. Newlines and control characters become spaces, so that no message can
+/// move the cursor or forge another line.
 pub fn one_line(text: &str) -> String {
     text.split(|c: char| c.is_control()).filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
-/// A line of a container's output for a terminal. Colours stay; other control characters are removed,
-/// so that the output cannot control the terminal.
+/// Sanitizes a line of container output for a terminal. Colors are kept; other control characters are removed, so that
+/// the output cannot control the terminal.
 pub fn only_colours(line: &str) -> String {
     let mut shown = String::with_capacity(line.len());
     let mut rest = line;
@@ -28,7 +28,7 @@ pub fn only_colours(line: &str) -> String {
     shown
 }
 
-/// Length in bytes of the sequence for a colour or style (`ESC [ 1 ; 31 m`) with which a text begins.
+/// Returns the length in bytes of the color or style sequence (`ESC [ 1 ; 31 m`) at the start of `text`.
 fn colour_length(text: &str) -> Option<usize> {
     let codes = text.strip_prefix("\x1b[")?;
     let end = codes.find(|c: char| !(c.is_ascii_digit() || matches!(c, ';' | ':')))?;

@@ -12,13 +12,13 @@ use crate::printable::{Printable, Tabular};
 use crate::table::{Table, or_dash};
 use crate::text::{timestamp, timestamp_seconds};
 
-/// The role on the wire.
+/// Decodes a role from its protobuf value.
 pub fn role(value: i32) -> Result<Role, UserError> {
     let wire = v1::Role::try_from(value).map_err(|_| out_of_range("role", value))?;
     Role::try_from(wire).map_err(|unknown| newer_daemon(&unknown))
 }
 
-/// A new token, which is shown only this once.
+/// A new token, which is shown only once.
 #[derive(Clone, PartialEq, Eq, Serialize)]
 pub struct Issued {
     pub identity: String,
@@ -26,7 +26,7 @@ pub struct Issued {
     pub issued_at: String,
     pub allows_privileged: bool,
     pub role: Role,
-    /// Empty without a limit.
+    /// Empty for an unscoped token.
     pub deployments: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_dir: Option<PathBuf>,
@@ -76,7 +76,7 @@ pub struct Operator {
     pub revoked_at: Option<String>,
     pub allows_privileged: bool,
     pub role: Role,
-    /// Empty without a limit.
+    /// Empty for an unscoped token.
     pub deployments: Vec<String>,
     #[serde(skip)]
     issued_at_ms: u64,
@@ -84,7 +84,7 @@ pub struct Operator {
     revoked_at_ms: Option<u64>,
 }
 
-/// Every operator.
+/// All operator tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Tokens {
     pub tokens: Vec<Operator>,
@@ -110,7 +110,7 @@ impl TryFrom<v1::ListTokensResponse> for Tokens {
     }
 }
 
-/// `*` cannot be the name of a deployment.
+/// Formats a token's scope. `*` means unscoped, and cannot be a deployment name.
 fn reached(deployments: &[String]) -> String {
     if deployments.is_empty() { "*".to_owned() } else { deployments.join(",") }
 }
@@ -142,7 +142,7 @@ pub struct OwnIdentity {
     pub identity: String,
     pub allows_privileged: bool,
     pub role: Role,
-    /// Empty without a limit.
+    /// Empty for an unscoped token.
     pub deployments: Vec<String>,
 }
 

@@ -8,13 +8,13 @@ use crate::printable::Printable;
 use crate::screen::Screen;
 use crate::table::Table;
 
-/// The resources that a node or a replica uses.
+/// The resource usage of a node or a replica.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Used {
-    /// Processors in use: 1.5 is one and a half.
+    /// CPU usage in cores.
     pub processors: f64,
     pub memory_bytes: u64,
-    /// For a replica without a limit, this is the memory of the machine.
+    /// For a replica without a limit, this is the machine's total memory.
     pub memory_limit_bytes: u64,
     pub received_per_second: u64,
     pub sent_per_second: u64,
@@ -23,14 +23,14 @@ pub struct Used {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Node {
     pub hostname: String,
-    /// The number of its processors; absent while the node does not answer.
+    /// The number of CPUs; absent if the node does not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub processors_total: Option<f64>,
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     pub used: Option<Used>,
 }
 
-/// A replica whose container runs.
+/// A replica with a running container.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Replica {
     pub id: String,
@@ -41,7 +41,7 @@ pub struct Replica {
     pub used: Used,
 }
 
-/// Nodes by name, and replicas, the busiest first.
+/// Nodes sorted by name, and replicas sorted busiest first.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Usage {
     pub nodes: Vec<Node>,
@@ -51,7 +51,7 @@ pub struct Usage {
 impl From<&v1::Usage> for Used {
     fn from(wire: &v1::Usage) -> Self {
         Used {
-            // More digits would say nothing: the value comes from two samples a second apart.
+            // More digits would be meaningless: the value comes from two samples taken one second apart.
             processors: (wire.processors * 1000.0).round() / 1000.0,
             memory_bytes: wire.memory_bytes,
             memory_limit_bytes: wire.memory_limit_bytes,
@@ -86,7 +86,7 @@ impl From<v1::UsageResponse> for Usage {
 }
 
 impl Usage {
-    /// The nodes and replicas that have this text in a name, in any letter case.
+    /// Returns the nodes and replicas whose name contains `text`, ignoring case.
     pub fn matching(&self, text: &str) -> Usage {
         let text = text.to_lowercase();
         let has = |name: &str| name.to_lowercase().contains(&text);
@@ -132,7 +132,7 @@ impl Usage {
 
 fn cells(used: &Used) -> [String; 4] {
     let memory = match used.memory_limit_bytes {
-        // The kernel of this node does not count the memory of containers.
+        // This node's kernel does not account for container memory.
         0 => "-".to_owned(),
         limit => format!("{} of {}", size_text(used.memory_bytes), size_text(limit)),
     };

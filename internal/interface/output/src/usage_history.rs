@@ -15,31 +15,31 @@ use crate::text::{duration, one_line, timestamp, timestamp_seconds};
 const LABEL_COLUMNS: usize = 10;
 const FIGURE_COLUMNS: usize = 11;
 
-/// The points that fit into a line of this width.
+/// Returns the number of data points that fit into a line of this width.
 pub fn points_for(columns: usize) -> u32 {
     columns.saturating_sub(LABEL_COLUMNS + 2 * FIGURE_COLUMNS).clamp(12, 240) as u32
 }
 
-/// The curves of a period.
+/// The time series for a period.
 #[derive(Debug, Serialize)]
 pub struct UsageHistory {
-    /// The beginning of the first point.
+    /// The start time of the first data point.
     pub start: String,
     pub step_seconds: u64,
     pub curves: Vec<Curve>,
     pub changes: Vec<DeploymentChange>,
-    /// The nodes whose part is missing, each with the reason.
+    /// The nodes whose data is missing, each with the reason.
     pub missing: std::collections::BTreeMap<String, String>,
     #[serde(skip)]
     start_ms: u64,
     #[serde(skip)]
     points: usize,
-    /// Only the main quantities are drawn.
+    /// Whether to chart only the main metrics.
     #[serde(skip)]
     is_overview: bool,
 }
 
-/// A value is `null` where nothing was measured.
+/// A time series. A value is `null` where nothing was measured.
 #[derive(Debug, Serialize)]
 pub struct Curve {
     pub kind: String,

@@ -1,4 +1,4 @@
-//! Formats volumes, and the plan for the paths of a project.
+//! Formats volumes, and the plan for a project's paths.
 
 use jaco_proto::v1::{ListVolumesResponse, Volume};
 use jaco_types::{Divergence, size_text};
@@ -7,7 +7,7 @@ use super::facts::{Pruned, VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
 use crate::text::{one_line, timestamp_seconds};
 
-/// The name by which commands take a volume.
+/// Returns the volume name that commands accept.
 pub fn name(volume: &Volume) -> String {
     if volume.source.starts_with('/') {
         return one_line(&volume.source);
@@ -20,7 +20,7 @@ fn divergence(volume: &Volume) -> Option<Divergence> {
     volume.divergence.map(|period| Divergence { from_ms: period.from_ms, until_ms: period.until_ms })
 }
 
-/// The writes that only a diverged copy has, and how to get at them.
+/// Describes the writes that exist only in a diverged copy, and how to access them.
 pub fn diverged_note(volume: &Volume) -> Option<String> {
     let (name, host) = (name(volume), one_line(&volume.host));
     Some(format!("{name} of {host} has {}; {}", divergence(volume)?, Divergence::advice(&name, &host)))
@@ -57,7 +57,7 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
     )
 }
 
-/// What `volume prune` has removed, or would remove.
+/// Formats what `volume prune` removed, or would remove.
 pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
     let line = |volume: &&Volume| {
         let size = volume.bytes.map_or_else(|| "size not known yet".to_owned(), size_text);
@@ -133,7 +133,7 @@ fn facts(volume: &Volume) -> VolumeFacts {
     }
 }
 
-/// Each path with what it becomes.
+/// Formats each project path with how it will be mounted.
 pub fn plan(paths: &[(String, String)]) -> String {
     const WIDEST_COLUMN: usize = 30;
     let width = paths.iter().map(|(path, _)| path.len()).max().unwrap_or_default().min(WIDEST_COLUMN);

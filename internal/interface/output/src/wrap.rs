@@ -1,7 +1,8 @@
-//! Breaks text between words, for a terminal. Pure.
+//! Wraps text at word boundaries for a terminal. Does no I/O.
 //!
-//! Only blanks are replaced, and a line that fits stays as it is. What a user copies is never broken, also if it is wider than the
-//! terminal: the terminal then folds it by itself, and a selection gets it without a line break. `pieces` finds those parts.
+//! Only spaces are replaced, and a line that fits is left unchanged. Anything that a user might copy is never broken,
+//! even if it is wider than the terminal: the terminal then soft-wraps it, so a selection contains no newline. `pieces`
+//! finds those parts.
 
 mod pieces;
 
@@ -9,13 +10,14 @@ use console::{measure_text_width, strip_ansi_codes};
 
 use self::pieces::{Piece, pieces};
 
-/// The indent of an item of a list, and what the further lines of an item or a message add to the indent of its first line.
+/// The indent of a list item, and the additional indent of continuation lines in an item or message.
 const STEP: usize = 2;
 
-/// Text continues below its own column only if that column is at least this wide.
+/// Text wraps within its own column only if that column is at least this wide.
 const NARROWEST_COLUMN: usize = 24;
 
-/// Breaks each line of `text` that is wider than `width` columns. Colours take no columns, and wide characters take two.
+/// Wraps each line of `text` that is wider than `width` columns. Color codes take no columns, and wide characters take
+/// two.
 pub fn wrap(text: &str, width: usize) -> String {
     let lines = text.split('\n').map(|line| {
         if measure_text_width(line) <= width {
@@ -27,16 +29,16 @@ pub fn wrap(text: &str, width: usize) -> String {
     Vec::from_iter(lines).join("\n")
 }
 
-/// Breaks one line in the same way, but indents its further lines by `indent` columns.
+/// Wraps one line in the same way, but indents its continuation lines by `indent` columns.
 pub fn wrap_with_indent(line: &str, indent: usize, width: usize) -> String {
     fill(&pieces(line), indent, width)
 }
 
-/// The indent of a line's further lines, by the line's form:
+/// Returns the indent of a line's continuation lines, which depends on the line's form:
 ///
 /// ```text
-/// Details:   the last column of     Error: a message, or an     Plain text goes on below
-///            a row goes on there      item of a list, hangs     its first word.
+/// Details:   the last column of     Error: a message or list    Plain text continues below
+///            a row wraps there        item has a hanging indent its first word.
 /// ```
 fn hanging_indent(pieces: &[Piece], width: usize) -> usize {
     let Some(first) = pieces.first() else { return 0 };
@@ -51,7 +53,7 @@ fn hanging_indent(pieces: &[Piece], width: usize) -> usize {
     if is_mark || is_label || is_item { indent + STEP } else { indent }
 }
 
-/// Where the last column of a row begins; `None` for a line without columns.
+/// Returns where the last column of a row starts, or `None` for a line without columns.
 fn last_column(pieces: &[Piece]) -> Option<usize> {
     let last = pieces.iter().rposition(Piece::begins_column).filter(|position| *position > 0)?;
     let before: usize = pieces.iter().take(last).map(|piece| piece.blanks_before + piece.width()).sum();
@@ -65,13 +67,13 @@ fn fill(pieces: &[Piece], indent: usize, width: usize) -> String {
     for (position, piece) in pieces.iter().enumerate() {
         let fits_here = used + piece.blanks_before + piece.width() <= width;
         let fits_nowhere = piece.width() > width;
-        // A break would leave a mark or a label alone on its line, and gain nothing.
+        // A break here would leave a symbol or label alone on its line, and gain nothing.
         let stays_with_label = position == 1 && fits_nowhere;
         let mut blanks = piece.blanks_before;
         if position > 0 && !fits_here && !stays_with_label {
             text.push('\n');
             used = 0;
-            // A digest that fits only with a smaller indent gets that.
+            // Reduce the indent if a digest fits only with a smaller one.
             blanks = if fits_nowhere { indent.min(STEP) } else { indent.min(width - piece.width()) };
         }
         text += &" ".repeat(blanks);

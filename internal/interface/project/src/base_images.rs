@@ -1,4 +1,4 @@
-//! Finds the images in a Dockerfile that are built for other services of the project. Pure.
+//! Finds the images in a Dockerfile that other services of the project build. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,12 +6,13 @@ use jaco_manifest::interpolate::Template;
 use jaco_types::{AdditionalContext, BuildSpec, DeploymentSpec, PushedImage, ServiceName};
 use parse_dockerfile::{Dockerfile, Flag, Instruction, Stage};
 
-/// Longer than any reference of an image.
+/// An upper bound on the length of an image reference.
 const MAX_REFERENCE_BYTES: usize = 1024;
 
-/// The other services whose built image the build of `service` names by its tag, by that name.
+/// Returns the other services whose built image the build of `service` references by tag, keyed by that reference.
 ///
-/// A Dockerfile that does not parse names none. It has a frontend of its own, or the builder will report the mistake.
+/// A Dockerfile that cannot be parsed has no such references. Either it uses a custom frontend, or the builder will
+/// report the error.
 pub(crate) fn base_images(
     spec: &DeploymentSpec,
     service: &ServiceName,
@@ -21,7 +22,7 @@ pub(crate) fn base_images(
     let is_same = |a: &str, b: &str| PushedImage::prefix_of(a) == PushedImage::prefix_of(b);
     let own_image = spec.services.get(service).map_or("", |own| &own.container.image);
     let builder_of = |image: &str| {
-        // A digest names one content, and a service may extend the registry's image of its own tag.
+        // A digest pins specific content, and a service may build on the registry image that has its own tag.
         if image.contains('@') || is_same(image, own_image) {
             return None;
         }
@@ -38,7 +39,8 @@ pub(crate) fn base_images(
     undeclared.chain(declared).filter_map(|(name, image)| Some((name.clone(), builder_of(image)?))).collect()
 }
 
-/// The images that the target needs. Services often share a Dockerfile, so the other stages must not count.
+/// Returns the images that the target stage needs. Services often share a Dockerfile, so unrelated stages must be
+/// ignored.
 fn images(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeSet<String> {
     let variables = variables(dockerfile, build);
     let stages = Vec::from_iter(dockerfile.stages());
@@ -59,7 +61,7 @@ fn images(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeSet<String> {
             match expand(source, &variables).map(|name| (stage_before(index, &name), name)) {
                 Some((Some(earlier), _)) => _ = needed.insert(earlier),
                 Some((None, image)) => _ = images.insert(image),
-                // As in `FROM base-$TARGETARCH`, which selects one of the earlier stages.
+                // For example, `FROM base-$TARGETARCH` can select any of the earlier stages.
                 None => needed.extend(0..index),
             }
         }
@@ -67,7 +69,7 @@ fn images(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeSet<String> {
     images
 }
 
-/// The values of `FROM`, `COPY --from` and `RUN --mount=from=`.
+/// Returns the values of `FROM`, `COPY --from` and `RUN --mount=from=`.
 fn sources<'a>(stage: &Stage<'_, 'a>) -> Vec<&'a str> {
     fn values<'a>(flags: &'a [Flag<'_>], name: &'a str) -> impl Iterator<Item = &'a str> {
         flags.iter().filter(move |flag| flag.name.value == name).filter_map(|flag| Some(&*flag.value.as_ref()?.value))
@@ -84,7 +86,7 @@ fn sources<'a>(stage: &Stage<'_, 'a>) -> Vec<&'a str> {
     sources
 }
 
-/// The arguments that are declared before the first stage, and have a value.
+/// Returns the build arguments that are declared before the first stage and have a value.
 fn variables(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeMap<String, String> {
     let mut variables = BTreeMap::new();
     for declaration in dockerfile.global_args().flat_map(|line| line.arguments.value.split_whitespace()) {
@@ -97,7 +99,7 @@ fn variables(dockerfile: &Dockerfile<'_>, build: &BuildSpec) -> BTreeMap<String,
     variables
 }
 
-/// `None` if the text has a variable that only the builder knows.
+/// Expands build arguments. Returns `None` if the text uses a variable that only the builder knows.
 fn expand(text: &str, variables: &BTreeMap<String, String>) -> Option<String> {
     let template = Template::parse(unquoted(text)).ok()?;
     let expanded = template.expand(&|name| variables.get(name).cloned(), MAX_REFERENCE_BYTES).ok()?;

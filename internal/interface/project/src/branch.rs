@@ -1,6 +1,7 @@
-//! Keeps a preview to the files that git tracks.
+//! Restricts a preview to the files that Git tracks.
 //!
-//! The author of a branch controls every declaration in it. So only git can tell the branch's files from the secrets that lie beside them.
+//! The author of a branch controls every declaration in it, so only Git can distinguish the branch's files from secrets
+//! in the same working tree.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -15,35 +16,36 @@ use crate::folders::{Folders, Untracked};
 use crate::local::list_files;
 use crate::tree::lexical;
 
-/// What `git describe` needs. The other files there may have the token of a CI job.
+/// The entries of `.git` that `git describe` needs. The others may contain a CI job's token.
 const HISTORY: [&str; 6] = ["HEAD", "index", "objects", "packed-refs", "refs", "shallow"];
 
-/// A git working tree.
+/// A Git working tree.
 #[derive(Debug)]
 pub struct Branch {
     pub(crate) untracked: Untracked,
-    /// The project's folder.
+    /// The project directory.
     base: PathBuf,
     allows_outside: bool,
 }
 
 impl Branch {
-    /// The working tree of a project; `None` if it has none. The operator has `allowed` some untracked paths.
+    /// Returns the project's working tree, or `None` if the project is not in one. `allowed` lists the untracked paths
+    /// that the operator allows.
     ///
-    /// Errors: git is missing or fails, or tracks nothing in the project's folder.
+    /// Fails if Git is missing or fails, or if it tracks no file in the project directory.
     pub fn of(request: &ProjectRequest, allowed: &[String], allows_outside: bool) -> io::Result<Option<Branch>> {
         let directories = request.compose.iter().chain(&request.jaco_path).filter_map(|file| Path::new(file).parent());
         let Some(folders) = directories.map(|directory| Folders::of(directory, false)).find(|one| one.is_in_git) else {
             return Ok(None);
         };
-        // Below the root, git could find a repository that the branch has committed.
+        // Run Git at the root. In a subdirectory, it could find a nested repository that the branch committed.
         let listed = list_files(&folders.root, &["--recurse-submodules"])?;
         let names = listed.split(|byte| *byte == 0).filter(|name| !name.is_empty());
         let tracked = BTreeSet::from_iter(names.map(|name| folders.root.join(OsStr::from_bytes(name))));
         if !tracked.iter().any(|file| file.starts_with(&folders.base)) {
             return Err(io::Error::other("it tracks no file there"));
         }
-        // The branch may have put a link in the place of an allowed path, so links are not resolved.
+        // Do not resolve symlinks, because the branch may have replaced an allowed path with one.
         let current = Path::new(".").canonicalize()?;
         let history = HISTORY.map(|name| folders.root.join(".git").join(name));
         let allowed = allowed.iter().map(|path| lexical(&current.join(path))).chain(history).collect();
@@ -54,14 +56,15 @@ impl Branch {
         }))
     }
 
-    /// Whether a file is a manifest that is found by its name, which a CI job may have written.
+    /// Returns whether a file is a manifest with a default name, which a CI job may have generated.
     fn is_default_manifest(&self, real: &Path) -> bool {
         let name = real.file_name().and_then(OsStr::to_str).unwrap_or_default().replacen(".override", "", 1);
         real.parent() == Some(&self.base)
             && COMPOSE_NAMES.iter().chain(&["jaco.yaml", "jaco.yml"]).any(|known| *known == name)
     }
 
-    /// The same files, of which a manifest can read only the branch's own, and those that the command line names.
+    /// Wraps `files` so that a manifest can read only the branch's tracked files and the files passed on the command
+    /// line.
     pub fn guard<'a>(&'a self, files: &'a dyn Files, request: &'a ProjectRequest) -> impl Files + 'a {
         Guarded { branch: self, files, request }
     }
@@ -77,7 +80,7 @@ impl Files for Guarded<'_> {
     fn read(&self, path: &str) -> Result<Vec<u8>, ReadError> {
         let ProjectRequest { jaco_path, compose, env_files, .. } = self.request;
         let Ok(real) = Path::new(path).canonicalize() else { return self.files.read(path) };
-        // The branch may have put a link in the place of a named file.
+        // The branch may have replaced an explicitly passed file with a symlink.
         let is_named = jaco_path.iter().chain(compose).chain(env_files).any(|named| named == path)
             && !Path::new(path).is_symlink();
         let Branch { untracked, allows_outside, .. } = self.branch;
@@ -115,13 +118,13 @@ mod tests {
     use super::*;
     use crate::{Becomes, BuildChoices, Choices, Project, contexts, survey, withhold};
 
-    /// The checkout has secrets of the original that the branch does not declare.
+    /// The checkout contains secrets of the original deployment that the branch does not declare.
     const CHECKOUT: &str = "git init -q; mkdir app; echo 'deployment: p' >jaco.yaml; echo 'FROM scratch' >app/Dockerfile; \
         ln -s live.env link.preview; git add .; git update-index --add --cacheinfo 160000,$(printf %040d 1),keys; \
         mkdir keys data dist; touch data/rows dist/page; \
         echo WORD=live | tee live.env compose.env app/key keys/key; echo WORD=try >keys/key.preview";
 
-    /// What a preview with this service gets, or the first error.
+    /// Returns what a preview with this service receives, or the first error.
     fn read(service: &str) -> Result<String, String> {
         let folder = tempfile::tempdir().unwrap();
         let script = format!("{CHECKOUT}; echo 'services: {{a: {{{service}}}}}' >compose.yml");

@@ -1,4 +1,4 @@
-//! Reads what the builds of a project need from this machine: their contexts and their secrets.
+//! Reads the local inputs of a project's builds: their contexts and secrets.
 
 #[cfg(test)]
 mod tests;
@@ -24,39 +24,39 @@ use crate::survey::Project;
 const MAX_DOCKERFILE_BYTES: usize = 1 << 20;
 const NAMED_ENTRIES: usize = 3;
 
-/// The operator's choices about builds.
+/// The operator's build options.
 #[derive(Debug, Clone, Default)]
 pub struct BuildChoices {
-    /// Services that have an `image` are built too.
+    /// Whether services that have an `image` are also built.
     pub all: bool,
-    /// Files from outside of the project may be sent.
+    /// Whether files outside the project may be uploaded.
     pub allow_outside: bool,
-    /// A directory in which the digests of large contexts are kept.
+    /// The directory that caches the file digests of large contexts.
     pub cache: Option<PathBuf>,
 }
 
-/// The inputs of one build on this machine.
+/// The local inputs of one build.
 #[derive(Debug, Clone)]
 pub struct BuildFiles {
-    /// `None` for a URL. Services with the same context share it.
+    /// The build context, or `None` for a URL. Services with the same context share it.
     pub context: Option<Arc<Context>>,
-    /// The additional contexts that are directories, by their names.
+    /// The additional contexts that are directories, by name.
     pub additional: BTreeMap<String, Arc<Context>>,
-    /// The other services whose built image the build names by its tag, by that name.
+    /// The other services whose built image this build references by tag, keyed by that reference.
     pub bases: BTreeMap<String, ServiceName>,
-    /// Names the files that a preview does not get.
+    /// A warning that lists the files excluded from a preview.
     pub warning: Option<String>,
 }
 
 impl BuildFiles {
-    /// Changes with every file.
+    /// Returns a digest that changes whenever any of the files changes.
     pub fn digest(&self) -> String {
         let context = self.context.as_ref().map_or("", |context| &context.digest);
         files_digest(context, self.additional.values().map(|context| &*context.digest))
     }
 }
 
-/// The files of each service that is built.
+/// Returns the build inputs of each service that is built.
 pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap<ServiceName, BuildFiles>, UserError> {
     let folders = project.folders(choices.allow_outside);
     let builds = || project.spec.services.iter().filter_map(|(name, service)| Some((name, service.build.as_deref()?)));
@@ -100,7 +100,7 @@ pub fn contexts(project: Project<'_>, choices: &BuildChoices) -> Result<BTreeMap
     Ok(contexts)
 }
 
-/// The values of the secrets of a build, by their ids.
+/// Returns the values of a build's secrets, by ID.
 pub fn build_secrets(
     project: Project<'_>,
     build: &BuildSpec,
@@ -145,7 +145,7 @@ struct Reader<'a> {
 }
 
 struct ReadDockerfile<'a> {
-    /// Its path from the context; `None` if it is inline.
+    /// The path relative to the context, or `None` for an inline Dockerfile.
     name: Option<&'a str>,
     text: Vec<u8>,
 }
@@ -156,7 +156,7 @@ impl Reader<'_> {
         if root.is_dir() { Ok(root) } else { Err(invalid(path, Problem::ContextIsNoDirectory)) }
     }
 
-    /// An additional context has no Dockerfile.
+    /// Lists and hashes a context. `dockerfile` is `None` for an additional context.
     fn context(
         &self,
         path: &str,
@@ -173,12 +173,12 @@ impl Reader<'_> {
         let is_listed = listing.files().any(|(file, _)| Some(file) == name);
         let mut digests = Digests::open(self.cache, root, SystemTime::now());
         let context = listing.read(text.filter(|_| !is_listed).cloned(), &mut digests).map_err(unreadable)?;
-        // Without them the next apply only takes longer.
+        // Ignore errors: without cached digests, the next apply is only slower.
         drop(digests.keep());
         Ok(Arc::new(context))
     }
 
-    /// Like Docker, it takes `dockerfile` if there is no `Dockerfile`.
+    /// Reads the Dockerfile. Like Docker, falls back to `dockerfile` if there is no `Dockerfile`.
     fn dockerfile<'a>(&self, context: &str, dockerfile: &'a Dockerfile) -> Result<ReadDockerfile<'a>, ProjectError> {
         let name = match dockerfile {
             Dockerfile::Path(name) => name.as_str(),

@@ -1,4 +1,4 @@
-//! Lists the context of a build as Docker would send it.
+//! Lists a build context as Docker would send it.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Cursor, ErrorKind, Read};
@@ -12,20 +12,20 @@ use sha2::{Digest, Sha256};
 use crate::digests::Digests;
 use crate::dockerignore::DockerIgnore;
 
-/// The files of a build on this machine.
+/// A local build context.
 #[derive(Debug)]
 pub struct Context {
     root: PathBuf,
-    /// Parents first, and in the order of names.
+    /// The entries, sorted by name with parents first.
     pub entries: Vec<ContextEntry>,
     /// The digest of the entries.
     pub digest: String,
-    /// The text of [`ADDED_DOCKERFILE`].
+    /// The content of [`ADDED_DOCKERFILE`].
     added: Option<Vec<u8>>,
 }
 
 impl Context {
-    /// The content of one of its files.
+    /// Opens one of the context's files.
     pub fn open(&self, entry: &ContextEntry) -> io::Result<Box<dyn Read>> {
         match &self.added {
             Some(text) if entry.path == ADDED_DOCKERFILE => Ok(Box::new(Cursor::new(text.clone()))),
@@ -40,7 +40,8 @@ pub(crate) struct Listing {
     entries: Vec<(String, Metadata)>,
 }
 
-/// The rules for a context. Those beside the Dockerfile, such as `web.Dockerfile.dockerignore`, replace those of the root.
+/// Returns the ignore rules for a context. A file next to the Dockerfile, such as `web.Dockerfile.dockerignore`,
+/// replaces the one in the context root.
 pub(crate) fn rules(root: &Path, dockerfile: Option<&Path>) -> io::Result<DockerIgnore> {
     let beside = dockerfile.map(|dockerfile| dockerfile.with_added_extension("dockerignore"));
     for file in beside.into_iter().chain([root.join(".dockerignore")]) {
@@ -56,10 +57,11 @@ pub(crate) fn rules(root: &Path, dockerfile: Option<&Path>) -> io::Result<Docker
 }
 
 impl Listing {
-    /// Sockets, pipes and devices are left out, and so is a file that `is_secret`.
+    /// Lists a context. Skips sockets, pipes, devices and files for which `is_secret` returns true.
     pub(crate) fn of(root: &Path, rules: &DockerIgnore, is_secret: impl Fn(&Path) -> bool) -> io::Result<Listing> {
         let mut entries = Vec::new();
-        // The excluded directories above the present entry. They are listed once an exception brings back something of them.
+        // The excluded ancestors of the current entry. They are listed once an exception pattern re-includes something
+        // inside them.
         let mut excluded: Vec<(String, Metadata)> = Vec::new();
         walk(root, |path, metadata| {
             let name = path.to_string_lossy().into_owned();
@@ -91,17 +93,17 @@ impl Listing {
         Ok(Listing { root: root.to_owned(), entries })
     }
 
-    /// The regular files, with their sizes.
+    /// Returns the regular files and their sizes.
     pub(crate) fn files(&self) -> impl Iterator<Item = (&str, u64)> {
         self.entries.iter().filter(|(_, file)| file.is_file()).map(|(path, file)| (path.as_str(), file.len()))
     }
 
-    /// Hashes the files. `added` is the text of a Dockerfile that is none of them.
+    /// Hashes the files. `added` is the content of a Dockerfile that is not one of them.
     pub(crate) fn read(self, added: Option<Vec<u8>>, digests: &mut Digests) -> io::Result<Context> {
         let entry = |(path, metadata): (String, Metadata)| {
             let absolute = self.root.join(&path);
             let content = content(&absolute, &metadata, digests).map_err(at_path(Path::new(".").join(&path)))?;
-            // The mode of a link means nothing, and differs between systems.
+            // A symlink's mode has no meaning and differs between systems.
             let mode = if metadata.is_symlink() { 0o777 } else { metadata.mode() & 0o7777 };
             Ok(ContextEntry { path, mode, content })
         };

@@ -1,4 +1,5 @@
-//! Hashes the files of a context, and remembers the digests of a large one, so that an unchanged apply reads none of its files.
+//! Hashes the files of a build context, and caches the digests of a large context so that an apply does not reread
+//! unchanged files.
 
 use std::collections::HashMap;
 use std::fs::{File, Metadata};
@@ -10,15 +11,15 @@ use std::time::{Duration, SystemTime};
 use jaco_fs::{AtomicFile, Durability};
 use sha2::{Digest, Sha256};
 
-/// A smaller context is hashed in no time, and gets no file.
+/// A smaller context is hashed quickly enough that it needs no cache file.
 const WORTH_KEEPING_BYTES: u64 = 16 << 20;
-/// A file that is younger could change again within the same tick of its file system's clock.
+/// A file that was modified more recently could change again within the same file system timestamp tick.
 const SETTLED: Duration = Duration::from_secs(2);
 
-/// A hash of the facts that change whenever a file does.
+/// A hash of the metadata that changes whenever a file changes.
 type Version = [u8; 32];
 
-/// The digests of the files of one context.
+/// The file digests of one context.
 pub(crate) struct Digests {
     file: Option<PathBuf>,
     known: HashMap<Version, [u8; 32]>,
@@ -28,7 +29,8 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    /// `cache` is the directory for the files of all contexts. A missing or damaged file only costs time.
+    /// Loads the cached digests. `cache` is the directory that holds the cache files of all contexts. A missing or
+    /// corrupt cache file only costs time.
     pub(crate) fn open(cache: Option<&Path>, context: &Path, now: SystemTime) -> Self {
         let file = cache.map(|cache| cache.join(hex::encode(Sha256::digest(context.as_os_str().as_encoded_bytes()))));
         let kept = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
@@ -38,7 +40,7 @@ impl Digests {
         Digests { file, known, used: HashMap::new(), bytes: 0, settled_before: now - SETTLED }
     }
 
-    /// The digest of a file as it was `listed`.
+    /// Returns the digest of a file whose metadata was `listed`.
     pub(crate) fn of(&mut self, path: &Path, listed: &Metadata) -> io::Result<[u8; 32]> {
         let version = version(listed);
         let digest = self.known.get(&version).map_or_else(|| hash(path, &version), |known| Ok(*known))?;
@@ -49,7 +51,7 @@ impl Digests {
         Ok(digest)
     }
 
-    /// Keeps the digests that were asked for.
+    /// Saves the digests that were requested to the cache.
     pub(crate) fn keep(self) -> io::Result<()> {
         let is_worth_it = self.bytes >= WORTH_KEEPING_BYTES && self.used != self.known;
         if !is_worth_it {

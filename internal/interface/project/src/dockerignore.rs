@@ -1,7 +1,7 @@
-//! Applies the rules of a `.dockerignore`.
+//! Applies the rules of a `.dockerignore` file.
 //!
-//! They differ from git's: a pattern begins at the context's root, the last matching one decides, and an exception brings back a file of
-//! an excluded directory. The source is Docker's `moby/patternmatcher`.
+//! The rules differ from Git's: a pattern is anchored at the context root, the last matching pattern takes precedence,
+//! and an exception can re-include a file in an excluded directory. The reference is Docker's `moby/patternmatcher`.
 
 use regex_automata::meta::Regex;
 
@@ -11,13 +11,13 @@ pub(crate) struct DockerIgnore(Vec<Rule>);
 
 struct Rule {
     pattern: String,
-    /// Matches the paths of the pattern, and all below them.
+    /// Matches the pattern's paths and everything below them.
     regex: Regex,
     is_exception: bool,
 }
 
 impl DockerIgnore {
-    /// The error names the line that is no pattern.
+    /// Parses the rules. The error identifies the line with an invalid pattern.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
         let lines = lines.filter(|(_, line)| !line.starts_with('#') && !line.trim().is_empty());
@@ -27,12 +27,13 @@ impl DockerIgnore {
         lines.map(rule).collect::<Result<_, _>>().map(DockerIgnore)
     }
 
-    /// Whether this path below the context is left out.
+    /// Returns whether a path, relative to the context, is excluded.
     pub(crate) fn excludes(&self, path: &str) -> bool {
         self.0.iter().rev().find(|rule| rule.regex.is_match(path)).is_some_and(|rule| !rule.is_exception)
     }
 
-    /// Whether an exception may bring back something of this excluded directory. If not, the directory need not be readable.
+    /// Returns whether an exception could re-include something in this excluded directory. If not, the directory does
+    /// not need to be readable.
     pub(crate) fn may_include_below(&self, directory: &str) -> bool {
         let inside = format!("{directory}/");
         self.0.iter().filter(|rule| rule.is_exception).any(|Rule { pattern, .. }| {
@@ -56,7 +57,7 @@ impl Rule {
     }
 }
 
-/// The pattern without `.` and `..`, and without slashes at its ends.
+/// Removes `.` and `..` components, and leading and trailing slashes, from a pattern.
 fn cleaned(pattern: &str) -> String {
     let path = jaco_manifest::project_paths::normal(&format!("./{pattern}"));
     path.strip_prefix("./").unwrap_or(&path).to_owned()
@@ -64,7 +65,7 @@ fn cleaned(pattern: &str) -> String {
 
 fn expression(pattern: &str) -> Option<String> {
     let literal = |c: char| format!("\\x{{{:x}}}", u32::from(c));
-    // Docker takes `**.log` for an ending, in any directory.
+    // Docker treats `**.log` as a suffix match in any directory.
     if let Some(ending) = pattern.strip_prefix("**").filter(|rest| !rest.starts_with('/'))
         && !ending.contains(['*', '?', '[', ']', '\\'])
     {
@@ -137,7 +138,7 @@ mod tests {
         }
     }
 
-    /// The walk of a context must enter each directory that has an included file.
+    /// Walking a context must enter every directory that contains an included file.
     #[test]
     fn fuzz_dockerignore() {
         jaco_fuzz::fuzz(["a\n!a/b", "*\n!**/[b-c]", "/./a/\n!?/\\b"], |data| {

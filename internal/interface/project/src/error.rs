@@ -1,17 +1,17 @@
-//! Says why the files of a project cannot be sent, and gives each failure its code and details.
+//! Defines the errors that prevent a project's files from being uploaded, with their codes and details.
 
 use std::io;
 use std::path::PathBuf;
 
 use jaco_types::{ErrorCode, MAX_CONTEXT_BYTES, MAX_SECRET_BYTES, UserError, size_text};
 
-/// Why a project cannot be sent.
+/// The reason that a project cannot be uploaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProjectError {
-    /// `path` is as the spec has it. For a secret without a file it is the secret's key.
+    /// `path` is the path as written in the spec, or the secret's key for a secret without a file.
     #[error("{path}: {problem}")]
     Invalid { path: String, problem: Problem },
-    /// An option names a directory that becomes no volume.
+    /// A flag refers to a directory that does not become a volume.
     #[error("no service writes to a directory {given}; name it as the compose file does")]
     NoSuchVolume { given: String },
     #[error("{path} has both {first} and {second}")]
@@ -28,7 +28,7 @@ pub(crate) enum ProjectError {
         .limit_bytes >> 20
     )]
     FilesTooLarge { bytes: u64, limit_bytes: u64, largest: String },
-    /// The reader of the compose file has found a key that keeps a service from being built.
+    /// The compose file parser found a key that prevents the service from being built.
     #[error("{obstacle}")]
     Unbuildable { obstacle: String },
     #[error("the secrets of a build together may have {}", size_text(MAX_SECRET_BYTES as u64))]
@@ -41,7 +41,7 @@ pub(crate) enum ProjectError {
     ContextTooLarge { path: String, bytes: u64, largest: String },
 }
 
-/// What is wrong with one path or secret.
+/// The problem with a single path or secret.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
     #[error(transparent)]
@@ -72,21 +72,21 @@ pub(crate) enum Problem {
     UnreadableContext(io::Error),
 }
 
-/// A container of this machine may be writing to a directory.
+/// A running local container may be writing to a directory.
 #[derive(Debug, thiserror::Error)]
 #[error("the running container {container} mounts it (`docker compose stop` stops it)")]
 pub(crate) struct InUse {
     pub(crate) container: String,
 }
 
-/// Why a directory that a service writes to is taken for live data, and not for a seed.
+/// The reason that a writable directory is treated as live data instead of a seed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LiveData {
     #[error("it cannot be read ({0})")]
     Unreadable(io::Error),
     #[error("git ignores it")]
     Ignored,
-    /// For example a database beside its configuration file.
+    /// For example, a database next to its configuration file.
     #[error("git ignores most of it ({largest}; name what is no data in .jacoignore)")]
     MostlyIgnored { largest: String },
     #[error("it has more than {} MiB ({largest})", .limit_bytes >> 20)]

@@ -1,4 +1,4 @@
-//! Finds the paths of a project on this machine, and refuses those outside of it.
+//! Resolves project paths on the local machine, and rejects paths outside the project.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -11,17 +11,18 @@ use crate::error::{Problem, ProjectError, invalid};
 
 const NAMED_FILES: usize = 5;
 
-/// Tells the paths of a git working tree that git does not track.
+/// Identifies the untracked paths in a Git working tree.
 #[derive(Debug)]
 pub(crate) struct Untracked {
     pub(crate) root: PathBuf,
     pub(crate) tracked: BTreeSet<PathBuf>,
-    /// The paths that count as tracked with all below them.
+    /// Paths that are treated as tracked, including everything below them.
     pub(crate) allowed: Vec<PathBuf>,
 }
 
 impl Untracked {
-    /// `path` has no links. A file that was written for previews does not count, nor does a directory that leads to a tracked file.
+    /// Returns whether `path`, which must not contain symlinks, is untracked. A `.preview` file, or a directory that
+    /// contains a tracked file, is not considered untracked.
     pub(crate) fn contains(&self, path: &Path) -> bool {
         let is_for_previews = path.as_os_str().as_encoded_bytes().ends_with(PREVIEW_ENDING.as_bytes());
         let is_tracked = self.tracked.range(path.to_owned()..).next().is_some_and(|next| next.starts_with(path));
@@ -30,17 +31,17 @@ impl Untracked {
     }
 }
 
-/// Where a project lies.
+/// The directories of a project.
 pub(crate) struct Folders<'a> {
-    /// The compose file's folder.
+    /// The directory of the compose file.
     pub(crate) base: PathBuf,
-    /// The git working tree around it, or else the folder itself.
+    /// The root of the enclosing Git working tree, or `base` if there is none.
     pub(crate) root: PathBuf,
     pub(crate) is_in_git: bool,
     allow_outside: bool,
-    /// For a preview: the paths that it does not get.
+    /// For a preview, the paths that it must not receive.
     untracked: Option<&'a Untracked>,
-    /// Those that were met in a directory.
+    /// The untracked entries that were skipped while listing directories.
     left_out: RefCell<BTreeSet<PathBuf>>,
 }
 
@@ -62,7 +63,7 @@ impl<'a> Folders<'a> {
         self.untracked.is_some_and(|untracked| untracked.contains(absolute))
     }
 
-    /// Whether an entry of a directory is not sent. It is then noted for [`Self::take_warning`].
+    /// Returns whether a directory entry is excluded from the upload, and records it for [`Self::take_warning`] if so.
     pub(crate) fn leaves_out(&self, absolute: &Path) -> bool {
         let is_untracked = self.is_untracked(absolute);
         let is_missed = is_untracked && !absolute.starts_with(self.root.join(".git"));
@@ -70,7 +71,7 @@ impl<'a> Folders<'a> {
         is_untracked
     }
 
-    /// Names the entries that were left out since the last call.
+    /// Returns a warning that lists the entries excluded since the last call.
     pub(crate) fn take_warning(&self) -> Option<String> {
         let left_out = self.left_out.take();
         let name = |path: &PathBuf| path.strip_prefix(&self.base).unwrap_or(path).display().to_string();
@@ -81,14 +82,14 @@ impl<'a> Folders<'a> {
         })
     }
 
-    /// The path on this machine, with its links resolved if it exists.
+    /// Returns the absolute local path, with symlinks resolved if it exists.
     pub(crate) fn locate(&self, path: &str) -> PathBuf {
         let below_home = Path::new(path).strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
         let absolute = below_home.unwrap_or_else(|| self.base.join(path));
         absolute.canonicalize().unwrap_or(absolute)
     }
 
-    /// The file that a preview gets in the place of one with the original's variables or secrets.
+    /// Returns the file that a preview uses instead of one that holds the original deployment's variables or secrets.
     pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let own = format!("{path}{PREVIEW_ENDING}");
         if !self.locate(&own).exists() {
@@ -97,13 +98,13 @@ impl<'a> Folders<'a> {
         self.locate_allowed(&own)
     }
 
-    /// As [`Self::locate`], for a path that is going to be read.
+    /// Like [`Self::locate`], but checks that the path may be read.
     pub(crate) fn locate_allowed(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let absolute = self.locate_named(path)?;
         if self.is_untracked(&absolute) { Err(invalid(path, Problem::NotOfBranch)) } else { Ok(absolute) }
     }
 
-    /// The same for a path that the operator has named, and that git need not track.
+    /// Like `locate_allowed`, for a path that the operator passed explicitly and that therefore may be untracked.
     pub(crate) fn locate_named(&self, path: &str) -> Result<PathBuf, ProjectError> {
         let absolute = self.locate(path);
         match absolute.metadata() {
@@ -118,7 +119,8 @@ impl<'a> Folders<'a> {
         Ok(absolute)
     }
 
-    /// Whether nothing has this path. A link without a target is not missing: it may lead to a disk that is not mounted.
+    /// Returns whether the path does not exist. A dangling symlink does not count as missing, because it may point to
+    /// an unmounted disk.
     pub(crate) fn is_missing(&self, path: &str) -> bool {
         self.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
     }

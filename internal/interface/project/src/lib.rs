@@ -1,11 +1,12 @@
-//! Reads the files of a project on the operator's machine: decides what each mounted path becomes in the cluster, and packs it. It
-//! also lists the contexts of builds.
+//! Reads a project's files on the operator's machine, decides how each mounted path is represented in the cluster, and
+//! packs it for upload. Also lists build contexts.
 //!
-//! It knows neither the command line nor the API. Everything here blocks.
+//! The crate is independent of the CLI and the API. All of its I/O is blocking.
 //!
 //! Invariants:
-//! - nothing outside of the project is read unless the operator allows it, and no secret's file is packed with a directory;
-//! - a directory that looks like live data is not sent without a choice.
+//! - Nothing outside the project is read unless the operator allows it, and secret files are never packed with a
+//!   directory.
+//! - A directory that looks like live data is uploaded only if the operator explicitly chooses to.
 
 mod base_images;
 mod branch;

@@ -1,11 +1,11 @@
-//! Asks the `docker` and `git` of this machine about the folders of a project.
+//! Queries the local `docker` and `git` commands about a project's directories.
 
 use std::path::{Path, PathBuf};
 
-/// The folders of this machine that running containers mount, each with the container's name.
+/// The local directories that running containers mount, each with the container name.
 pub type LocalMounts = Vec<(PathBuf, String)>;
 
-/// Asks the local engine; a machine without one has no containers.
+/// Queries the local Docker daemon for its mounts. Returns no mounts if Docker is unavailable.
 pub fn local_mounts() -> LocalMounts {
     let listed =
         std::process::Command::new("docker").args(["ps", "--no-trunc", "--format", "{{.Names}} {{.Mounts}}"]).output();
@@ -20,15 +20,16 @@ pub fn local_mounts() -> LocalMounts {
         .collect()
 }
 
-/// Whether git tracks every file in a directory.
+/// Returns whether Git tracks every file in a directory.
 pub(crate) fn is_tracked(directory: &Path) -> bool {
     list_files(directory, &["--others"]).is_ok_and(|untracked| untracked.is_empty())
 }
 
-/// The output of `git ls-files` with these options. Each name ends with a zero byte.
+/// Returns the output of `git ls-files` with the given options. Each name ends with a NUL byte.
 pub(crate) fn list_files(directory: &Path, options: &[&str]) -> std::io::Result<Vec<u8>> {
     let mut git = std::process::Command::new("git");
-    // The repository's configuration must not make git run a program. So it may belong to another user, as in many CI jobs.
+    // Prevent the repository's configuration from making Git run a command. That makes it safe to trust a repository
+    // owned by another user, which is common in CI jobs.
     git.args(["-c", "core.fsmonitor=", "-c", "safe.directory=*", "ls-files", "-z"]).args(options);
     let output = git.current_dir(directory).output()?;
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! Defines what an operator chooses about the paths of a project, and what a survey finds.
+//! Defines the operator's choices for a project's paths, and the result of scanning those paths.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,104 +6,104 @@ use jaco_types::{BlobId, UserError};
 
 use crate::tree::Blob;
 
-/// The operator's choices. A directory is named as the compose file does, or from the current folder.
+/// The operator's choices. A directory is specified as in the compose file, or relative to the current directory.
 #[derive(Debug, Clone, Default)]
 pub struct Choices {
-    /// Directories of live data to copy, once.
+    /// Directories with live data to copy once.
     pub copy_data: Vec<String>,
-    /// Directories whose data stays behind.
+    /// Directories whose data is not uploaded, so that their volume starts empty.
     pub empty_data: Vec<String>,
-    /// Written directories to update file by file.
+    /// Writable directories whose changes are merged file by file.
     pub merge_files: Vec<String>,
-    /// Written directories to leave as they are in the cluster.
+    /// Writable directories whose volume is left unchanged.
     pub keep_files: Vec<String>,
-    /// Files from outside of the project may be sent.
+    /// Whether files outside the project may be uploaded.
     pub allow_outside: bool,
-    /// The limit of all project files together, in place of the usual one.
+    /// Overrides the default limit on the total size of the project files.
     pub files_limit_mib: Option<u32>,
 }
 
-/// What the cluster is told of a path.
+/// What the client reports to the cluster about a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Found {
     /// A single file.
     File(BlobId),
-    /// A directory that is only read.
+    /// A read-only directory.
     Directory(BlobId),
-    /// The first content of a directory that is written to.
+    /// The initial content of a writable directory.
     Seed(BlobId),
-    /// The same, but a volume that is written stays as it is.
+    /// Like `Seed`, but a volume that has already been written to is left unchanged.
     KeptSeed(BlobId),
-    /// A directory that is written to, and does not exist here.
+    /// A writable directory that does not exist locally.
     Nothing,
-    /// Why it is taken for live data. The cluster must have its volume already.
+    /// Live data, with the reason for that classification. Its volume must already exist in the cluster.
     LiveData(String),
     /// Live data that is copied once.
     CopiedData(BlobId),
-    /// Live data that stays behind.
+    /// Live data that is not uploaded.
     EmptiedData,
 }
 
-/// What a path becomes, for the operator.
+/// What a path becomes in the cluster, as shown to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Becomes {
     /// The value of the secret or config with this key.
     Sealed(String),
-    /// A directory that is only read.
+    /// A read-only directory.
     Files,
-    /// A file that is only read.
+    /// A read-only file.
     File,
-    /// A file of which each replica has its own copy.
+    /// A writable file, with a separate copy for each replica.
     FileOfEachReplica,
-    /// A volume that begins empty.
+    /// A volume that starts empty.
     Volume,
-    /// A volume that begins with the project's files.
+    /// A volume that is initialized from project files.
     SeededVolume,
-    /// A volume that begins with this many bytes of this machine's data.
+    /// A volume that is initialized with this many bytes of local data.
     CopiedVolume(u64),
-    /// A volume without this machine's data.
+    /// A volume that starts without the local data.
     EmptiedVolume,
-    /// Nothing is sent, for this reason.
+    /// Nothing is uploaded, for the given reason.
     NotSent(String),
 }
 
-/// One line of the plan.
+/// An entry of the upload plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Planned {
-    /// The path, as the spec has it.
+    /// The path as written in the spec.
     pub path: String,
-    /// What it becomes.
+    /// What the path becomes in the cluster.
     pub becomes: Becomes,
-    /// The number of project files that are sent for it.
+    /// The number of project files that are uploaded for the path.
     pub files: usize,
-    /// Their size.
+    /// The total size of those files.
     pub bytes: u64,
 }
 
 impl Planned {
-    /// The line of a path for which no project files are sent.
+    /// Creates an entry for a path with no project files to upload.
     pub(crate) fn without_files(path: &str, becomes: Becomes) -> Self {
         Planned { path: path.to_owned(), becomes, files: 0, bytes: 0 }
     }
 }
 
-/// What an apply sends besides the two texts.
+/// Everything that an apply uploads in addition to the two YAML documents.
 #[derive(Default)]
 pub struct Survey {
-    /// By the paths of the spec.
+    /// What was found at each path in the spec.
     pub paths: BTreeMap<String, Found>,
-    /// The paths of [`Choices::merge_files`].
+    /// The paths selected by [`Choices::merge_files`].
     pub merged: BTreeSet<String>,
     /// The archives that the paths refer to.
     pub blobs: Vec<Blob>,
     /// The values of secrets and configs, by keys such as `secrets.token`.
     pub secrets: BTreeMap<String, Vec<u8>>,
-    /// What each path becomes.
+    /// What each path becomes in the cluster.
     pub plan: Vec<Planned>,
-    /// The read-only directories that do not exist, and are sent empty.
+    /// The read-only directories that do not exist and are uploaded empty.
     pub missing: Vec<String>,
-    /// Names the files of directories that a preview does not get.
+    /// A warning that lists the files excluded from a preview's directories.
     pub warning: Option<String>,
-    /// Every problem. Nothing may be sent if there is one.
+    /// All errors. Nothing may be uploaded if there is one.
     pub errors: Vec<UserError>,
 }

@@ -1,4 +1,4 @@
-//! Keeps the original's variables and secrets from a preview.
+//! Prevents a preview from receiving the original deployment's variables and secrets.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,8 @@ use jaco_types::{DeploymentSpec, SecretSource};
 
 use crate::folders::Folders;
 
-/// Has each secret read from the file for previews. Returns the original's files, with these files of variables, as absolute paths.
+/// Points each file-based secret at its `.preview` file. Returns the absolute paths of the original deployment's secret
+/// files and of the env files in `of_variables`.
 pub fn withhold(spec: &mut DeploymentSpec, directory: &Path, of_variables: &BTreeSet<String>) -> BTreeSet<PathBuf> {
     let folders = Folders::of(directory, false);
     let mut withheld = BTreeSet::from_iter(of_variables.iter().filter_map(|path| Path::new(path).canonicalize().ok()));
@@ -24,7 +25,7 @@ pub fn withhold(spec: &mut DeploymentSpec, directory: &Path, of_variables: &BTre
             path.push_str(PREVIEW_ENDING);
         }
     }
-    // A config is no secret, unless it is one of these files.
+    // A config is not a secret, unless its source is one of the withheld files.
     for config in spec.secrets.values_mut() {
         if let SecretSource::File(path) = &mut config.source
             && !path.ends_with(PREVIEW_ENDING)

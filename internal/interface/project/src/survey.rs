@@ -1,4 +1,5 @@
-//! Looks at each path that a project mounts, and decides what it becomes in the cluster. `docs/reference/project-files.md` has the rule.
+//! Scans each path that a project mounts, and decides what it becomes in the cluster. `docs/reference/project-files.md`
+//! has the rules.
 
 #[cfg(test)]
 mod tests;
@@ -23,18 +24,19 @@ use crate::tree::{IgnoreFiles, Tree};
 const DEFAULT_LIMIT_MIB: u32 = 64;
 const NAMED_FILES: usize = 3;
 
-/// A spec, and where its paths and variables come from.
+/// A spec and the sources of its paths and variables.
 #[derive(Clone, Copy)]
 pub struct Project<'a> {
-    /// The spec.
+    /// The deployment spec.
     pub spec: &'a DeploymentSpec,
-    /// The folder at which its paths begin.
+    /// The base directory of the spec's relative paths.
     pub directory: &'a Path,
-    /// The variables, from which secrets may take their values.
+    /// The project variables, from which secrets may take their values.
     pub variables: &'a Variables,
-    /// Present for a preview: the files that it must not get, as they have the original's variables and secrets.
+    /// For a preview, the files that it must not receive because they hold the original deployment's variables and
+    /// secrets.
     pub withheld: Option<&'a BTreeSet<PathBuf>>,
-    /// Present for a preview that gets only the files that git tracks.
+    /// Set for a preview that is restricted to the files that Git tracks.
     pub branch: Option<&'a Branch>,
 }
 
@@ -44,7 +46,8 @@ impl<'a> Project<'a> {
     }
 }
 
-/// Whether a missing path was meant to be a file. Docker would make a directory there, and the program would fail in some obscure way.
+/// Returns whether a missing path looks like a file name. Docker would create a directory there, and the application
+/// would fail with an obscure error.
 fn is_named_like_a_file(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_ending = |ending: &str| {
@@ -64,12 +67,12 @@ struct Surveyor<'a> {
     excluded: IgnoreFiles,
     /// The directories that become volumes.
     volumes: BTreeSet<PathBuf>,
-    /// The files of secrets, which no directory takes along in clear.
+    /// Secret files, which must not be uploaded in plaintext as part of a directory.
     secret_files: BTreeSet<PathBuf>,
     /// See [`Project::withheld`].
     withheld: Option<&'a BTreeSet<PathBuf>>,
     local_mounts: std::cell::LazyCell<LocalMounts>,
-    /// The trees to pack, once they are known to fit into the limit.
+    /// The trees to pack once they are known to fit within the size limit.
     shipped: Vec<Shipment>,
     survey: Survey,
 }
@@ -80,7 +83,7 @@ struct Shipment {
     found: fn(BlobId) -> Found,
 }
 
-/// Reads all paths of a project. `local_mounts` is called only if a directory may be in use.
+/// Scans all paths of a project. `local_mounts` is called only if a directory might be in use.
 pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> LocalMounts) -> Survey {
     let Project { spec, variables, withheld, .. } = project;
     let folders = project.folders(choices.allow_outside);
@@ -97,7 +100,7 @@ pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Loc
         survey: Survey::default(),
     };
     let mut errors: Vec<UserError> = Vec::new();
-    // The secrets come first, so that no directory takes their files along.
+    // Read the secrets first, so that their files are excluded from directories.
     for (key, secret) in &spec.secrets {
         if let Err(error) = surveyor.read_secret(key, &secret.source, variables) {
             errors.push(error.into());
@@ -127,7 +130,7 @@ impl Surveyor<'_> {
     }
 
     fn read_secret(&mut self, key: &str, source: &SecretSource, variables: &Variables) -> Result<(), ProjectError> {
-        // The others are configs, whose files may be sent in clear.
+        // The other keys are configs, whose files may be uploaded in plaintext.
         let is_secret = key.starts_with("secrets.");
         let mut value = Vec::new();
         match source {

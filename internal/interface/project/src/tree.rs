@@ -1,4 +1,4 @@
-//! Reads the files below a path of the project, and packs them into a blob.
+//! Lists the files under a project path and packs them into a blob.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
@@ -11,22 +11,22 @@ use jaco_file_copy::{Entry, EntryKind, Packer, SINGLE_FILE, at_path, walk};
 use jaco_types::BlobId;
 use tempfile::SpooledTempFile;
 
-/// A larger archive waits in a temporary file.
+/// A larger archive is spooled to a temporary file.
 const IN_MEMORY: usize = 64 << 20;
-/// An entry takes at least this much in an archive, so the limit of bytes is one of entries as well.
+/// The minimum size of an archive entry. Counting it makes the size limit also bound the number of entries.
 const ENTRY_BYTES: u64 = 512;
-/// Listing ends after this many entries.
+/// Listing fails if there are more entries than this.
 const MAX_ENTRIES: usize = 200_000;
 
-/// An archive that is ready to be sent.
+/// An archive that is ready to upload.
 pub struct Blob {
-    /// Its digest and size.
+    /// The digest and size of the archive.
     pub id: BlobId,
-    /// Its bytes.
+    /// The content of the archive.
     pub content: SpooledTempFile,
 }
 
-/// The rules in all files of one name, such as `.gitignore`, from the project's root down.
+/// The rules from all ignore files with a given name, such as `.gitignore`, in and below the project root.
 pub(crate) struct IgnoreFiles {
     name: &'static str,
     root: PathBuf,
@@ -38,7 +38,7 @@ impl IgnoreFiles {
         IgnoreFiles { name, root: root.to_owned(), by_directory: HashMap::new() }
     }
 
-    /// The nearest file with a rule for the path decides.
+    /// Returns whether a path is ignored. The nearest ignore file with a matching rule takes precedence.
     pub(crate) fn matches(&mut self, path: &Path, is_directory: bool) -> bool {
         for directory in path.ancestors().skip(1).take_while(|directory| directory.starts_with(&self.root)) {
             let rules = self
@@ -54,7 +54,7 @@ impl IgnoreFiles {
     }
 }
 
-/// The path without `.` and `..`, by its text alone.
+/// Removes `.` and `..` components lexically, without accessing the file system.
 pub(crate) fn lexical(path: &Path) -> PathBuf {
     path.components().fold(PathBuf::new(), |absolute, part| {
         if part == Component::ParentDir {
@@ -73,12 +73,13 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// A directory without entries, with the permissions of this one.
+    /// Creates an empty directory with the permissions of `model`.
     pub(crate) fn empty(model: &Path) -> io::Result<Tree> {
         Ok(Tree { root: model.to_owned(), entries: vec![(PathBuf::new(), model.metadata()?)] })
     }
 
-    /// The content of `volumes` is left out: those directories are mounted over this one.
+    /// Lists a file or directory. The content of `volumes` is skipped, because those directories are mounted over this
+    /// one.
     pub(crate) fn list(
         root: &Path,
         volumes: &BTreeSet<PathBuf>,
@@ -100,7 +101,7 @@ impl Tree {
                 Ok(true)
             }
         })?;
-        // The engine cannot make a mount point in a read-only directory.
+        // Include the mount points, because Docker cannot create them in a read-only directory.
         for inner in volumes
             .iter()
             .filter_map(|volume| volume.strip_prefix(root).ok())
@@ -115,7 +116,7 @@ impl Tree {
         self.root.iter().chain(path).collect()
     }
 
-    /// Everything but directories, with the absolute path and the size.
+    /// Returns the absolute path and size of every entry that is not a directory.
     pub(crate) fn files(&self) -> impl Iterator<Item = (PathBuf, u64)> {
         self.entries
             .iter()
@@ -123,12 +124,12 @@ impl Tree {
             .map(|(path, metadata)| (self.absolute(path), metadata.len()))
     }
 
-    /// A sparse file counts with its absolute length.
+    /// Returns the estimated archive size. A sparse file counts with its apparent size.
     pub(crate) fn bytes(&self) -> u64 {
         self.files().fold(self.entries.len() as u64 * ENTRY_BYTES, |sum, (_, bytes)| sum.saturating_add(bytes))
     }
 
-    /// Links are packed as links. With a `boundary`, one that leads out of it is refused.
+    /// Packs the tree. Symlinks are stored as links. If `boundary` is set, a link that points outside it is rejected.
     pub(crate) fn pack(&self, boundary: Option<&Path>) -> io::Result<Blob> {
         blob(|packer| {
             self.entries.iter().try_for_each(|(path, metadata)| {
@@ -163,7 +164,7 @@ fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Res
     }
 }
 
-/// Packs live data with its times. Only the files of secrets are left out.
+/// Packs live data and preserves its timestamps. Only secret files are excluded.
 pub(crate) fn pack_data(root: &Path, volumes: &BTreeSet<PathBuf>, secrets: &BTreeSet<PathBuf>) -> io::Result<Blob> {
     let mut first_names = HashMap::new();
     blob(|packer| {

@@ -1,4 +1,4 @@
-//! Describes the actions of the dashboard: their addresses, what they do, and their commands. Pure.
+//! Describes the dashboard's actions: their URLs, their effects, and the equivalent commands. Performs no I/O.
 
 mod calls;
 
@@ -18,13 +18,13 @@ pub(crate) enum Verb {
     Restart,
     Stop,
     Start,
-    /// It names its revision, so that a form which is sent twice does not go back twice.
+    /// Includes the target revision, so that submitting the form twice does not roll back twice.
     Rollback {
         to: u64,
     },
     Pause,
     Resume,
-    /// It names its revision, so that a page which was left open aborts no later rollout.
+    /// Includes the revision, so that a stale page cannot abort a later rollout.
     Abort {
         revision: u64,
     },
@@ -40,7 +40,7 @@ pub(crate) enum Verb {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Action {
     pub(crate) verb: Verb,
-    /// As the command takes it: a deployment, `<deployment>/<service>`, a node, or the subject of alerts.
+    /// The target as the command accepts it: a deployment, `<deployment>/<service>`, a node, or an alert subject.
     pub(crate) target: String,
 }
 
@@ -49,7 +49,7 @@ impl Verb {
         Action { verb: self, target: target.into() }
     }
 
-    /// Its word in an address, and the text of its button.
+    /// Returns the action's URL segment and button label.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Verb::Scale { .. } => ("scale", "Scale"),
@@ -76,7 +76,7 @@ impl Verb {
         format!("{PATH}{}", self.names().0)
     }
 
-    /// The page on which it is offered, unless that is its deployment's.
+    /// Returns the page that offers the action, or `None` if it is the deployment's page.
     pub(crate) fn section(self) -> Option<&'static str> {
         match self {
             Verb::Drain | Verb::Uncordon => Some("/nodes"),
@@ -86,7 +86,7 @@ impl Verb {
         }
     }
 
-    /// Whether its button is shown. The API decides whether it happens.
+    /// Returns whether the button is shown to this user. The API still authorizes the action.
     pub(crate) fn is_offered_to(self, visitor: &Visitor) -> bool {
         match self.section() {
             Some(_) => visitor.role.allows(Role::Admin) && !visitor.is_limited,
@@ -114,14 +114,14 @@ impl Action {
             _ => return Err(no_such_page()),
         };
         let target = fields.text("target");
-        // The target is shown in a command, which must do the same when it is pasted.
+        // The target appears in a command, which must have the same effect when it is pasted into a shell.
         if target.is_empty() || target.starts_with('-') || target.contains(char::is_control) {
             return Err(UserError::new(ErrorCode::Usage, format!("{target:?} is no name of anything")));
         }
         Ok(verb.on(target))
     }
 
-    /// Those of its address, and of its form.
+    /// Returns the fields of the action's URL and form.
     pub(crate) fn fields(&self) -> Vec<(&'static str, String)> {
         let mut fields = vec![("target", self.target.clone())];
         if let Verb::Scale { replicas } = self.verb {
@@ -136,14 +136,14 @@ impl Action {
         fields
     }
 
-    /// Leads to the page that asks first.
+    /// Renders a button that links to the confirmation page.
     pub(crate) fn button(&self, visitor: &Visitor) -> Markup {
         let address = address::link(&self.verb.path(), &self.fields());
         let label = self.verb.label();
         html! { @if self.verb.is_offered_to(visitor) { a.button href=(address) aria-label={ (label) " " (self.target) } { (label) } } }
     }
 
-    /// The page to which it returns.
+    /// Returns the page to go back to after the action.
     pub(crate) fn origin(&self) -> String {
         self.verb.section().map_or_else(|| address::deployment(&self.deployment_and_service().0), str::to_owned)
     }
@@ -153,7 +153,7 @@ impl Action {
         (deployment.to_owned(), service.to_owned())
     }
 
-    /// What it will do.
+    /// Describes what the action will do.
     pub(crate) fn effect(&self) -> String {
         let target = &self.target;
         match self.verb {
@@ -190,7 +190,7 @@ impl Action {
         }
     }
 
-    /// The same as a command.
+    /// Returns the equivalent `jaco` command.
     pub(crate) fn command(&self) -> String {
         let target = shell_word(&self.target);
         match self.verb {

@@ -1,8 +1,8 @@
-//! Reads queries and forms, and writes the addresses of pages. Pure.
+//! Parses query strings and forms, and builds the URLs of dashboard pages. Performs no I/O.
 
 use jaco_types::{ErrorCode, UserError};
 
-/// The fields of a query or a form.
+/// The fields of a query string or a form.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Query(Vec<(String, String)>);
 
@@ -11,7 +11,7 @@ impl Query {
         Query(form_urlencoded::parse(encoded).into_owned().collect())
     }
 
-    /// Empty if it is missing.
+    /// Returns the value of a field, or an empty string if it is missing.
     pub(crate) fn text(&self, key: &str) -> String {
         self.0.iter().find(|(name, _)| name == key).map(|(_, value)| value.clone()).unwrap_or_default()
     }
@@ -25,7 +25,7 @@ pub(crate) fn no_such_page() -> UserError {
     UserError::new(ErrorCode::RouteNotFound, "the dashboard has no such page")
 }
 
-/// A path with those of the fields that are not empty.
+/// Builds a URL from a path and the fields that are not empty.
 pub(crate) fn link<Value: AsRef<str>>(path: &str, fields: &[(&str, Value)]) -> String {
     let given = fields.iter().filter(|(_, value)| !value.as_ref().is_empty());
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();

@@ -1,4 +1,4 @@
-//! Makes the HTTP answers, each with the headers that confine it in a browser.
+//! Builds HTTP responses, each with the browser security headers.
 
 use std::convert::Infallible;
 
@@ -14,7 +14,7 @@ use maud::Markup;
 
 pub(crate) const EVENTS: &str = "text/event-stream";
 pub(crate) const HTML: &str = "text/html; charset=utf-8";
-/// The detail of an error whose request has had another method.
+/// The `details` key that lists the allowed methods, for a request that used a different method.
 pub(crate) const ALLOWED_METHODS: &str = "allowed_methods";
 
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -24,7 +24,7 @@ pub(crate) struct Asset {
     path: &'static str,
     content_type: &'static str,
     content: &'static str,
-    /// Of the content. It is in the address, so a browser may keep the file for ever.
+    /// A hash of the content. It is part of the URL, so browsers can cache the file indefinitely.
     hash: u32,
 }
 
@@ -34,7 +34,7 @@ pub(crate) const ICON: Asset = Asset::new("/assets/icon.svg", "image/svg+xml", i
 
 impl Asset {
     const fn new(path: &'static str, content_type: &'static str, content: &'static str) -> Asset {
-        // FNV-1a, which is short enough to run in the compiler.
+        // FNV-1a, which is simple enough to evaluate at compile time.
         let mut hash = 0x811c_9dc5_u32;
         let mut rest = content.as_bytes();
         while let [byte, tail @ ..] = rest {
@@ -48,7 +48,7 @@ impl Asset {
     }
 }
 
-/// The file at this path, if it is one. It is the same for everybody.
+/// Returns the static asset at this path, if there is one. Assets are the same for all users.
 pub fn asset(path: &str) -> Option<Response<Body>> {
     let asset = [STYLE, SCRIPT, ICON].into_iter().find(|asset| asset.path == path)?;
     let mut answer = confined(StatusCode::OK, asset.content_type, Body::new(Full::new(Bytes::from(asset.content))));
@@ -67,7 +67,7 @@ pub(crate) fn events(events: impl Stream<Item = String> + Send + 'static) -> Res
     confined(StatusCode::OK, EVENTS, Body::new(StreamBody::new(frames)))
 }
 
-/// Leads a browser to a page.
+/// Redirects a browser to a page.
 pub fn see_other(address: &str) -> Response<Body> {
     let mut answer = confined(StatusCode::SEE_OTHER, "text/plain", Body::empty());
     let location = HeaderValue::from_str(address).unwrap_or(HeaderValue::from_static("/"));
@@ -82,7 +82,7 @@ pub(crate) fn confined(status: StatusCode, content_type: &'static str, body: Bod
         ("content-type", content_type),
         ("content-security-policy", CONTENT_POLICY),
         ("x-content-type-options", "nosniff"),
-        // With `no-referrer` a form would not name its origin.
+        // With `no-referrer`, a form submission would not send its origin.
         ("referrer-policy", "same-origin"),
         ("cross-origin-opener-policy", "same-origin"),
         ("cross-origin-resource-policy", "same-origin"),
@@ -94,7 +94,7 @@ pub(crate) fn confined(status: StatusCode, content_type: &'static str, body: Bod
     answer
 }
 
-/// The answer with the status of an error.
+/// Returns a response with the HTTP status that corresponds to the error.
 pub(crate) fn refusal(error: &UserError, content_type: &'static str, text: String) -> Response<Body> {
     let mut answer = confined(status_of(error), content_type, Body::new(text));
     if let Some(methods) = error.details.get(ALLOWED_METHODS).and_then(|text| HeaderValue::from_str(text).ok()) {
@@ -105,10 +105,10 @@ pub(crate) fn refusal(error: &UserError, content_type: &'static str, text: Strin
 }
 
 pub(crate) fn status_of(error: &UserError) -> StatusCode {
-    // Clients try again after a 429, which helps only with a limit on what runs at once.
+    // Clients retry after a 429, which helps only with concurrency limits.
     let is_passing =
         matches!(error.details.get("unit").map(String::as_str), Some("calls" | "watches" | "log_streams" | "sessions"));
-    // The exit codes sort all errors into a few classes (docs/reference/errors).
+    // The exit codes group all errors into a few classes (docs/reference/errors).
     match (error.code, error.code.exit_code()) {
         (ErrorCode::TokenInvalid | ErrorCode::TokenRevoked, _) => StatusCode::UNAUTHORIZED,
         (ErrorCode::RequestTooLarge, _) if is_passing => StatusCode::TOO_MANY_REQUESTS,

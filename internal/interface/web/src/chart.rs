@@ -1,6 +1,6 @@
-//! Draws a curve as SVG, with the deploys marked. Pure.
+//! Renders a time series as an SVG chart, with deploys marked. Performs no I/O.
 //!
-//! The drawing has one unit for each point and is stretched to its box, so its labels stand outside as HTML.
+//! The SVG is one unit wide per data point and is stretched to fill its box, so the labels are HTML outside of it.
 
 use std::fmt::Write;
 
@@ -14,7 +14,8 @@ use crate::parts::exact_time;
 const HEIGHT: f32 = 100.0;
 const MINUTE_MS: u64 = 60_000;
 
-/// A round number with room above the highest value: a curve along the top would read as a limit that is reached.
+/// Returns a round number with headroom above the highest value. A line along the top edge would look like a limit
+/// being reached.
 fn top_of_axis(highest: f32) -> f32 {
     if highest <= 0.0 {
         return 1.0;
@@ -46,7 +47,7 @@ pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Qu
                 }
             }
             div.scale aria-hidden="true" { span { (figure(top)) } span { (figure(top / 2.0)) } span { "0" } }
-            // The caption says the same, and its link serves the keyboard.
+            // Hidden from screen readers: the caption has the same information, and its link is keyboard accessible.
             svg viewBox={ "0 0 " (history.points) " " (HEIGHT) } preserveAspectRatio="none" aria-hidden="true" {
                 path.grid d=(format!("M0 0H{0}M0 {1}H{0}", history.points, HEIGHT / 2.0)) {}
                 path.peaks d=(outline(&curve.peaks, top, Shape::Area)) {}
@@ -69,12 +70,12 @@ pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Qu
     }
 }
 
-/// `12-29 14:05`.
+/// Formats a time such as `12-29 14:05`.
 fn short_time(time_ms: u64) -> String {
     exact_time(time_ms).get(5..16).unwrap_or_default().to_owned()
 }
 
-/// The logs of the whole minutes that a point touches.
+/// Returns the logs URL for the whole minutes that a data point overlaps.
 fn logs_at(curve: &v1::Curve, time_ms: u64, step_ms: u64) -> String {
     let service = match curve.name.split_once('/') {
         Some((_, service)) if curve.kind == "service" => service,
@@ -94,7 +95,7 @@ enum Shape {
     Area,
 }
 
-/// A path that is broken where nothing was measured.
+/// Builds an SVG path, with gaps where there is no data.
 fn outline(values: &[f32], top: f32, shape: Shape) -> String {
     let mut path = String::new();
     let mut start = 0;

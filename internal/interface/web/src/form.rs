@@ -1,4 +1,4 @@
-//! Reads the body of a request, within limits, and the id with which a form that is sent twice counts once.
+//! Reads a request body with size and time limits, and encodes the request ID that makes a form submission idempotent.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use jaco_client::Body;
 use jaco_proto::v1::RequestId;
 use jaco_types::{ErrorCode, UserError};
 
-/// A form has a few names and a number.
+/// A form holds only a few names and a number.
 const FORM_BYTES: usize = 4096;
 const FORM_TIME: Duration = Duration::from_secs(10);
 
@@ -20,7 +20,7 @@ pub(crate) async fn read_form(body: Body) -> Result<Bytes, UserError> {
     Ok(form.to_bytes())
 }
 
-/// The name of the field with the id.
+/// The name of the form field that holds the request ID.
 pub(crate) const ID_FIELD: &str = "request";
 
 pub(crate) fn write_id(id: &RequestId) -> String {

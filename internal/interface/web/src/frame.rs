@@ -1,4 +1,4 @@
-//! Renders what all pages have: the head, the navigation and the notices. Pure.
+//! Renders the layout that all pages share: the head, the navigation and the notices. Performs no I/O.
 
 use jaco_types::{ErrorCode, UserError};
 use maud::{DOCTYPE, Markup, html};
@@ -7,7 +7,7 @@ use crate::answers::{ICON, SCRIPT, STYLE};
 use crate::parts::prose;
 use crate::visit::Visitor;
 
-/// Each with its address.
+/// The navigation entries and their URLs.
 const SECTIONS: [(&str, &str); 10] = [
     ("Overview", "/"),
     ("Logs", "/logs"),
@@ -23,14 +23,14 @@ const SECTIONS: [(&str, &str); 10] = [
 
 pub(crate) struct Heading {
     pub(crate) title: String,
-    /// The address of its section.
+    /// The URL of the page's navigation section.
     pub(crate) section: &'static str,
-    /// The page has an event stream.
+    /// Whether the page has an event stream.
     pub(crate) is_live: bool,
 }
 
 pub(crate) fn document(visitor: &Visitor, heading: &Heading, content: &Markup) -> Markup {
-    // A cluster that was given no name has its id as one, which tells a reader nothing.
+    // An unnamed cluster uses its ID as its name, which is not worth showing.
     let cluster = Some(visitor.cluster.cluster_name.as_str()).filter(|name| *name != visitor.cluster.cluster_id);
     let is_offered = |(_, address): &(&str, &str)| *address != "/alerts" || !visitor.is_limited;
     let body = html! {
@@ -55,7 +55,7 @@ pub(crate) fn document(visitor: &Visitor, heading: &Heading, content: &Markup) -
     with_head(&format!("{} · {}", heading.title, cluster.unwrap_or("JACO")), &body)
 }
 
-/// The part of a page that its event stream replaces.
+/// Renders the part of a page that its event stream replaces.
 pub(crate) fn with_notice(visitor: &Visitor, content: &Markup) -> Markup {
     html! {
         div #majority role="status" {
@@ -67,7 +67,7 @@ pub(crate) fn with_notice(visitor: &Visitor, content: &Markup) -> Markup {
     }
 }
 
-/// Without a visitor it has no navigation.
+/// Renders an error page. Without a user, the page has no navigation.
 pub(crate) fn failure(visitor: Option<&Visitor>, error: &UserError) -> Markup {
     let heading = Heading { title: title_of(error).to_owned(), section: "", is_live: false };
     match visitor {

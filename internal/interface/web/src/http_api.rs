@@ -1,4 +1,4 @@
-//! Serves the HTTP API: a few commands of `jaco`, each as one request that is answered with the JSON of that command.
+//! Serves the HTTP API, which exposes a few `jaco` commands as requests that return the command's JSON output.
 
 mod command;
 mod logs;
@@ -21,7 +21,7 @@ use crate::visit::deadline;
 use command::Command;
 use options::Options;
 
-/// Of every path of the HTTP API, in all its versions.
+/// The path prefix of all versions of the HTTP API.
 pub const HTTP_API_PREFIX: &str = "/api/";
 
 const JSON: &str = "application/json";

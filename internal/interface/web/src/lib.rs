@@ -1,14 +1,15 @@
-//! Serves the dashboard: pages that are rendered on the server, kept live by one event stream, and the actions on them.
-//! Beside it, serves the HTTP API for scripts.
+//! Serves the web dashboard and the HTTP API for scripts. Dashboard pages are rendered on the server, updated live
+//! through one event stream, and offer actions.
 //!
-//! The dashboard is a client of the API, with the credentials of its visitor (docs/adr/0033). For each page a thin function makes the
-//! calls, and a pure one turns their answers into HTML.
+//! The dashboard is an API client that uses the credentials of its user (docs/adr/0033). For each page, a thin function
+//! makes the API calls and a pure function renders the responses as HTML.
 //!
 //! Invariants:
-//! - it checks no rights: a button is only hidden from a role that the API would refuse;
-//! - all text is escaped, and a page has no script, style or handler of its own, which its content policy would not allow either;
-//! - a GET changes nothing;
-//! - it has no task and no memory while nobody visits it.
+//! - The dashboard enforces no permissions. It only hides a button from a role that the API would reject.
+//! - All text is escaped. Pages have no inline scripts, styles or event handlers, which the Content Security Policy
+//!   would block anyway.
+//! - A GET request changes nothing.
+//! - The dashboard runs no tasks and uses no memory while nobody has it open.
 
 mod action;
 mod address;
@@ -36,15 +37,15 @@ pub use http_api::HTTP_API_PREFIX;
 use pages::Page;
 use visit::Visit;
 
-/// A browser whose stream was refused asks here whether its login has ended.
+/// The path that a browser requests after its event stream is rejected, to find out whether its session has ended.
 const ALIVE: &str = "/alive";
 
-/// Whether a path of the API's port is one of the dashboard or of the HTTP API.
+/// Returns whether a path on the API port belongs to the dashboard or the HTTP API.
 pub fn serves(path: &str) -> bool {
     path.starts_with(HTTP_API_PREFIX) || path.strip_prefix(DASHBOARD_PREFIX).is_some_and(|rest| rest.starts_with('/'))
 }
 
-/// Answers a request, and makes all calls for it to these services.
+/// Handles a request, using `services` for all API calls.
 pub async fn answer(request: Request<Body>, services: OwnServices) -> Response<Body> {
     if request.uri().path().starts_with(HTTP_API_PREFIX) {
         return Box::pin(http_api::answer(request, services)).await.unwrap_or_else(|error| http_api::refusal(&error));
@@ -71,7 +72,7 @@ pub async fn answer(request: Request<Body>, services: OwnServices) -> Response<B
     answered.unwrap_or_else(|error| answers::refusal(&error, answers::HTML, frame::failure(Some(&visitor), &error).0))
 }
 
-/// The answer at this path for a caller who may see nothing.
+/// Returns the error response at this path for a caller who is not allowed to see anything.
 pub fn refusal(path: &str, error: &UserError) -> Response<Body> {
     if path.starts_with(HTTP_API_PREFIX) {
         return http_api::refusal(error);

@@ -1,13 +1,14 @@
-//! Keeps a page live. Its event stream has these events:
+//! Updates a page live through server-sent events:
 //!
-//! | event | data |
+//! | Event | Data |
 //! |---|---|
-//! | `page` | The whole content, whenever it differs from the last. |
-//! | `lines` | New lines of a log, for the end of its list. |
-//! | `alive` | None. A browser that hears nothing for a while knows that the stream is lost. |
-//! | `end` | None. The login has ended, so a new stream would not help. |
+//! | `page` | The entire page content, whenever it changes. |
+//! | `lines` | New log lines to append to the list. |
+//! | `alive` | None. A heartbeat that lets the browser detect a lost stream. |
+//! | `end` | None. The session has ended, so reconnecting would not help. |
 //!
-//! The next event is rendered only when the browser has taken the last, so a slow one gets fewer and costs no memory.
+//! The next event is rendered only after the browser has consumed the previous one, so a slow browser receives fewer
+//! events and uses no extra memory.
 
 use std::future::ready;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -26,9 +27,9 @@ use crate::pages::Page;
 use crate::pages::logs::Sequel;
 use crate::visit::{Visit, deadline};
 
-/// A page is rendered again after this time at the latest: its ages grow, and not all that it shows has a watch.
+/// A page is rendered again at least this often, because relative times change and not all of its data has a watch.
 const REFRESH: Duration = Duration::from_secs(2);
-/// A browser is not sent more than it can draw.
+/// Limits the event rate to what a browser can render.
 const LEAST_PAUSE: Duration = Duration::from_millis(150);
 const ALIVE: &str = "event: alive\ndata:\n\n";
 const END: &str = "event: end\ndata:\n\n";
@@ -53,13 +54,13 @@ pub(crate) fn events(visit: Visit, page: Page) -> BoxStream<'static, String> {
         }
     };
     let events = stream::unfold(Some(live), next).map(Some).chain(stream::iter([None]));
-    // These also come while a page waits for a slow call.
+    // Heartbeats are sent even while a page waits for a slow call.
     let signs_of_life = stream::repeat(Some(ALIVE.to_owned())).then(|sign| sleep(REFRESH).map(|()| sign));
     let all = stream::select(events, signs_of_life).take_while(|event| ready(event.is_some()));
     all.filter_map(|event| ready(event.filter(|event| !event.is_empty()))).boxed()
 }
 
-/// A line end in the data would end the field, and what follows it could pass for another.
+/// Formats an event. A raw line break in the data would end the field, and the rest could be parsed as another field.
 fn event(name: &str, data: &Markup) -> String {
     format!("event: {name}\ndata: {}\n\n", data.0.replace('\r', "").replace('\n', "\ndata: "))
 }
@@ -68,21 +69,21 @@ struct Live {
     client: Client,
     page: Page,
     watch: Option<Events<v1::StatusResponse>>,
-    /// The last one of the watch.
+    /// The latest status from the watch.
     status: Option<v1::StatusResponse>,
     sequel: Sequel,
-    /// Whether the node had no majority at the last search of logs. Its page has the notice of that time.
+    /// Whether the node had no quorum at the last log search. The log page shows the notice from that time.
     was_cut_off: bool,
-    /// Of a page that costs too much to be loaded for each refresh, and until when it serves.
+    /// The cached content of a page that is too expensive to load on every refresh, and its expiry time.
     content: Option<(Markup, Instant)>,
     sent_hash: Option<u64>,
     due: Instant,
 }
 
 impl Live {
-    /// The next event; empty after a refresh without a change.
+    /// Returns the next event, or an empty string after a refresh that changed nothing.
     ///
-    /// Errors: only those that end the login.
+    /// Fails only if the session has ended.
     async fn next(&mut self) -> Result<String, UserError> {
         if let Some(lines) = self.wait().await {
             return Ok(event("lines", &lines));
@@ -103,7 +104,7 @@ impl Live {
         Ok(if is_new { event("page", &shown) } else { String::new() })
     }
 
-    /// Waits for the next refresh, for a change of the status, or for lines of a log, which it returns.
+    /// Waits for the next refresh, a status change, or new log lines. Returns the log lines, if any.
     async fn wait(&mut self) -> Option<Markup> {
         if self.sent_hash.is_some() {
             sleep(LEAST_PAUSE).await;
@@ -111,7 +112,7 @@ impl Live {
         if let Sequel::Lines(following) = &mut self.sequel {
             match following.next_lines(self.due).await {
                 Ok(lines) => return lines,
-                // The next refresh searches again, and shows the error if that stays.
+                // The next refresh repeats the search, and shows the error if it persists.
                 Err(_) => (self.sequel, self.sent_hash) = (Sequel::AnotherTry, None),
             }
         } else if let Some(watch) = &mut self.watch {
@@ -120,7 +121,7 @@ impl Live {
                     self.status = Some(status);
                     return None;
                 }
-                // A node without a majority ends its streams, and still answers calls.
+                // A node without a quorum closes its streams, but still responds to calls.
                 Ok(None) => (self.watch, self.status) = (None, None),
                 Err(_) => {}
             }
@@ -129,7 +130,7 @@ impl Live {
         None
     }
 
-    /// `None` while the page has only got more lines.
+    /// Renders the page. Returns `None` for a log page that only needs new lines appended.
     async fn render(&mut self) -> Result<Option<Markup>, UserError> {
         let visit = Visit::with(self.client.clone()).await?;
         if let Page::Logs(search) = &self.page
@@ -141,7 +142,7 @@ impl Live {
             }
             let (sequel, content) = search.follow(&visit).await?;
             (self.sequel, self.was_cut_off) = (sequel, is_cut_off);
-            // The browser may have more lines than the page that was sent last.
+            // The browser may have more lines than the last page that was sent.
             if matches!(self.sequel, Sequel::Lines(_)) {
                 self.sent_hash = None;
             }
@@ -165,7 +166,7 @@ impl Live {
     }
 }
 
-/// Waits for a status, and passes over it if a later one has come too. `None` when the watch has ended.
+/// Waits for a status update, and skips to the latest one that has arrived. Returns `None` when the watch ends.
 async fn newest(watch: &mut Events<v1::StatusResponse>) -> Option<v1::StatusResponse> {
     let mut status = watch.next().await.ok()??;
     while let Some(later) = watch.next().now_or_never() {

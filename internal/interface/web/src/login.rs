@@ -1,4 +1,4 @@
-//! Renders the page on which a browser logs in at the dashboard's domain. Pure.
+//! Renders the login page for the dashboard's domain. Performs no I/O.
 
 use http::{Response, StatusCode, Uri};
 use jaco_client::Body;
@@ -10,28 +10,28 @@ use crate::answers::{self, ICON};
 use crate::frame::with_head;
 use crate::parts::prose;
 
-/// Marks a request of a browser that can log out.
+/// Marks a request from a browser that has a session and can log out.
 #[derive(Debug, Clone, Copy)]
 pub struct HasLogin;
 
-/// The form. `wanted` is the page that the browser has asked for.
+/// Renders the login form. `wanted` is the page that the browser requested.
 pub fn page(status: StatusCode, wanted: Option<&Uri>) -> Response<Body> {
-    // With two slashes an address would name another host.
+    // A URL that starts with two slashes would point to another host.
     let wanted = wanted.and_then(Uri::path_and_query).map(|address| address.as_str().trim_start_matches(['/', '\\']));
     let way_on = html! {
-        // A browser leaves the cookie out when it follows a link from another site.
+        // A browser omits the session cookie when it follows a link from another site.
         @if let Some(wanted) = wanted { p.faint { "Logged in already? " a href={ "/" (wanted) } { "Go on" } } }
     };
     answers::page(status, document(&html! {}, &way_on))
 }
 
-/// The form, with the reason why it is needed again.
+/// Renders the login form with the reason that the user must log in again.
 pub fn refusal(error: &UserError) -> Response<Body> {
     let notice = html! { p.notice.bad role="alert" { (prose(&error.message)) } };
     answers::page(answers::status_of(error), document(&notice, &html! {}))
 }
 
-/// The code in the form, as it was typed.
+/// Returns the login code from the form, exactly as typed.
 pub fn code_in(form: &[u8]) -> String {
     Query::parse(form).text("code")
 }

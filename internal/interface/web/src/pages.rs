@@ -1,4 +1,4 @@
-//! Finds the page of an address, and has it loaded and rendered.
+//! Maps a URL to a dashboard page, and loads and renders that page.
 
 mod alerts;
 mod audit;
@@ -42,7 +42,7 @@ pub(crate) enum Page {
     Images,
     Backups,
     Alerts,
-    /// Of one type, or of all if that is empty.
+    /// The audit log for one event type, or for all types if the string is empty.
     Audit(String),
     Confirmation(Action),
 }
@@ -87,14 +87,14 @@ impl Page {
                 (format!("{} {}", action.verb.label(), action.target), action.verb.section().unwrap_or("/"))
             }
         };
-        // What a visitor confirms must not change under the pointer, and the past of a log does not change. For the images
-        // the registries are asked, which count that.
+        // A confirmation page must not change while the user reads it, and past logs never change. The Images page
+        // queries registries, which count those requests.
         let is_still = matches!(self, Page::Confirmation(_) | Page::Images)
             || matches!(self, Page::Logs(search) if !search.is_followed());
         Heading { title, section, is_live: !is_still }
     }
 
-    /// The status that it shows, if any.
+    /// Returns the request for the status that the page shows, if any.
     pub(crate) fn watched(&self) -> Option<v1::StatusRequest> {
         match self {
             Page::Overview | Page::Nodes | Page::Routes | Page::Backups => Some(v1::StatusRequest::default()),
@@ -104,10 +104,10 @@ impl Page {
         }
     }
 
-    /// For how long a live page is not loaded again.
+    /// Returns how long a live page's content is cached.
     pub(crate) fn serves_for(&self) -> Duration {
         match self {
-            // All nodes are asked, and they take a sample every 10 s.
+            // Loading queries every node, and nodes take a sample only every 10 s.
             Page::Charts(_) => Duration::from_secs(10),
             Page::Revision { .. } | Page::Logs(_) | Page::Images | Page::Confirmation(_) => Duration::from_secs(60),
             Page::Overview | Page::Deployment(_) | Page::Nodes | Page::Routes | Page::Backups => Duration::ZERO,
@@ -115,7 +115,7 @@ impl Page {
         }
     }
 
-    /// `watched` is the status of [`Page::watched`], if the caller has it already.
+    /// Loads and renders the page. `watched` is the status for [`Page::watched`], if the caller already has it.
     pub(crate) async fn content(
         &self,
         visit: &Visit,

@@ -1,4 +1,4 @@
-//! Renders the small things that several pages have. Pure.
+//! Renders the UI components that several pages share. Performs no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use jaco_text::{age, timestamp_seconds};
 use maud::{Markup, html};
 
-/// How a state looks. Each has a shape as well as a colour.
+/// The visual style of a state. Each has its own shape as well as a color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tone {
     Bad,
@@ -32,7 +32,7 @@ pub(crate) fn state(tone: Tone, word: &str) -> Markup {
     html! { span class={ "state " (tone.class()) } { (word.replace('_', " ")) } }
 }
 
-/// A message of the API. What stands in backticks is a command.
+/// Renders an API message, with text in backticks formatted as code.
 pub(crate) fn prose(text: &str) -> Markup {
     html! {
         @for (number, piece) in text.split('`').enumerate() {
@@ -41,16 +41,16 @@ pub(crate) fn prose(text: &str) -> Markup {
     }
 }
 
-/// `2026-12-29 14:05:00`, in UTC, as the search of logs takes it.
+/// Formats a UTC time such as `2026-12-29 14:05:00`, in the form that the log search accepts.
 pub(crate) fn exact_time(time_ms: u64) -> String {
     timestamp_seconds(time_ms).replace('T', " ").replace('Z', "")
 }
 
-/// `4m ago` or `in 3d`, with the exact time as its title.
+/// Renders a relative time such as `4m ago` or `in 3d`, with the exact time as a tooltip.
 pub(crate) fn when(time_ms: impl Into<Option<u64>>, now_ms: u64) -> Markup {
     let Some(time_ms) = time_ms.into() else { return nothing() };
     let distance = age(Duration::from_millis(time_ms.abs_diff(now_ms)));
-    // A clock of another node may be a little ahead.
+    // Another node's clock may be slightly ahead.
     let text = if time_ms > now_ms + 2000 { format!("in {distance}") } else { format!("{distance} ago") };
     html! { time datetime=(timestamp_seconds(time_ms)) title={ (exact_time(time_ms)) " UTC" } { (text) } }
 }
@@ -68,12 +68,12 @@ pub(crate) fn text(text: impl std::fmt::Display) -> Markup {
     }
 }
 
-/// `1 node`, `3 nodes`.
+/// Formats a count with its noun, such as `1 node` or `3 nodes`.
 pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// A row of a table, and what is said below it.
+/// A table row, with an optional note below it.
 pub(crate) struct Row<const N: usize> {
     pub(crate) cells: [Markup; N],
     pub(crate) remark: Option<Markup>,
@@ -85,10 +85,10 @@ impl<const N: usize> From<[Markup; N]> for Row<N> {
     }
 }
 
-/// The heading of a column of buttons, which only screen readers get.
+/// The heading of a column of buttons, which is visible only to screen readers.
 pub(crate) const ACTIONS: &str = "Actions";
 
-/// On a phone each row is a block, whose cells show their headings.
+/// Renders a table. On a phone, each row becomes a block whose cells show their column headings.
 pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl IntoIterator<Item = impl Into<Row<N>>>) -> Markup {
     html! {
         table {
@@ -112,12 +112,12 @@ pub(crate) fn section(title: &str, content: &Markup) -> Markup {
     html! { section { h2 { (title) } div.card { (content) } } }
 }
 
-/// Says that there is nothing, and how that changes.
+/// Renders an empty state, with the command that creates the first item.
 pub(crate) fn empty(sentence: &str, command: &str) -> Markup {
     html! { div.empty { p { (prose(sentence)) } @if !command.is_empty() { pre.command { (command) } } } }
 }
 
-/// Says how many of a long list are not shown.
+/// Renders the number of items omitted from a long list, and the command that lists them all.
 pub(crate) fn left_out(count: usize, shown: usize, command: &str) -> Markup {
     html! { @if count > shown { p.more { "And " (count - shown) " more: " code { (command) } } } }
 }
@@ -130,7 +130,7 @@ pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)
     html! { @for (key, value) in pairs.into_iter().map(readable) { span.pair { span.faint { (key.replace('_', " ")) } " " (prose(&value)) } " " } }
 }
 
-/// What a failed container and its health check have printed last.
+/// Renders the last output of a failed container and of its health check.
 pub(crate) fn outputs(details: &BTreeMap<String, String>) -> Markup {
     html! {
         @for (key, heading) in [("health_output", "Its health check printed"), ("last_log", "The last lines of its log")] {
@@ -141,7 +141,7 @@ pub(crate) fn outputs(details: &BTreeMap<String, String>) -> Markup {
     }
 }
 
-/// A program's output without the sequences for a terminal's colours and cursor.
+/// Strips ANSI color and cursor sequences, and other control characters, from process output.
 pub(crate) fn printable(output: &str) -> String {
     let mut pieces = output.split("\x1b[");
     let first = pieces.next().unwrap_or_default().chars();

@@ -1,4 +1,4 @@
-//! Asks the API for what every page needs: who the visitor is, and how the cluster's nodes are.
+//! Queries the API for what every page needs: the user's identity and the status of the cluster's nodes.
 
 use std::time::Duration;
 
@@ -6,28 +6,28 @@ use jaco_client::{Client, Deadline, Endpoint, OwnServices, Staleness};
 use jaco_proto::v1;
 use jaco_types::{Role, UserError};
 
-/// One request of a browser, or one refresh of its event stream.
+/// The context of one browser request, or of one refresh of its event stream.
 pub(crate) struct Visit {
     pub(crate) client: Client,
     pub(crate) visitor: Visitor,
 }
 
-/// What the pure functions know of a visit.
+/// The user and cluster information that the rendering functions need.
 #[derive(Debug, Clone)]
 pub(crate) struct Visitor {
     pub(crate) identity: String,
     pub(crate) role: Role,
-    /// It may see only some deployments.
+    /// Whether the user's token is scoped to certain deployments.
     pub(crate) is_limited: bool,
-    /// The browser has logged in at the dashboard's domain.
+    /// Whether the browser is logged in on the dashboard's domain.
     pub(crate) has_login: bool,
     pub(crate) cluster: v1::ClusterStatusResponse,
-    /// For how long this node has reached no majority.
+    /// How long this node has been unable to reach a quorum.
     pub(crate) cut_off_for: Option<Duration>,
     pub(crate) now_ms: u64,
 }
 
-/// Of each call.
+/// Returns the deadline for a single API call.
 pub(crate) fn deadline() -> Deadline {
     Deadline::after(Duration::from_secs(20))
 }

@@ -1,4 +1,5 @@
-//! Talks to an ACME CA (RFC 8555): opens the account, and asks for renewal times. [`order`] gets the certificates.
+//! Talks to an ACME CA (RFC 8555): loads or creates the account, and queries renewal times. [`order`] obtains the
+//! certificates.
 
 use std::time::Duration;
 
@@ -21,24 +22,24 @@ pub(crate) mod hook;
 mod https;
 mod order;
 
-/// Above this number of accounts, deployments with a new `acme_email` use the cluster's account.
+/// Once this many accounts exist, deployments with a new `acme_email` use the cluster's account.
 const MAX_ACCOUNTS: usize = 100;
-/// The longest and the shortest pause between two questions for the renewal time. Between them the CA decides.
+/// Bounds for the interval between renewal information (ARI) queries. The CA chooses the interval within them.
 const ASK_EVERY: Duration = Duration::from_hours(6);
 const ASK_AT_MOST_EVERY: Duration = Duration::from_secs(60);
 
-/// An open account, for one job.
+/// An ACME account that is loaded for one job.
 pub(crate) struct OpenAccount<'a> {
     job: &'a Job,
     settings: &'a AcmeSettings,
     account: Account,
-    /// The key of its [`AcmeAccount`].
+    /// The key of the [`AcmeAccount`] record.
     account_name: String,
     https: Https,
 }
 
 impl<'a> OpenAccount<'a> {
-    /// Opens the account for the domain's contact, and creates it if there is none.
+    /// Loads the account for the domain's contact address, creating it if necessary.
     async fn open(
         job: &'a Job,
         settings: &'a AcmeSettings,
@@ -66,7 +67,7 @@ impl<'a> OpenAccount<'a> {
         Ok(OpenAccount { job, settings, account, account_name, https: https.clone() })
     }
 
-    /// Stores the time for renewal that the CA suggests (RFC 9773), and returns the pause until the next question.
+    /// Stores the renewal time that the CA suggests (RFC 9773), and returns the delay until the next query.
     pub(crate) async fn ask_renewal_time(job: &'a Job, settings: &'a AcmeSettings) -> Result<Duration, JobError> {
         let issued = job.record(&job.issuer.store.view()).issued;
         let Some(issued) = issued else { return Ok(ASK_EVERY) };
@@ -77,7 +78,7 @@ impl<'a> OpenAccount<'a> {
                 OpenAccount::open(job, settings, &settings.ca, &https).await?.account.renewal_info(&id).await?,
             )
         };
-        // Many CAs suggest nothing. The certificate is then renewed at two thirds of its life.
+        // Many CAs suggest no time. The certificate is then renewed after two thirds of its lifetime.
         let Ok((info, pause)) = asked.await else { return Ok(ASK_EVERY) };
         let window = info.suggested_window;
         let [start_ms, end_ms] =
@@ -96,7 +97,8 @@ fn renewal_id(issued: &IssuedCertificate) -> Option<CertificateIdentifier<'stati
     Some(CertificateIdentifier { authority_key_identifier: key_id.into(), serial: serial.into() })
 }
 
-/// The `acme_email` of the deployment that had the domain first. One that joins later must not be able to spoil its renewals.
+/// Returns the `acme_email` of the deployment that first claimed the domain. A later deployment must not be able to
+/// break its renewals.
 fn deployment_contact<'v>(job: &Job, view: &'v View) -> Option<&'v str> {
     let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::Domain, job.domain.as_str()))?;
     view.active_spec(&claim.owner)?.acme_email.as_deref().filter(|address| is_email_address(address))
@@ -105,9 +107,9 @@ fn deployment_contact<'v>(job: &Job, view: &'v View) -> Option<&'v str> {
 /// An account that is about to be created.
 struct Registration<'a> {
     directory: &'a str,
-    /// An e-mail address, or empty.
+    /// An email address, or empty.
     contact: &'a str,
-    /// The key of its [`AcmeAccount`].
+    /// The key of the [`AcmeAccount`] record.
     name: &'a str,
 }
 

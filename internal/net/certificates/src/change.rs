@@ -1,4 +1,4 @@
-//! Commits the commands of operators: `jaco certificate …` and `jaco cluster set`.
+//! Commits operator commands: `jaco certificate …` and `jaco cluster set`.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use crate::plan::{MINUTE_MS, list};
 use crate::seal::seal_certificate;
 use crate::settings;
 
-/// Maximum number of custom certificates. Every change of the routing table looks through all of them.
+/// Maximum number of custom certificates. Every routing table update scans all of them.
 const MAX_CUSTOM: usize = 256;
-/// Maximum number of domains of the internal authority.
+/// Maximum number of domains that the internal CA covers.
 const MAX_ZONES: usize = 64;
 
-/// A command of an operator.
+/// An operator command.
 #[derive(Debug)]
 pub enum Change {
     /// Adds a custom certificate, or replaces the one with the same first domain.
@@ -29,19 +29,19 @@ pub enum Change {
     Remove(Domain),
     /// Ends the backoff after a failed order.
     Retry(Domain),
-    /// Creates the internal authority.
+    /// Creates the internal CA.
     Authority {
-        /// Its name constraints.
+        /// The CA's name constraints.
         domains: Vec<Domain>,
-        /// Whether an existing authority is replaced.
+        /// Whether to replace an existing CA.
         replace: bool,
     },
-    /// Changes settings of the cluster.
+    /// Changes cluster settings.
     Set(BTreeMap<String, SecretText>),
 }
 
 impl Change {
-    /// Commits the change. A repeated request succeeds as its first try did.
+    /// Commits the change. A retry of a request that was already committed also succeeds.
     pub async fn commit(
         &self,
         store: &dyn Store,
@@ -107,8 +107,8 @@ fn add(
         return Err(ChangeError::LosesCover { name, routed: routed.clone() });
     }
     let issued = seal_certificate::<CustomCertificate>(keyring, name.as_str(), certificate, now_ms)?;
-    // Another command may store a certificate with more names meanwhile. A route that comes meanwhile needs no check: it gets a managed
-    // certificate, as it would a moment later.
+    // A concurrent command may store a certificate with more names. A concurrently added route needs no check: it
+    // receives a managed certificate, as it would a moment later.
     transaction.check_unchanged::<CustomCertificate>(name.as_str(), view.version::<CustomCertificate>(name.as_str()));
     transaction.audit("certificate_add", [("domain", name.as_str()), ("serial", &issued.serial)]);
     transaction.put(CustomCertificate { name, domains, issued });
@@ -137,7 +137,7 @@ fn retry(transaction: &mut Transaction, view: &View, domain: &Domain, now_ms: u6
         return Err(ChangeError::HeldByCa { domain: domain.clone(), until_ms: failure.retry_not_before_ms });
     }
     failure.backoff_until_ms = 0;
-    // The stored order may be what keeps failing.
+    // The stored order may be the cause of the failures.
     record.order = None;
     transaction.check_unchanged::<ManagedCertificate>(key, view.version::<ManagedCertificate>(key)).put(record);
     transaction.audit("certificate_retry", [("domain", key)]);
@@ -160,7 +160,7 @@ fn authority(
             domains.len() == present.domains.len() && present.domains.iter().all(|domain| domains.contains(domain));
         return if is_same { Ok(()) } else { Err(ChangeError::AuthorityExists { zones: list(&present.domains) }) };
     }
-    // Clients may have the roots of several clusters installed, and tell them apart by name.
+    // Clients may have the root certificates of several clusters installed, and distinguish them by name.
     let root = WebCertificate::new_root(&format!("JACO internal {:08x}", rand::random::<u32>()), domains, now_ms)
         .map_err(KeyError::Certificate)?;
     let root = seal_certificate::<InternalAuthority>(keyring, CLUSTER_KEY, &root, now_ms)?;

@@ -1,4 +1,4 @@
-//! Reads and changes the settings of the dashboard's domain. Pure.
+//! Reads and changes the dashboard domain settings. Pure.
 
 use std::net::IpAddr;
 
@@ -7,14 +7,14 @@ use jaco_types::{CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DashboardLogin, Das
 
 use crate::error::{SettingError, SettingProblem};
 
-/// Of the keys of these settings.
+/// The common prefix of the dashboard setting keys.
 pub(crate) const PREFIX: &str = "dashboard_";
 
 pub(crate) fn site_of(view: &View) -> DashboardSite {
     view.get(CLUSTER_KEY).cloned().unwrap_or_default()
 }
 
-/// The settings of the dashboard by their keys.
+/// Returns the dashboard settings by key.
 pub fn dashboard_settings(view: &View) -> [(&'static str, String); 3] {
     settings_of(&site_of(view))
 }
@@ -48,7 +48,7 @@ pub(crate) fn set_one(site: &mut DashboardSite, key: &str, value: &str) -> Resul
     Ok(())
 }
 
-/// Writes the record, if it has changed.
+/// Writes the record if it has changed.
 pub(crate) fn write(transaction: &mut Transaction, view: &View, site: DashboardSite) -> Result<(), SettingError> {
     let before = site_of(view);
     if site == before {
@@ -59,21 +59,21 @@ pub(crate) fn write(transaction: &mut Transaction, view: &View, site: DashboardS
     }
     if site.domain != before.domain {
         check_no_route(transaction, view, &site)?;
-        // Browsers would send their cookies to whatever gets the old domain.
+        // Browsers would send their cookies to whatever serves the old domain next.
         end_logins(transaction, view, view.list());
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY)).put(site);
     Ok(())
 }
 
-/// Deletes these logins and links of browsers.
+/// Deletes these browser sessions and login links.
 pub fn end_logins<'a>(
     transaction: &mut Transaction,
     view: &View,
     logins: impl IntoIterator<Item = &'a DashboardLogin>,
 ) {
     for DashboardLogin { hash, .. } in logins {
-        // A link that is used at this moment would leave its login.
+        // A login link that is redeemed concurrently would otherwise leave its session behind.
         transaction.check_unchanged::<DashboardLogin>(hash, view.version::<DashboardLogin>(hash));
         transaction.delete::<DashboardLogin>(hash);
     }
@@ -87,7 +87,7 @@ fn check_no_route(transaction: &mut Transaction, view: &View, site: &DashboardSi
             owner: route.deployment.clone(),
         });
     }
-    // An apply that takes one of these names at the same moment writes its claim.
+    // A concurrent apply that takes one of these names writes its claim.
     let wildcard = domain.as_str().split_once('.').map(|(_, base)| format!("*.{base}"));
     for name in [domain.to_string()].into_iter().chain(wildcard) {
         let key = Claim::key_of(ClaimKind::Domain, &name);

@@ -1,6 +1,6 @@
-//! Says why a command or a job has failed, and gives each failure its code and details.
+//! Defines the errors of commands and jobs, and maps each to its error code and details.
 //!
-//! A failed order is no such error: it is stored in the domain's record, see [`crate::acme::failure`].
+//! A failed order is not one of these errors. It is stored in the domain's record; see [`crate::acme::failure`].
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -9,7 +9,7 @@ use jaco_state::{ProposeError, UpdateError};
 use jaco_types::{DeploymentName, Domain, ErrorCode, UserError};
 use tokio::task::JoinError;
 
-/// Why a key cannot be made, sealed or opened.
+/// Why a key cannot be generated, encrypted or decrypted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyError {
     #[error(transparent)]
@@ -20,14 +20,14 @@ pub(crate) enum KeyError {
     Random(#[from] RandomError),
     #[error(transparent)]
     AccountNotEncoded(serde_json::Error),
-    /// The parser's text is left out, because it may quote the account's key.
+    /// The parser's message is omitted, because it may quote the account key.
     #[error("the account is damaged")]
     AccountDamaged,
     #[error("the account is gone")]
     AccountGone,
 }
 
-/// Why a job has ended without storing a result.
+/// Why a job ended without storing a result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JobError {
     #[error("the leader's clock is wrong, so the certificate is not replaced; set the clock")]
@@ -38,12 +38,12 @@ pub(crate) enum JobError {
     BrokeOff(#[source] JoinError),
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The store or the data keys have refused, usually because this node no longer leads.
+    /// A cluster state or data key operation failed, usually because this node is no longer the leader.
     #[error(transparent)]
     Cluster(#[from] UserError),
 }
 
-/// Why a command of an operator is refused.
+/// Why an operator command is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {
     #[error("a node runs a version without this command: upgrade every node first")]
@@ -87,7 +87,7 @@ pub(crate) enum ChangeError {
     Cluster(#[from] UserError),
 }
 
-/// Why `jaco cluster set` is refused.
+/// Why `jaco cluster set` is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingError {
     #[error("the leader has not stored the settings yet; try again")]
@@ -104,7 +104,7 @@ pub(crate) enum SettingError {
     Key(#[from] KeyError),
 }
 
-/// What is wrong with the key or the value of one setting.
+/// What is wrong with the key or value of one setting.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingProblem {
     #[error("the value is not an https URL")]
@@ -137,7 +137,7 @@ pub(crate) enum SettingProblem {
 }
 
 impl SettingProblem {
-    /// The error of the setting with this key.
+    /// Converts the problem into an error for the setting `key`.
     pub(crate) fn of(self, key: &str) -> SettingError {
         SettingError::Refused { key: key.to_owned(), problem: self }
     }
@@ -219,7 +219,7 @@ impl From<SettingError> for UserError {
     }
 }
 
-/// A time as errors and warnings show it.
+/// Formats a timestamp for errors and warnings.
 pub(crate) fn date(time_ms: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string()
 }

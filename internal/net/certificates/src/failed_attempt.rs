@@ -1,4 +1,5 @@
-//! Decides what a failed attempt changes in the record of its domain: the pause, the stored order, and staging. Pure.
+//! Decides how a failed attempt changes the domain's record: the backoff, the stored order, and the staging state.
+//! Pure.
 
 use jaco_types::{CertificateFailure, FailureClass, ManagedCertificate};
 
@@ -9,14 +10,15 @@ use crate::plan::{self, HOUR_MS, MINUTE_MS};
 #[cfg(test)]
 mod tests;
 
-/// Failures in a row after which an order is given up for a new one.
+/// Number of consecutive failures after which an order is abandoned for a new one.
 const RESUMED_AT_MOST: u32 = 3;
-/// Staging has generous limits.
+/// The staging CA has generous rate limits.
 const STAGING_BACKOFF_MS: u64 = 5 * MINUTE_MS;
-/// Failures in a row of the same class that are audited. More would push other events out of the audit log.
+/// Maximum number of consecutive failures of one class that are audited. More would push other events out of the audit
+/// log.
 const AUDITED_FAILURES: u32 = 3;
 
-/// An attempt that has brought no certificate. Its methods take the record as it was before the attempt failed.
+/// An attempt that produced no certificate. Its methods expect the record as it was before the failure.
 pub(crate) struct FailedAttempt<'a> {
     pub(crate) failure: &'a Failure,
     pub(crate) goal: &'a Goal,
@@ -33,7 +35,7 @@ impl FailedAttempt<'_> {
     pub(crate) fn write_to(&self, record: &mut ManagedCertificate) {
         let class = self.failure.class;
         let count = self.count(record);
-        // An order is still good when the CA was only away, unless the order itself is stuck.
+        // An order is still usable if the CA was only unreachable, unless the order itself is stuck.
         let may_resume_order = class == FailureClass::CaUnreachable && count < RESUMED_AT_MOST;
         if !may_resume_order {
             record.order = None;
@@ -58,7 +60,7 @@ impl FailedAttempt<'_> {
         self.failure.class != FailureClass::NameNotFound
     }
 
-    /// The failures in a row at this CA, with this one.
+    /// Returns the number of consecutive failures with this CA, including this one.
     fn count(&self, record: &ManagedCertificate) -> u32 {
         let last = record.failure.as_ref().filter(|last| last.source == self.goal.source);
         let before = last.map_or(0, |last| last.count);
@@ -77,16 +79,16 @@ impl FailedAttempt<'_> {
         }
     }
 
-    /// The end of the wait that the CA has asked for; 0 if it has asked for none.
+    /// Returns when the delay that the CA requested ends, or 0 if it requested none.
     fn retry_not_before_ms(&self) -> u64 {
         let Some(wait) = self.failure.retry_after else { return 0 };
-        // A wait that is no rate limit must not outlast a short-lived certificate.
+        // Unless it is a rate limit, the delay must not outlast a short-lived certificate.
         let longest_ms = if self.failure.class == FailureClass::RateLimited { u64::MAX } else { HOUR_MS };
         self.at_ms + longest_ms.min(wait.as_millis() as u64)
     }
 }
 
-/// Makes the domain due for an order in production.
+/// Makes the domain due for a production order.
 pub(crate) fn end_staging(record: &mut ManagedCertificate) {
     record.staging_done = true;
     record.order = None;

@@ -1,4 +1,4 @@
-//! Defines the parts that the leader needs to get certificates. [`crate::issuer_loop`] runs with them.
+//! Defines the dependencies that the leader needs to obtain certificates. [`crate::issuer_loop`] uses them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,36 +11,38 @@ use jaco_types::{AcmeSettings, Domain, Node, NodeId, NodeStatus};
 use crate::acme::hook::DnsHook;
 use crate::plan::Staging;
 
-/// The other nodes and the DNS, as the issuer needs them.
+/// The issuer's interface to the other nodes and to DNS.
 pub trait Surroundings: Send + Sync {
-    /// Waits, for a limited time, until the ingress of every reachable node has applied this log index.
+    /// Waits, with a timeout, until the ingress on every reachable node has applied this log index.
     fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()>;
 
-    /// The addresses at which a CA would look for an HTTP-01 challenge. `NotFound` means that the name does not exist.
+    /// Returns the addresses from which a CA would fetch an HTTP-01 challenge. `NotFound` means that the name does not
+    /// exist.
     fn resolve<'a>(&'a self, domain: &'a Domain) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 }
 
-/// The other nodes that must serve a challenge before the CA is asked. A silent one would only hold up each order.
+/// Returns the other nodes that must serve a challenge before validation is requested. An unresponsive node would only
+/// delay every order.
 pub fn nodes_to_confirm(view: &View, own: NodeId) -> Vec<&Node> {
     let is_heard = |node: &Node| view.get::<NodeStatus>(&node.id.to_string()).is_some_and(|status| !status.is_silent());
     view.list::<Node>().filter(|node| node.id != own && is_heard(node)).collect()
 }
 
-/// The parts that the leader needs to get certificates.
+/// The dependencies that the leader needs to obtain certificates.
 pub struct Issuer {
-    /// The replicated store.
+    /// The cluster state.
     pub store: Arc<dyn Store>,
-    /// This node's key for sealed values.
+    /// This node's key for encrypted values.
     pub sealing: Sealing,
     /// Decides when certificates are due.
     pub clock: Arc<dyn Clock>,
-    /// Other nodes and the DNS.
+    /// Access to the other nodes and to DNS.
     pub surroundings: Arc<dyn Surroundings>,
-    /// The settings in this node's file. They become the cluster's if it has none.
+    /// The settings from this node's configuration file. They become the cluster settings if none are stored yet.
     pub first_settings: AcmeSettings,
-    /// Sets the records of DNS-01.
+    /// Creates the DNS-01 records.
     pub dns_hook: Option<DnsHook>,
-    /// Where new domains are tried first.
+    /// The staging CA on which new domains are tested first.
     pub staging: Staging,
     /// The proxies for requests to the CA.
     pub proxies: jaco_http_client::Proxies,

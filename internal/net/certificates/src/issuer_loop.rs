@@ -1,4 +1,5 @@
-//! Runs the leader's loop: starts a job for each domain that is due, drops unused certificates, and replaces the ticket secret.
+//! Runs the leader's certificate control loop: starts a job for each domain that is due, deletes unused certificates,
+//! and rotates the session ticket secret.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,19 +22,20 @@ use crate::plan::{self, DAY_MS, Supply};
 use crate::status::statuses;
 use crate::work::Work;
 
-/// Name of the loop.
+/// The name of the control loop.
 pub const ISSUER: &str = "domain-certificates";
-/// Maximum number of jobs at once. Half of them are kept for domains that have a certificate, so new domains cannot delay a renewal.
+/// Maximum number of concurrent jobs. Half are reserved for domains that have a certificate, so that new domains cannot
+/// delay a renewal.
 const MAX_JOBS: usize = 8;
-/// How soon the end of a job is noticed.
+/// How often to check for finished jobs.
 const JOB_POLL: Duration = Duration::from_millis(100);
-/// Pause after a job that could not store its result.
+/// Delay after a job that could not store its result.
 const ERROR_PAUSE: Duration = Duration::from_secs(60);
 const WARN_EVERY: Duration = Duration::from_hours(1);
 const DELETES_AT_ONCE: usize = 500;
 
 impl Issuer {
-    /// Starts the loop. It looks at the clock and at the leadership once in each `tick`.
+    /// Starts the control loop, which checks the clock and the leadership once per `tick`.
     pub fn spawn(self, supervisor: &Supervisor, tick: Duration) {
         let store = Arc::clone(&self.store);
         let body = IssuerLoop {
@@ -48,7 +50,7 @@ impl Issuer {
         });
     }
 
-    /// The writes that belong to no job.
+    /// Returns the maintenance writes that do not belong to any job.
     fn upkeep(&self, view: &View) -> Result<Transaction, JobError> {
         let domains = view.certificate_domains();
         let now_ms = self.clock.now_ms();
@@ -76,28 +78,29 @@ impl Issuer {
     }
 }
 
-/// Deletes certificates that no domain of the view needs. The transaction fails if one of their domains has come into use since.
+/// Deletes certificates that no domain in the view needs. The transaction fails if one of their domains has come into
+/// use in the meantime.
 fn delete_unless_needed_again(transaction: &mut Transaction, view: &View, unused: &[&ManagedCertificate]) {
     if unused.is_empty() {
         return;
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));
     for record in unused {
-        // A route may come with any path, so no check can name its key. But a domain's first route, and each change of its TLS mode,
-        // writes the domain's claim.
+        // A new route may have any path, so no check can name its key. However, a domain's first route and every change
+        // of its TLS mode write the domain's claim.
         let claim = Claim::key_of(ClaimKind::Domain, record.domain.as_str());
         transaction.check_unchanged::<Claim>(claim.as_str(), view.version::<Claim>(&claim));
         transaction.delete::<ManagedCertificate>(record.domain.as_str());
     }
 }
 
-/// The present or the last job of a domain. A new leader begins without this knowledge.
+/// The current or most recent job of a domain. A new leader starts without this state.
 struct JobState {
     goal: Goal,
     work: Work,
-    /// `None` once it has ended.
+    /// `None` once the job has finished.
     task: Option<AbortHandle>,
-    /// The monotonic time before which the same work is not done again.
+    /// The monotonic time before which the same work is not repeated.
     rests_until: Duration,
 }
 
@@ -114,7 +117,7 @@ impl LoopBody for IssuerLoop {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
         let issuer = Arc::clone(&self.issuer);
-        // The view is taken afterwards, so that it has the results of these jobs.
+        // Take the view afterward, so that it includes the results of these jobs.
         self.collect_ended_jobs();
         let view = issuer.store.view();
         let has_https = view.cluster().is_some_and(ClusterMeta::has_https);

@@ -1,4 +1,5 @@
-//! Defines the job of one domain, and lets it read and change the domain's record. [`crate::work`] has what a job does.
+//! Defines the per-domain job, and how it reads and updates the domain's record. [`crate::work`] implements what a job
+//! does.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use jaco_types::{Actor, CertificateSource, Domain, ManagedCertificate, SealedVal
 use crate::error::{JobError, KeyError};
 use crate::issuer::Issuer;
 
-/// The conditions under which a job was started. It is stopped when one of them changes.
+/// The conditions under which a job was started. The job is stopped when one of them changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Goal {
     pub(crate) source: CertificateSource,
@@ -26,7 +27,7 @@ pub(crate) struct Job {
     pub(crate) creating_account: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// A change of a domain's record, before it is committed.
+/// An uncommitted change to a domain's record.
 pub(crate) struct Edit<'a> {
     pub(crate) record: ManagedCertificate,
     pub(crate) transaction: Transaction,
@@ -48,7 +49,7 @@ impl Job {
         Ok(self.issuer.sealing.keyring(view)?.open_text(record, value).map_err(KeyError::Seal)?)
     }
 
-    /// Changes the domain's record, unless another leader has taken over.
+    /// Updates the domain's record, unless another leader has taken over.
     pub(crate) async fn edit(&self, change: impl Fn(&mut Edit<'_>) -> Result<(), KeyError>) -> Result<(), JobError> {
         let key = self.domain.as_str();
         let plan = |view: &View| -> Result<Option<Transaction>, JobError> {

@@ -1,4 +1,4 @@
-//! Decides where the certificate of a domain comes from, and when the next attempt is due. Pure.
+//! Decides where a domain's certificate comes from, and when the next attempt is due. Pure.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
@@ -21,17 +21,17 @@ pub const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
 /// Zones for which no public CA issues certificates.
 const PRIVATE_ZONES: [&str; 10] =
     ["arpa", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"];
-/// Time before the end of a custom certificate at which a managed one takes over.
+/// How long before a custom certificate expires a managed certificate takes over.
 const TAKE_OVER_MS: u64 = 3 * DAY_MS;
-/// Failed validations on staging after which production is tried all the same.
+/// Number of failed staging validations after which production is tried anyway.
 const STAGING_TRIES: u32 = 3;
-/// Failures in a row for which a busy CA may name the pause.
+/// Number of consecutive failures for which a busy CA may set the backoff.
 const PAUSES_NAMED_BY_CA: u32 = 5;
-/// Let's Encrypt allows an account 300 orders in three hours. New domains leave a part of them to renewals.
+/// Let's Encrypt allows 300 orders per account in three hours. New domains leave some of them for renewals.
 const NEW_ORDERS: usize = 250;
 pub(crate) const ORDER_WINDOW_MS: u64 = 3 * HOUR_MS;
 
-/// A production directory whose new domains are tried on a staging directory first.
+/// A production ACME directory whose new domains are first tested on a staging directory.
 #[derive(Debug, Clone)]
 pub struct Staging {
     /// The production directory.
@@ -47,7 +47,8 @@ impl Default for Staging {
 }
 
 impl Staging {
-    /// Whether the next order goes to staging. Wildcards never do, as their lasting DNS record names the production account.
+    /// Returns whether the next order goes to staging. Wildcards never do, because their persistent DNS record names
+    /// the production account.
     pub(crate) fn applies(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> bool {
         settings.ca == self.production
             && !settings.skip_staging
@@ -56,18 +57,19 @@ impl Staging {
     }
 }
 
-/// How a domain gets its certificate.
+/// How a domain obtains its certificate.
 pub(crate) enum Supply<'a> {
     Custom(&'a CustomCertificate),
     Managed(CertificateSource),
-    /// It gets none until an operator acts.
+    /// The domain cannot obtain a certificate until an operator intervenes.
     Blocked {
         result: &'static str,
         advice: String,
     },
 }
 
-/// A custom certificate comes first. When nobody has replaced it near its end, a managed one is ordered.
+/// Decides how a domain obtains its certificate. A custom certificate takes precedence, but a managed one is ordered if
+/// it is about to expire and has not been replaced.
 pub(crate) fn supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls, now_ms: u64) -> Supply<'a> {
     match (view.custom_certificate(domain), managed_supply(view, domain, tls)) {
         (Some(custom), managed @ Supply::Managed(_)) if is_forgotten(&custom.issued, now_ms) => managed,
@@ -76,12 +78,14 @@ pub(crate) fn supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls, now_ms:
     }
 }
 
-/// Whether a custom certificate is about to end. One with a life of a few days is always that near to its end, so it must be overdue too.
+/// Returns whether a custom certificate is about to expire. A certificate with a lifetime of a few days is always that
+/// close to expiry, so it must also be overdue.
 fn is_forgotten(custom: &IssuedCertificate, now_ms: u64) -> bool {
     now_ms + TAKE_OVER_MS >= custom.not_after_ms && is_overdue(custom, now_ms)
 }
 
-/// Whether this leader may replace an internal certificate. With a wrong clock it would replace good ones by some that no client accepts.
+/// Returns whether this leader may replace an internal certificate. With a wrong clock, it would replace valid
+/// certificates with ones that no client accepts.
 pub(crate) fn is_clock_credible(view: &View, root: &IssuedCertificate, now_ms: u64) -> bool {
     let disagreeing = view.list::<NodeStatus>().filter(|status| status.details.contains_key(CLOCK_SKEW_DETAIL)).count();
     now_ms >= root.not_before_ms && disagreeing * 2 <= view.count::<NodeStatus>()
@@ -143,7 +147,7 @@ pub(crate) fn settings_version(view: &View) -> u64 {
     view.version::<AcmeSettings>(CLUSTER_KEY).unwrap_or_default()
 }
 
-/// When the domain is due for a certificate from `source`. A time that is not after `now_ms` means at once.
+/// Returns when the domain is due for a certificate from `source`. A time at or before `now_ms` means immediately.
 pub(crate) fn next_attempt_ms(
     record: &ManagedCertificate,
     source: &CertificateSource,
@@ -159,12 +163,13 @@ pub(crate) fn next_attempt_ms(
     if failure.source != *source || is_from_future(failure.at_ms, now_ms) {
         return due_ms;
     }
-    // New settings may have removed the cause, so they end the backoff. The wait that the CA has asked for stays.
+    // New settings may have fixed the cause, so they end the backoff. A delay that the CA requested still applies.
     let backoff_until_ms = if failure.settings_version == settings_version { failure.backoff_until_ms } else { 0 };
     due_ms.max(backoff_until_ms).max(failure.retry_not_before_ms)
 }
 
-/// Whether a leader whose clock was ahead wrote this time. Waiting for it could let a certificate expire.
+/// Returns whether this time was written by a leader whose clock was ahead. Waiting for it could let a certificate
+/// expire.
 pub(crate) fn is_from_future(time_ms: u64, now_ms: u64) -> bool {
     time_ms > now_ms + HOUR_MS
 }
@@ -172,16 +177,17 @@ pub(crate) fn is_from_future(time_ms: u64, now_ms: u64) -> bool {
 fn renewal_ms(record: &ManagedCertificate, issued: &IssuedCertificate, now_ms: u64) -> u64 {
     let due = record.suggested_renewal_ms.unwrap_or(issued.not_before_ms + issued.life_ms() / 3 * 2);
     match (is_from_future(issued.stored_at_ms, now_ms), &record.source) {
-        // The same wrong clock has dated the certificate, so it is not valid yet.
+        // The same wrong clock dated the certificate, so it is not valid yet.
         (true, Some(CertificateSource::Internal { .. })) => 0,
         (true, Some(CertificateSource::Acme { .. }) | None) => due,
-        // To a leader whose clock is far ahead every new certificate looks due. The minimum age keeps it from ordering without end.
+        // If the leader's clock is far ahead, every new certificate looks due. The minimum age prevents an endless
+        // series of orders.
         (false, _) => due.max(issued.stored_at_ms + (issued.life_ms() / 10).min(6 * HOUR_MS)),
     }
 }
 
-/// A time in the window that the CA suggests. The serial number is the jitter, so the same window never causes another write. A fifth of
-/// the life is always left for failures.
+/// Picks a time in the renewal window that the CA suggests. The jitter is derived from the serial number, so the same
+/// window never causes another write. A fifth of the lifetime is always left for retries.
 pub(crate) fn time_in_window(issued: &IssuedCertificate, start_ms: u64, end_ms: u64) -> u64 {
     let mut jitter = DefaultHasher::new();
     issued.serial.hash(&mut jitter);
@@ -189,14 +195,16 @@ pub(crate) fn time_in_window(issued: &IssuedCertificate, start_ms: u64, end_ms: 
         .min(issued.not_after_ms - issued.life_ms() / 5)
 }
 
-/// Whether a certificate is nearer to its end than it should be.
+/// Returns whether a certificate is so close to expiry that it should already have been renewed.
 pub(crate) fn is_overdue(issued: &IssuedCertificate, now_ms: u64) -> bool {
     now_ms + (issued.life_ms() / 6).min(30 * DAY_MS) >= issued.not_after_ms
 }
 
-/// The pause after this many failures in a row. A very short-lived certificate gets several tries before its end.
+/// Returns the backoff after this many consecutive failures. A very short-lived certificate still gets several attempts
+/// before it expires.
 ///
-/// After a day of failures the pause grows to a day: Let's Encrypt pauses a name that keeps failing more often than that.
+/// After a day of failures, the backoff grows to a day, because Let's Encrypt pauses a name that keeps failing more
+/// often than that.
 pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_ms: u64) -> u64 {
     const FIRST_BACKOFF_MS: u64 = 15 * MINUTE_MS;
     let doublings = failures.clamp(1, 3) - 1 + failures.saturating_sub(24).min(5);
@@ -204,7 +212,8 @@ pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_
     issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.life_ms() / 12))
 }
 
-/// The pause if a busy CA has named one. It counts for the first few failures; then the usual pause protects the CA.
+/// Returns the delay that a busy CA requested, if any. It applies only to the first few failures; after that, the
+/// regular backoff protects the CA.
 pub(crate) fn pause_of_busy_ca(
     class: FailureClass,
     retry_after: Option<std::time::Duration>,
@@ -217,13 +226,14 @@ pub(crate) fn pause_of_busy_ca(
     Some(u64::try_from(asked.as_millis()).unwrap_or(HOUR_MS).clamp(5_000, HOUR_MS))
 }
 
-/// Whether a failure on staging holds production back. Only validation and CAA failures are likely to repeat there, and
-/// staging itself may cause them.
+/// Returns whether a staging failure blocks the production order. Only validation and CAA failures are likely to recur
+/// in production, and the staging CA itself may cause them.
 pub(crate) fn holds_production_back(class: FailureClass, failures: u32) -> bool {
     matches!(class, FailureClass::Validation | FailureClass::Caa) && failures < STAGING_TRIES
 }
 
-/// When an account that has made these orders may order for a new domain again; `None` if it may now.
+/// Returns when an account with these recent orders may next place an order for a new domain, or `None` if it may do so
+/// now.
 pub(crate) fn orders_paused_until(orders_ms: &[u64], now_ms: u64) -> Option<u64> {
     let oldest = orders_ms.iter().rev().filter(|at| !is_from_future(**at, now_ms)).nth(NEW_ORDERS - 1)?;
     let end_ms = oldest + ORDER_WINDOW_MS;

@@ -1,11 +1,11 @@
-//! Turns a certificate into its stored form, in which the key is sealed.
+//! Converts a certificate to its stored form, in which the private key is encrypted.
 
 use jaco_identity::{Keyring, WebCertificate, WebFacts};
 use jaco_types::{IssuedCertificate, Stored};
 
 use crate::error::KeyError;
 
-/// The stored form of a certificate, for the record of this type and key.
+/// Returns the stored form of a certificate, for the record of type `T` with the key `record_key`.
 pub(crate) fn seal_certificate<T: Stored>(
     keyring: &Keyring,
     record_key: &str,

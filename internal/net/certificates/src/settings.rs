@@ -1,4 +1,4 @@
-//! Reads and changes the settings of `jaco cluster set`. Most of them are for ACME. Pure.
+//! Reads and changes the settings of `jaco cluster set`, most of which configure ACME. Pure.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::plan::LETS_ENCRYPT;
 
 const MAX_VALUE_BYTES: usize = 1024;
 
-/// The settings by their keys, without secrets.
+/// Returns the settings by key, with secrets hidden.
 pub fn settings_of(cluster: &ClusterMeta, acme: &AcmeSettings) -> BTreeMap<&'static str, String> {
     BTreeMap::from([
         ("acme_ca", acme.ca.clone()),
@@ -35,7 +35,7 @@ pub fn settings_of(cluster: &ClusterMeta, acme: &AcmeSettings) -> BTreeMap<&'sta
     ])
 }
 
-/// Checks the value of a setting that is a text, and returns it as it is stored. An empty text means the default.
+/// Validates the value of a string setting, and returns its stored form. An empty string selects the default.
 pub fn check_setting(key: &str, value: &str) -> Result<String, String> {
     stored_text(key, value).map_err(|problem| problem.to_string())
 }

@@ -1,4 +1,4 @@
-//! Describes the certificates for `status`, the log and the metrics. Pure.
+//! Reports the certificate status for `status`, the log and the metrics. Pure.
 
 use jaco_state::View;
 use jaco_types::{
@@ -17,19 +17,20 @@ pub struct CertificateStatus<'a> {
     pub environment: &'static str,
     /// The certificate in use.
     pub issued: Option<&'a IssuedCertificate>,
-    /// `issued`, `pending`, `unused`, or the word for what went wrong.
+    /// `issued`, `pending`, `unused`, or the failure class.
     pub last_result: &'static str,
-    /// Whether a route or the dashboard serves it.
+    /// Whether a route or the dashboard serves the certificate.
     pub is_used: bool,
-    /// The reason of the failure, with advice.
+    /// The failure reason, with advice.
     pub message: Option<String>,
-    /// When the next order is due; `None` if that is now, or never.
+    /// When the next order is due, or `None` if it is due now or never.
     pub next_attempt_ms: Option<u64>,
-    /// Present when the certificate is nearer to its end than it should be.
+    /// Set if the certificate is overdue for renewal.
     pub warning: Option<String>,
 }
 
-/// Every domain that needs a certificate, and then the custom certificates that have no line under their own name.
+/// Returns the status of every domain that needs a certificate, followed by the custom certificates that are not yet
+/// listed under their own name.
 pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
     let domains = view.certificate_domains();
     let mut all: Vec<_> = domains.iter().map(|(domain, tls)| of_domain(view, domain, *tls, now_ms)).collect();
@@ -45,7 +46,7 @@ pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
     all
 }
 
-/// Why a domain cannot get a certificate until an operator acts, if that is so.
+/// Returns the reason why a domain cannot obtain a certificate until an operator intervenes, if any.
 pub fn obstacle(view: &View, domain: &Domain, tls: RouteTls) -> Option<String> {
     match plan::supply(view, domain, tls, view.now_ms()) {
         Supply::Blocked { advice, .. } if tls.needs_certificate() => Some(advice),

@@ -1,4 +1,4 @@
-//! Does the work that is due for one domain, and stores its result.
+//! Performs the work that is due for one domain, and stores the result.
 
 use std::time::Duration;
 
@@ -13,22 +13,23 @@ use crate::job::{Edit, Job};
 use crate::plan;
 use crate::seal::seal_certificate;
 
-/// How often a name that does not exist is looked up again.
+/// How often a nonexistent name is resolved again.
 const LOOKUP_EVERY: Duration = Duration::from_secs(20);
 
-/// The kinds of jobs, the most urgent first.
+/// The job kinds, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Work {
     Renew,
-    /// Asks the CA when it wants the certificate renewed (ARI).
+    /// Queries the CA for the suggested renewal time (ARI).
     AskRenewalTime,
     Issue,
 }
 
 impl Job {
-    /// Returns the pause before the same work may be done again. The backoff after a failed order is in the store instead.
+    /// Runs the job, and returns the delay before the same work may be repeated. The backoff after a failed order is
+    /// kept in the cluster state instead.
     pub(crate) async fn run(self, work: Work) -> Result<Duration, JobError> {
-        // A new leader may not have applied the last order of its predecessor yet.
+        // A new leader may not have applied its predecessor's last order yet.
         let view = self.issuer.store.linearizable_view().await?;
         let record = self.record(&view);
         let now_ms = self.issuer.clock.now_ms();
@@ -53,7 +54,7 @@ impl Job {
         let view = self.issuer.store.view();
         let Some(authority) = view.get::<InternalAuthority>(CLUSTER_KEY) else { return Ok(()) };
         let now_ms = self.issuer.clock.now_ms();
-        // A wrong clock makes a good certificate look invalid, so the leader's clock is checked only then.
+        // A wrong clock makes a valid certificate look invalid, so the leader's clock is checked only in that case.
         let looks_invalid = self
             .record(&view)
             .issued

@@ -26,7 +26,7 @@ shop.example  /     shop        web      8080  OFF  n1
     assert_eq!(view.on_screen(&Screen::plain(80, 24)), expected);
 }
 
-/// Forty replicas with long names, the last one failed, and a deployment that waits for a host.
+/// Returns forty replicas with long names, of which the last has failed, and a deployment that is waiting for a host.
 fn crowded() -> v1::StatusResponse {
     let long = |mut replica: v1::Replica| {
         replica.host = "node-1.eu-central.example.org".into();

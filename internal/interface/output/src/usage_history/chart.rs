@@ -1,14 +1,15 @@
-//! Draws the lines of a chart, each with one character for a point.
+//! Draws sparklines, with one character per data point.
 
 use std::collections::BTreeSet;
 
 use crate::text::timestamp_seconds;
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// The columns from one time on the axis to the next.
+/// The number of columns between two axis labels.
 const AXIS_COLUMNS: usize = 12;
 
-/// The bars go from zero to the highest value, or to `least_top`. Only zero has no bar, so a single error shows.
+/// Draws bars scaled from zero to the highest value, or to `min_top` if that is higher. Only zero has no bar, so even a
+/// single error is visible.
 pub(super) fn bars(values: &[Option<f32>], least_top: f32) -> String {
     let top = values.iter().flatten().copied().fold(least_top, f32::max);
     let bar = |value: &Option<f32>| match value {
@@ -22,13 +23,13 @@ pub(super) fn bars(values: &[Option<f32>], least_top: f32) -> String {
     values.iter().map(bar).collect()
 }
 
-/// An arrow at each of these points; `None` if there is none.
+/// Draws an arrow at each of these points. Returns `None` if there are none.
 pub(super) fn arrows(at: impl Iterator<Item = usize>, points: usize) -> Option<String> {
     let at = BTreeSet::from_iter(at);
     (!at.is_empty()).then(|| (0..points).map(|point| if at.contains(&point) { '^' } else { ' ' }).collect())
 }
 
-/// Times of the day, or for a period of several days their dates.
+/// Draws the time axis: times of day, or dates if the period spans several days.
 pub(super) fn axis(start_ms: u64, step_ms: u64, points: usize) -> String {
     let shown = if step_ms * AXIS_COLUMNS as u64 >= 86_400_000 { 5..10 } else { 11..16 };
     let mut axis = String::new();

@@ -1,18 +1,18 @@
-//! Splits a line into the pieces between which it may break: words, and runs of words that users copy.
+//! Splits a line into unbreakable pieces: words, and runs of words that users copy.
 //!
-//! Tokens, URLs, paths, digests and domains are single words. A run is a command in backticks, a short value in double quotes, or a
-//! command that a message gives without backticks.
+//! Tokens, URLs, paths, digests and domains are single words. A run is a command in backticks, a short value in double
+//! quotes, or a command that a message prints without backticks.
 
 use console::measure_text_width;
 
-/// The programs whose commands our messages give without backticks.
+/// The executables whose commands our messages print without backticks.
 const PROGRAMS: [&str; 10] =
     ["apt-get", "chown", "firewall-cmd", "jaco", "journalctl", "nft", "sudo", "systemctl", "timedatectl", "usermod"];
 
-/// Besides a colon, the words after which such a command stands in a sentence.
+/// The words that can introduce such a command in a sentence, in addition to a colon.
 const BEFORE_COMMAND: [&str; 4] = ["and", "before", "or", "with"];
 
-/// A longer text in double quotes is a sentence of another program, and no value to copy.
+/// Longer text in double quotes is a message from another tool, not a value to copy.
 const WIDEST_VALUE: usize = 40;
 
 /// A part of a line that is never broken.
@@ -26,7 +26,7 @@ impl Piece {
         measure_text_width(&self.text)
     }
 
-    /// Columns are separated by several blanks, and words by one.
+    /// Columns are separated by several spaces, and words by one.
     pub(super) fn begins_column(&self) -> bool {
         self.blanks_before > 1
     }
@@ -63,7 +63,8 @@ fn joined(words: &[Piece]) -> Piece {
     Piece { blanks_before, text: text.trim_start_matches(' ').to_owned() }
 }
 
-/// The number of words from a first one that opens `mark` to the one that closes it. `None` if none opens or none closes it.
+/// Returns the number of words from the first, which opens `delimiter`, to the one that closes it. Returns `None` if it
+/// is not opened or not closed.
 fn enclosed(words: &[Piece], mark: char) -> Option<usize> {
     let has_odd_marks = |word: &Piece| word.text.matches(mark).count() % 2 == 1;
     let (first, others) = words.split_first()?;
@@ -73,13 +74,14 @@ fn enclosed(words: &[Piece], mark: char) -> Option<usize> {
     Some(others.iter().position(has_odd_marks)? + 2)
 }
 
-/// The number of words of a value in double quotes with which `words` begins.
+/// Returns the number of words in the double-quoted value at the start of `words`.
 fn quoted_value(words: &[Piece]) -> Option<usize> {
     let count = enclosed(words, '"')?;
     (joined(words.get(..count)?).width() <= WIDEST_VALUE).then_some(count)
 }
 
-/// The number of words of a command without backticks with which `words` begins. `before` is the piece in front of them.
+/// Returns the number of words in the command without backticks at the start of `words`. `before` is the preceding
+/// piece.
 fn bare_command(before: Option<&Piece>, words: &[Piece]) -> Option<usize> {
     let (program, others) = words.split_first()?;
     if !begins_command(before, program) {
@@ -89,7 +91,8 @@ fn bare_command(before: Option<&Piece>, words: &[Piece]) -> Option<usize> {
     Some(1 + arguments.count())
 }
 
-/// Whether a word is one of the programs, and stands where a command can begin. In "the user jaco" it is only a name.
+/// Whether a word is one of the executables, in a position where a command can start. In "the user jaco", it is only a
+/// name.
 fn begins_command(before: Option<&Piece>, word: &Piece) -> bool {
     if let Some((_, after_parenthesis)) = word.text.split_once('(') {
         return PROGRAMS.contains(&after_parenthesis);
@@ -103,7 +106,7 @@ fn announces_command(word: &Piece) -> bool {
     word.text.ends_with(':') || BEFORE_COMMAND.contains(&word.text.as_str())
 }
 
-/// A command ends with its clause or its column, or before a remark in parentheses or a text in backticks.
+/// A command ends at the end of its clause or column, or before parentheses or backticks.
 fn command_ends_between(word: &Piece, next: &Piece) -> bool {
     let ends_clause = word.text.ends_with([',', ';', ':', '.', ')']);
     ends_clause || next.begins_column() || next.text.starts_with(['(', '`'])

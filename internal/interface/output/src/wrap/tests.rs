@@ -1,4 +1,4 @@
-//! Tests where lines break, and what stays whole.
+//! Tests where lines wrap, and what is never broken.
 
 use super::*;
 

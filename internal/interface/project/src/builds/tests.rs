@@ -1,4 +1,4 @@
-//! Tests the contexts and secrets of small projects on the disk.
+//! Tests the build contexts and secrets of small projects on disk.
 
 use jaco_manifest::model::Options;
 use jaco_manifest::{Disk, ProjectRequest, check};
@@ -6,7 +6,8 @@ use jaco_types::{ADDED_DOCKERFILE, ContextContent, ErrorCode};
 
 use super::*;
 
-/// Gives `look` the project that the script makes in the folder `p`, and whose service `a` has these keys.
+/// Calls `look` with the project that `script` creates in the directory `p`. The project's service `a` has the given
+/// keys.
 fn with_project<T>(script: &str, keys: &str, look: impl FnOnce(Project<'_>) -> T) -> T {
     let folder = tempfile::tempdir().unwrap();
     let script = format!(

@@ -1,4 +1,4 @@
-//! Tests what the paths of small projects on the disk become.
+//! Tests how the paths of small projects on disk are classified.
 
 mod data;
 
@@ -7,12 +7,12 @@ use jaco_manifest::{Disk, ProjectRequest, check};
 
 use super::*;
 
-/// Surveys a project that the script makes, and whose one service has these volumes.
+/// Scans a project that `script` creates, with a single service that has the given volumes.
 fn surveyed(script: &str, volumes: &str, choices: &Choices) -> Survey {
     surveyed_in(tempfile::tempdir().unwrap().path(), script, volumes, choices, Vec::new)
 }
 
-/// The same with the project in `folder/p`, on a machine whose containers have these mounts.
+/// Scans a project that `script` creates in the subdirectory `p`, on a machine whose containers have the given mounts.
 fn surveyed_in(folder: &Path, script: &str, volumes: &str, choices: &Choices, mounts: fn() -> LocalMounts) -> Survey {
     let script = format!(
         "mkdir p; cd p; echo 'deployment: p' >jaco.yaml; echo 'services: {{a: {{image: x, volumes: [{volumes}]}}}}' \
@@ -35,7 +35,7 @@ fn surveyed_in(folder: &Path, script: &str, volumes: &str, choices: &Choices, mo
     )
 }
 
-/// The first line of the plan.
+/// Returns the first entry of the plan.
 fn planned(script: &str, volumes: &str, choices: &Choices) -> Planned {
     let Survey { mut plan, errors, .. } = surveyed(script, volumes, choices);
     assert_eq!(errors, [], "{script}");
@@ -53,7 +53,7 @@ fn each_path_becomes_what_the_rule_says() {
         (IGNORED, "./d:/d:ro", Becomes::Files, 1),
         ("mkdir d; touch d/x d/y d/z.log; echo '*.log' >.jacoignore", "./d:/d", Becomes::SeededVolume, 2),
         ("", "./conf.d:/d", Becomes::Volume, 0),
-        // The two manifests and `f`, without `.env`.
+        // The two manifests and `f`, but not `.env`.
         (secret, ".:/d:ro], secrets: [p", Becomes::Files, 3),
         ("mkdir ../.git; touch ../f", "../f:/f:ro", Becomes::File, 1),
     ] {

@@ -1,7 +1,7 @@
-//! Decides what a directory becomes that a service writes to: an empty volume, a seeded one, or a copy of live data.
+//! Decides whether a writable directory becomes an empty volume, a seeded volume, or a copy of live data.
 //!
-//! A later apply may update and delete the files of a seed, which would ruin a database. So a directory that may be
-//! one is not sent until the operator chooses.
+//! A later apply may update and delete the files of a seed, which would corrupt a database. A directory that might hold
+//! a database is therefore not uploaded until the operator chooses what to do.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::local::is_tracked;
 use crate::plan::{Becomes, Choices, Found, Planned};
 use crate::tree::{Tree, pack_data};
 
-/// Files that only keep an empty directory in git.
+/// Files whose only purpose is to keep an empty directory in Git.
 const PLACEHOLDERS: [&str; 5] = [".gitkeep", ".gitignore", ".keep", "README", "README.md"];
 
 /// An operator's choice for one directory.
@@ -39,7 +39,7 @@ impl Choice {
         }
     }
 
-    /// The directories for which it was made, as the operator has named them.
+    /// Returns the directories that this choice applies to, as the operator specified them.
     fn directories(self, choices: &Choices) -> &[String] {
         match self {
             Choice::CopyData => &choices.copy_data,
@@ -51,7 +51,8 @@ impl Choice {
 }
 
 impl Surveyor<'_> {
-    /// Whether the path is a directory that a service writes to, itself or through a directory above it.
+    /// Returns whether the path is a directory that a service writes to, directly or through a mount of a parent
+    /// directory.
     pub(super) fn is_volume(&self, path: &str, all: &BTreeMap<&str, Vec<&ProjectMount>>) -> bool {
         let mut reaching = all
             .iter()
@@ -66,12 +67,13 @@ impl Surveyor<'_> {
                 .map_or_else(|_| !names.any(is_named_like_a_file), |found| found.is_dir())
     }
 
-    /// Whether an argument names this path, as the compose file does or from the current folder.
+    /// Returns whether an argument refers to this path, either as in the compose file or relative to the current
+    /// directory.
     fn refers_to(&self, given: &str, path: &str) -> bool {
         normal(given) == path || Path::new(given).canonicalize().is_ok_and(|given| given == self.folders.locate(path))
     }
 
-    /// An error for each directory of the choices that is none of these volumes.
+    /// Returns an error for each directory in the choices that is not one of `volumes`.
     pub(super) fn choices_without_volume(&self, volumes: &[&str]) -> Vec<ProjectError> {
         let named = Choice::ALL.into_iter().flat_map(|choice| choice.directories(self.choices));
         let unknown = named.filter(|given| !volumes.iter().any(|path| self.refers_to(given, path)));
@@ -93,7 +95,7 @@ impl Surveyor<'_> {
     pub(super) fn plan_volume(&mut self, path: &str) -> Result<(), ProjectError> {
         let choice = self.choice_for(path)?;
         let keeps_files = choice == Some(Choice::KeepFiles);
-        // A preview is applied by a script, which cannot answer a question. Its data is thrown away anyway.
+        // Previews are applied by scripts, which cannot respond to a prompt, and their data is disposable.
         let merges_unasked = self.is_preview() && !keeps_files;
         if choice == Some(Choice::MergeFiles) || merges_unasked {
             self.survey.merged.insert(path.to_owned());
@@ -107,7 +109,8 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// `found` names the seed, if the directory gives one.
+    /// Plans a writable directory as a seed, unless it is missing or looks like live data. `found` wraps the seed's
+    /// blob ID.
     fn plan_seed(&mut self, path: &str, found: fn(BlobId) -> Found) -> Result<(), ProjectError> {
         if self.folders.is_missing(path) {
             self.note(path, Found::Nothing, Becomes::Volume);
@@ -131,13 +134,13 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// Notes a path for which no project files are sent.
+    /// Records a path with no project files to upload.
     fn note(&mut self, path: &str, found: Found, becomes: Becomes) {
         self.survey.plan.push(Planned::without_files(path, becomes));
         self.survey.paths.insert(path.to_owned(), found);
     }
 
-    /// The content of a directory that is written to, or why it is taken for live data.
+    /// Returns the content of a writable directory, or the reason that it is treated as live data.
     fn seed_unless_live(&mut self, absolute: &Path) -> Result<Tree, LiveData> {
         let tree = self.list(absolute).map_err(LiveData::Unreadable)?;
         let content = tree.files().filter(|(file, _)| !PLACEHOLDERS.iter().any(|name| file.ends_with(name)));
@@ -153,7 +156,7 @@ impl Surveyor<'_> {
         if tree.bytes() > self.limit() {
             return Err(LiveData::TooLarge { limit_bytes: self.limit(), largest: self.largest(tree.files()) });
         }
-        // Files under version control are no database, whichever container mounts them.
+        // Files under version control are not a database, even if a container mounts them.
         let is_under_version_control = self.git.is_some() && is_tracked(absolute);
         if !is_under_version_control {
             self.check_unused(absolute).map_err(LiveData::InUse)?;
@@ -161,7 +164,8 @@ impl Surveyor<'_> {
         Ok(tree)
     }
 
-    /// Mounts above the project do not count: monitoring containers mount all of `/`.
+    /// Fails if a running container mounts the directory. Mounts above the project root are ignored, because monitoring
+    /// containers mount all of `/`.
     fn check_unused(&self, absolute: &Path) -> Result<(), InUse> {
         for (source, container) in self.local_mounts.iter() {
             let mounts_a_part = source.starts_with(absolute);

@@ -1,4 +1,4 @@
-//! Makes the call that an action is.
+//! Performs a dashboard action by calling the API.
 
 use jaco_client::Client;
 use jaco_proto::v1::{self, Remark, RequestId, RolloutCommand, ServiceChange};
@@ -8,7 +8,7 @@ use super::{Action, Verb};
 use crate::visit::deadline;
 
 impl Action {
-    /// Returns the warnings that the command would print.
+    /// Performs the action, and returns the warnings that the equivalent command would print.
     pub(crate) async fn perform(
         &self,
         client: &Client,
@@ -56,7 +56,7 @@ impl Action {
         request_id: Option<RequestId>,
     ) -> Result<Vec<Remark>, UserError> {
         let (deployment, service) = self.deployment_and_service();
-        // `shop/` must not stand for all services.
+        // `shop/` must not select all services.
         let services = if self.target.contains('/') { vec![service] } else { Vec::new() };
         let request =
             v1::ChangeServicesRequest { deployment, change: change.into(), services, request_id, ..Default::default() };

@@ -1,4 +1,4 @@
-//! Turns a request of the HTTP API into the call that it stands for. Pure.
+//! Translates an HTTP API request into the corresponding API call. Performs no I/O.
 
 use http::Method;
 use jaco_proto::v1::{self, LogSource, ServiceChange};
@@ -19,7 +19,7 @@ pub(super) enum Command {
 
 const PREFIX: &str = "/api/v1/";
 
-/// Each command with its method and the names that follow it.
+/// Each command with its HTTP method and the path syntax that follows it.
 const FORMS: [(&str, Method, &str); 6] = [
     ("status", Method::GET, "[/DEPLOYMENT[/SERVICE]]"),
     ("problems", Method::GET, "[/DEPLOYMENT]"),
@@ -42,7 +42,7 @@ impl Command {
         if *method != expected {
             return Err(misuse().with(ALLOWED_METHODS, &expected));
         }
-        // An empty name, as from a variable that is not set, must not stand for all services.
+        // An empty name, such as from an unset variable, must not select all services.
         if names.contains(&"") {
             return Err(misuse());
         }
@@ -89,7 +89,7 @@ impl Command {
     }
 }
 
-/// The options are the flags of `jaco logs`, with the same defaults.
+/// Builds a logs request. The options match the flags of `jaco logs` and have the same defaults.
 fn logs(options: &mut Options) -> Result<v1::LogsRequest, UserError> {
     let follow = options.switch("follow")?;
     let tail = options.number("tail")?;
@@ -112,7 +112,7 @@ fn logs(options: &mut Options) -> Result<v1::LogsRequest, UserError> {
         return Err(usage("until must be later than since, as in since=2h&until=1h"));
     }
     search.includes_removed = search != v1::LogSearch::default();
-    // Without an age the daemon sends the last five minutes.
+    // Without `since_ms`, the daemon sends only the last five minutes.
     let since_ms = (search.includes_removed || tail.is_some()).then_some(u64::MAX);
     Ok(v1::LogsRequest { follow, tail, since_ms, search: Some(search), ..Default::default() })
 }

@@ -1,4 +1,4 @@
-//! Streams logs as lines of JSON.
+//! Streams logs as newline-delimited JSON.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -20,7 +20,7 @@ pub(super) async fn answer(client: &Client, request: v1::LogsRequest) -> Result<
         let mut answers = answers?;
         match answers.next().await {
             Ok(answer) => Some((lines_of(answer?), Some(answers))),
-            // The status has been sent, so only a last line can tell of it.
+            // The HTTP status has already been sent, so the error can only be reported in a final line.
             Err(error) => Some((json_error(&error, error.code.exit_code()) + "\n", None)),
         }
     });

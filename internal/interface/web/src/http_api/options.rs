@@ -1,6 +1,6 @@
-//! Reads the options of a request, from its query and its body. Pure.
+//! Parses the options of a request from its query string and body. Performs no I/O.
 //!
-//! An option that no command has taken is refused: a mistyped `dry_run` must not make a change.
+//! An option that the command does not consume is rejected, so that a mistyped `dry_run` cannot cause a real change.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 pub(super) struct Options {
     given: Vec<(String, String)>,
-    /// The names that the command has asked for.
+    /// The option names that the command has requested.
     known: Vec<&'static str>,
 }
 
@@ -18,7 +18,8 @@ pub(super) fn usage(text: impl Into<String>) -> UserError {
 }
 
 impl Options {
-    /// The body is a JSON object or a form. Its content type is ignored, as `curl -d` calls both a form.
+    /// Parses the options. The body is a JSON object or a form. The content type is ignored, because `curl -d` labels
+    /// both as a form.
     pub(super) fn read(query: &str, body: &[u8]) -> Result<Options, UserError> {
         let mut given: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let body = body.trim_ascii();
@@ -33,13 +34,13 @@ impl Options {
         Ok(Options { given, known: Vec::new() })
     }
 
-    /// Takes all values of an option that may be repeated.
+    /// Consumes all values of a repeatable option.
     pub(super) fn all(&mut self, name: &'static str) -> Vec<String> {
         self.known.push(name);
         self.given.extract_if(.., |(given, _)| given == name).map(|(_, value)| value).collect()
     }
 
-    /// Takes an option. An error of `parse` says what to write.
+    /// Consumes a single-valued option. An error from `parse` describes the expected value.
     pub(super) fn one<T>(
         &mut self,
         name: &'static str,
@@ -57,7 +58,7 @@ impl Options {
         self.one(name, |text| text.parse().map_err(|_| format!("write a whole number, not {text:?}")))
     }
 
-    /// A name without a value switches it on.
+    /// Consumes a boolean option. A name without a value means true.
     pub(super) fn switch(&mut self, name: &'static str) -> Result<bool, UserError> {
         let parse = |text: &str| match text {
             "" | "true" => Ok(true),
@@ -67,7 +68,7 @@ impl Options {
         Ok(self.one(name, parse)?.unwrap_or_default())
     }
 
-    /// Refuses the options that are left.
+    /// Rejects any option that was not consumed.
     pub(super) fn finish(&self) -> Result<(), UserError> {
         let Some((unknown, _)) = self.given.first() else { return Ok(()) };
         let known = if self.known.is_empty() { "none".to_owned() } else { self.known.join(", ") };

@@ -1,4 +1,4 @@
-//! Shows the open alerts, the silences and the targets.
+//! Shows the firing alerts, the silences and the notification targets.
 
 use jaco_proto::v1;
 use jaco_types::UserError;
@@ -9,7 +9,7 @@ use crate::parts::{ACTIONS, Row, Tone, empty, left_out, prose, section, state, t
 use crate::visit::{Visit, Visitor, deadline};
 
 const MOST_ROWS: usize = 200;
-/// As long as a repeat of the alert would wait.
+/// Matches the interval at which an alert is repeated.
 const SILENCE_HOURS: u32 = 4;
 
 pub(super) async fn load(visit: &Visit) -> Result<Markup, UserError> {

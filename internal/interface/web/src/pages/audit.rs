@@ -1,4 +1,4 @@
-//! Shows the newest events of the audit log.
+//! Shows the most recent events in the audit log.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ use crate::visit::{Visit, deadline};
 
 const MOST_ROWS: usize = 200;
 
-/// The newest first. Without types, of all.
+/// Returns the most recent events, newest first. An empty `types` selects all event types.
 pub(super) async fn newest(visit: &Visit, types: &[&str], most: usize) -> Result<Vec<v1::AuditEvent>, UserError> {
     let types = types.iter().map(ToString::to_string).collect();
     let last = u32::try_from(most).ok();
@@ -64,7 +64,7 @@ fn render(kind: &str, events: &[v1::AuditEvent], now_ms: u64) -> Markup {
     }
 }
 
-/// The short list of the overview.
+/// Renders the list of recent changes for the overview page.
 pub(super) fn changes(events: &[v1::AuditEvent], now_ms: u64) -> Markup {
     if events.is_empty() {
         return empty("Nothing has changed yet. Deploys and what happens to nodes are listed here.", "");

@@ -1,4 +1,4 @@
-//! Shows the backups: their tasks, and the age of the newest one of each volume. Pure.
+//! Shows the backup tasks and the age of each volume's latest backup. Performs no I/O.
 
 use jaco_proto::v1::{BackupStatus, backup_status};
 use jaco_types::size_text;

@@ -1,4 +1,4 @@
-//! Shows the usage history of the nodes, or of the routes, services and volumes of one deployment.
+//! Shows the usage history of the nodes, or of one deployment's routes, services and volumes.
 
 use jaco_output::quantity::QUANTITIES;
 use jaco_proto::v1;
@@ -10,13 +10,13 @@ use crate::chart::chart;
 use crate::parts::{empty, left_out, prose};
 use crate::visit::{Visit, deadline};
 
-/// Each with its minutes. The first is the default.
+/// The selectable time ranges and their length in minutes. The first is the default.
 const PERIODS: [(&str, u64); 5] = [("1h", 60), ("10m", 10), ("24h", 1440), ("7d", 10_080), ("30d", 43_200)];
 const POINTS: u32 = 60;
 const MOST_SUBJECTS: usize = 16;
 
 pub(crate) struct Choice {
-    /// Empty for the nodes.
+    /// The deployment to show, or empty to show the nodes.
     deployment: String,
     period: (&'static str, u64),
 }
@@ -28,7 +28,7 @@ impl Choice {
         Choice { deployment: query.text("deployment"), period }
     }
 
-    /// As `jaco top` takes it.
+    /// Returns the corresponding argument for `jaco top`.
     fn subject(&self) -> &str {
         if self.deployment.is_empty() { "--nodes" } else { &self.deployment }
     }
@@ -50,7 +50,7 @@ pub(super) async fn load(visit: &Visit, choice: &Choice) -> Result<Markup, UserE
 fn render(choice: &Choice, deployments: &[v1::Deployment], history: &v1::UsageHistory) -> Markup {
     let mut subjects =
         Vec::from_iter(history.curves.chunk_by(|one, next| (&one.kind, &one.name) == (&next.kind, &next.name)));
-    // A deployment may have a great many routes, which must not push its services off the page.
+    // List services first, so that a large number of routes cannot push them off the page.
     subjects.sort_by_key(|curves| curves.first().map(|curve| (curve.kind != "service", &curve.kind)));
     let mut periods = PERIODS;
     periods.sort_by_key(|(_, minutes)| *minutes);

@@ -1,4 +1,4 @@
-//! Shows what an action will do, and the same as a command, before it is done.
+//! Shows the confirmation page for an action, with its effect and the equivalent command.
 
 use jaco_proto::v1;
 use jaco_types::UserError;
@@ -12,12 +12,12 @@ use crate::visit::{Visit, deadline};
 
 const MOST_NAMED: usize = 20;
 
-/// What the cluster has said about an action.
+/// What the cluster reports about the expected effect of an action.
 #[derive(Default)]
 struct Outlook {
-    /// Of a rollback.
+    /// The dry run result, for a rollback.
     dry_run: Option<v1::RollbackResponse>,
-    /// Of the service that is to be scaled.
+    /// The current replica count, when scaling a service.
     present_replicas: Option<u32>,
 }
 
@@ -67,7 +67,7 @@ fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
     }
 }
 
-/// A container may be replaced although no setting differs, as after a restart.
+/// Renders the side effects of a diff. A container may be replaced even if no setting differs, such as after a restart.
 fn consequences(diff: &v1::Diff) -> Markup {
     let (restarts, more) = diff.restarts.split_at(diff.restarts.len().min(MOST_NAMED));
     html! {
@@ -82,7 +82,7 @@ fn consequences(diff: &v1::Diff) -> Markup {
     }
 }
 
-/// For an action that is done, and has warnings.
+/// Renders the result of an action that succeeded with warnings.
 pub(crate) fn done(action: &Action, remarks: &[v1::Remark]) -> Markup {
     html! {
         h1 { (action.verb.label()) " " (action.target) ": done" }

@@ -1,4 +1,4 @@
-//! Shows one deployment: its rollouts, services with their replicas, URLs, jobs, volumes and revisions.
+//! Shows one deployment: its rollouts, services and replicas, URLs, jobs, volumes and revisions.
 
 use std::collections::BTreeSet;
 
@@ -59,13 +59,13 @@ fn render(
     let is_job = |service: &&v1::Service| status.jobs.iter().any(|job| job.name == service.name);
     let mut services =
         Vec::from_iter(active.services.iter().filter(|service| !is_job(service) && !service.is_template));
-    // The cause of a failure must be on the first screen.
+    // List failing services first, so that the cause is visible without scrolling.
     let failing = status.replicas.iter().filter(|replica| replicas::urgency(replica) == Urgency::Failing);
     let failing = BTreeSet::from_iter(failing.map(|replica| &replica.service));
     services.sort_by_key(|service| !failing.contains(&service.name));
     let is_news =
         |rollout: &&v1::Rollout| rollout.state != RolloutState::Completed.as_str() || !rollout.warning.is_empty();
-    // With these keys alone, the details only point at a replica or a rollout below.
+    // Details with only these keys just point to a replica or rollout that is shown below.
     let has_own_details =
         deployment.status_details.keys().any(|key| !["reason", "service", "replica"].contains(&key.as_str()));
     html! {

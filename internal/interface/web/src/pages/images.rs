@@ -1,4 +1,4 @@
-//! Shows the images of the cluster, and the room that they take on each node.
+//! Shows the cluster's images and the disk space that they use on each node.
 
 use jaco_proto::v1;
 use jaco_types::{UserError, size_text};

@@ -1,4 +1,4 @@
-//! Searches the stored logs, shows the last lines that match, and follows them.
+//! Searches the stored logs, shows the last matching lines, and follows new ones.
 
 use std::collections::VecDeque;
 
@@ -14,12 +14,12 @@ use crate::address::{Query, link};
 use crate::parts::{empty, exact_time, printable, prose};
 use crate::visit::{Visit, deadline};
 
-/// Of a page, and of one event.
+/// Maximum number of lines per page and per event.
 const MOST_LINES: usize = 500;
 const MOST_LINE_CHARACTERS: usize = 2000;
 const MOST_WARNINGS: usize = 10;
 
-/// The fields of the form, as they were typed.
+/// The search form's fields, exactly as typed.
 pub(crate) struct Search {
     deployment: String,
     service: String,
@@ -29,25 +29,25 @@ pub(crate) struct Search {
     until: String,
 }
 
-/// The last lines of a search.
+/// The last lines that match a search.
 #[derive(Default)]
 struct Found {
     lines: VecDeque<v1::LogLine>,
-    /// Earlier lines have made room for these.
+    /// The number of earlier lines that were dropped to stay within the limit.
     dropped: usize,
     warnings: Vec<String>,
-    /// All stored lines have come.
+    /// Whether all stored lines have been received.
     has_cursor: bool,
 }
 
-/// A search whose stored lines are shown.
+/// The open log stream of a search whose stored lines have been shown.
 pub(crate) struct Following(Events<v1::LogsResponse>);
 
-/// What a live page does after a search.
+/// What a live page does next after a search.
 pub(crate) enum Sequel {
     Lines(Box<Following>),
     AnotherTry,
-    /// The same search would fail again, perhaps after every node has read all of its logs.
+    /// Do not retry: the same search would fail again, possibly after every node has read all of its logs.
     Nothing,
 }
 
@@ -78,7 +78,7 @@ impl Search {
         Ok(self.open(visit, false).await?.1)
     }
 
-    /// The page, and what follows it.
+    /// Runs the search in follow mode. Returns the next step and the page.
     pub(crate) async fn follow(&self, visit: &Visit) -> Result<(Sequel, Markup), UserError> {
         self.open(visit, true).await
     }
@@ -94,7 +94,7 @@ impl Search {
         };
         let late = || UserError::new(ErrorCode::WaitTimeout, "the search has taken too long; shorten its period");
         let read = deadline().limit(self.read_stored(visit, name, follow)).await.unwrap_or_else(|| Err(late()));
-        // A mistake in the form is shown beside it.
+        // Show a search error next to the form.
         let (sequel, result) = match read {
             Ok((following, found)) => (Sequel::Lines(Box::new(following)), self.list(name, &found)),
             Err(error) => (Sequel::after(&error), html! { p.notice.bad role="alert" { (prose(&error.message)) } }),
@@ -161,7 +161,7 @@ impl Search {
     fn list(&self, name: &str, found: &Found) -> Markup {
         let cut_before = if found.lines.len() == MOST_LINES { found.lines.front() } else { None };
         let earlier = cut_before.map(|first| {
-            // With its own millisecond, which may have further lines.
+            // Include the first line's millisecond, which may have more lines.
             let until = jaco_text::timestamp(first.ts_ms + 1);
             let regex = if self.is_expression { "on" } else { "" };
             let fields = [("deployment", name), ("service", &self.service), ("text", &self.text), ("regex", regex)];
@@ -169,7 +169,8 @@ impl Search {
         });
         html! {
             div { @for warning in &found.warnings { p.notice { (prose(warning)) } } }
-            // The box lays its one child out from the bottom, so it opens at the last line without a script.
+            // The box lays out its only child from the bottom, so it starts scrolled to the last line without
+            // JavaScript.
             div.card.log tabindex="0" role="region" aria-label="Lines" {
                 div {
                     @if let Some(earlier) = earlier { p.more { a href=(earlier) { "Earlier lines" } } }
@@ -202,10 +203,10 @@ impl Found {
 }
 
 impl Following {
-    /// The lines that have come, as soon as there are any; `None` at the time `until`.
+    /// Returns new lines as soon as any arrive, or `None` if none arrive before `until`.
     pub(crate) async fn next_lines(&mut self, until: Instant) -> Result<Option<Markup>, UserError> {
         let mut found = Found::default();
-        // A flood must not keep the stream from its other work.
+        // A flood of lines must not starve the event stream's other work.
         while Instant::now() < until {
             let next = if found.lines.is_empty() && found.warnings.is_empty() {
                 timeout_at(until, self.0.next()).await.ok()

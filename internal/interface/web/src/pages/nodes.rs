@@ -1,4 +1,4 @@
-//! Shows the nodes. Pure.
+//! Shows the cluster's nodes. Performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ pub(super) fn list(visitor: &Visitor, status: &v1::StatusResponse, with_buttons:
         let verb = if is_closed { Verb::Uncordon } else { Verb::Drain };
         let cells = [
             html! { span.name { (node.hostname) } },
-            // Only a leader finds that a node is down.
+            // Only a leader can detect that a node is down.
             if visitor.cut_off_for.is_some() && tone == Tone::Good {
                 state(Tone::Off, "not known")
             } else {

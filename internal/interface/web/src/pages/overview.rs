@@ -1,4 +1,4 @@
-//! Shows whether all is well: the problems, then deployments, nodes and the last changes.
+//! Shows the cluster's overall health: problems, deployments, nodes and recent changes.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ fn headline(causes: &[problems::Cause<'_>], tally: Tally, nodes: &[v1::NodeInfo]
         Some(first) => {
             (if first.problem.is_critical { Tone::Bad } else { Tone::Warning }, counted(causes.len(), "problem"))
         }
-        // What has only begun to fail is no problem yet, but nobody would call it well.
+        // A failure that just started is not a problem yet, but the cluster is not healthy either.
         None if silent > 0 => (Tone::Warning, format!("No answer from {}", counted(silent, "node"))),
         None if tally.failing > 0 => (Tone::Warning, format!("{} failing", counted(tally.failing, "replica"))),
         None if tally.running < tally.wanted => (Tone::Busy, "Replicas are starting".to_owned()),

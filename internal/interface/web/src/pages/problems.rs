@@ -1,4 +1,4 @@
-//! Renders the problems: each cause with what follows from it, and what to do. Pure.
+//! Renders problems, each root cause with its symptoms and a suggested fix. Performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ pub(super) struct Cause<'a> {
     effects: Vec<&'a Problem>,
 }
 
-/// The critical ones first.
+/// Groups problems by root cause, with critical ones first.
 pub(super) fn causes(problems: &[Problem]) -> Vec<Cause<'_>> {
     let id = |problem: &Problem| format!("{}:{}", problem.kind, problem.subject);
     let ids = BTreeSet::from_iter(problems.iter().map(id));
@@ -31,7 +31,7 @@ pub(super) fn causes(problems: &[Problem]) -> Vec<Cause<'_>> {
     causes
 }
 
-/// `shown_deployment` is the one whose page this is, or empty.
+/// Renders the problems. `shown_deployment` is the deployment whose page is being rendered, or empty.
 pub(super) fn render(causes: &[Cause<'_>], shown_deployment: &str, now_ms: u64) -> Markup {
     html! {
         div.problems {

@@ -1,4 +1,4 @@
-//! Counts and renders replicas. Pure.
+//! Counts and renders replicas. Performs no I/O.
 
 use jaco_proto::v1;
 use jaco_text::natural;
@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use crate::parts::{Row, Tone, left_out, outputs, prose, state, table, text, when};
 
-/// Of one service. Those that need attention come first.
+/// Maximum number of rows per service. Replicas that need attention are listed first.
 const MOST_ROWS: usize = 30;
 
 fn state_of(replica: &v1::Replica) -> ReplicaState {
@@ -18,7 +18,7 @@ pub(super) fn urgency(replica: &v1::Replica) -> Urgency {
     Urgency::of(state_of(replica), replica.code.as_deref())
 }
 
-/// The replicas that are wanted.
+/// The numbers of running, failing and desired replicas.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub(super) running: usize,
@@ -32,7 +32,7 @@ impl Tally {
         Tally { wanted: tally.wanted + unplaced as usize, ..tally }
     }
 
-    /// A node must run its spares and old copies too.
+    /// Also counts standby replicas and the old containers of rescheduled replicas, because a node must run those too.
     pub(super) fn with_extras<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>) -> Tally {
         let mut tally = Tally::default();
         for urgency in replicas.into_iter().map(urgency).filter(|urgency| *urgency != Urgency::Going) {
@@ -80,7 +80,7 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
             text(replica.restart_count),
             text(replica.revision),
         ];
-        // The replicas of a service mostly fail alike, so only the first shows its output.
+        // The replicas of a service usually fail in the same way, so only the first shows its output.
         Row { cells, remark: remark(replica, number == 0, now_ms) }
     };
     let rows = replicas.iter().take(MOST_ROWS).enumerate().map(row);
@@ -90,7 +90,7 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
     }
 }
 
-/// Why it does not run, or how it has ended last.
+/// Explains why the replica is not running, or how it last exited.
 fn remark(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Markup> {
     if let Some(reason) = replica.message.as_ref().or(replica.details.get("reason")).or(replica.code.as_ref()) {
         return Some(html! {

@@ -1,4 +1,4 @@
-//! Shows the stored revisions of a deployment, and how each differs from the one before.
+//! Shows the stored revisions of a deployment, and how each differs from the previous one.
 
 use jaco_proto::v1;
 use jaco_types::UserError;
@@ -36,11 +36,11 @@ fn result(revision: &v1::Revision) -> Markup {
 
 pub(super) async fn load(visit: &Visit, name: &str, number: u64) -> Result<Markup, UserError> {
     let request = v1::GetDeploymentRequest { name: name.to_owned(), revision: Some(number), with_changes: true };
-    // Its texts stay out of the page: on the control socket they have their secrets.
+    // Keep the manifests out of the page, because they are not redacted on the control socket.
     let changed = visit.client.get_deployment(request, deadline()).await?.changes;
     let history = visit.client.history(v1::HistoryRequest { deployment: name.to_owned() }, deadline()).await?;
     let revision = history.revisions.iter().find(|revision| revision.revision == number).cloned().unwrap_or_default();
-    // After a rollback, that is not the revision which ran before it.
+    // After a rollback, this is not the revision that was running before.
     let compared = history.revisions.iter().map(|other| other.revision).filter(|other| *other < number).max();
     Ok(render(&visit.visitor, name, &revision, compared.zip(changed.as_ref())))
 }

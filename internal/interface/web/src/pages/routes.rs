@@ -1,4 +1,4 @@
-//! Shows the routes and the certificates.
+//! Shows the routes and their certificates.
 
 use jaco_proto::v1;
 use jaco_types::UserError;
@@ -30,7 +30,7 @@ fn render(visitor: &Visitor, routes: &[v1::Route], all: &[v1::Certificate]) -> M
     }
 }
 
-/// A link, unless its domain is a wildcard.
+/// Renders a route's URL as a link, or as plain text if its domain is a wildcard.
 pub(super) fn url(route: &v1::Route) -> Markup {
     let scheme = if route.tls == "off" { "http" } else { "https" };
     let name = format!("{}{}", route.domain, route.path.trim_end_matches('/'));

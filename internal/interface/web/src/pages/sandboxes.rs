@@ -1,4 +1,4 @@
-//! Shows the sandboxes, and their templates.
+//! Shows the sandboxes and their templates.
 
 use jaco_output::sandbox::state_word;
 use jaco_proto::v1;

@@ -1,4 +1,4 @@
-//! Proves to the CA that the cluster controls a domain: by HTTP-01, and for wildcards by DNS-01 or DNS-PERSIST-01.
+//! Proves domain control to the CA with HTTP-01, or for wildcards with DNS-01 or DNS-PERSIST-01.
 
 use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAuthorization, Order, OrderStatus};
 use jaco_types::{FailureClass, ManagedCertificate};
@@ -81,7 +81,7 @@ fn not_offered(kind: &ChallengeType) -> Failure {
     Failure::new(FailureClass::Protocol, &format!("the CA does not offer the challenge {kind:?}"))
 }
 
-/// An order has one name, and so one authorization.
+/// Returns the key authorization for a challenge. An order contains one name, and therefore one authorization.
 async fn key_authorization(order: &mut Order, kind: ChallengeType) -> Result<KeyAuthorization, Failure> {
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await.ok_or_else(|| not_offered(&kind))??;
@@ -92,20 +92,20 @@ async fn ask_to_validate(order: &mut Order, kind: ChallengeType) -> Result<(), F
     let mut authorizations = order.authorizations();
     let mut authorization = authorizations.next().await.ok_or_else(|| not_offered(&kind))??;
     let mut challenge = authorization.challenge(kind.clone()).ok_or_else(|| not_offered(&kind))?;
-    // The previous leader may have asked already.
+    // The previous leader may already have requested validation.
     if challenge.status == ChallengeStatus::Pending {
         challenge.set_ready().await?;
     }
     await_validation(order).await
 }
 
-/// Waits until the CA has decided about the order. The error has its reason for a refusal.
+/// Waits until the CA has validated or rejected the order. The error contains the CA's reason.
 async fn await_validation(order: &mut Order) -> Result<(), Failure> {
     let polled = order.poll_ready(&POLLING).await;
     if order.state().status != OrderStatus::Invalid {
         return Ok(polled.map(drop)?);
     }
-    // The reason is in the challenge, and only with some CAs in the order as well.
+    // The reason is in the challenge. Only some CAs repeat it in the order.
     if let Some(mut authorization) = order.authorizations().next().await.transpose()?
         && let Some(problem) =
             authorization.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone())

@@ -1,6 +1,7 @@
-//! Looks at a domain's DNS and port 80 from inside the cluster, to explain a failed validation.
+//! Checks a domain's DNS records and port 80 from inside the cluster, to explain a failed validation.
 //!
-//! The inside may see something else than the CA, for example behind NAT. So only a name that does not exist holds an order back.
+//! The cluster's view may differ from the CA's, for example behind NAT. Only a nonexistent name therefore blocks an
+//! order.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +34,8 @@ pub(crate) async fn missing_name(surroundings: &dyn Surroundings, domain: &Domai
     is_missing.then(|| Failure::new(FailureClass::NameNotFound, text))
 }
 
-/// Fetches the open challenge as the CA did. The result never repeats an answer, since a tenant chooses where the name points.
+/// Fetches the pending challenge as the CA did, and returns advice. The advice never quotes a response, because a
+/// tenant controls where the name points.
 pub(super) async fn explain(surroundings: &dyn Surroundings, domain: &Domain, key_authorization: &str) -> String {
     let addresses = match resolve(surroundings, domain).await {
         Ok(addresses) => addresses,

@@ -1,4 +1,4 @@
-//! Sorts the errors of an order into classes, and adds advice. Pure.
+//! Classifies order errors and adds advice. Pure.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use jaco_types::FailureClass;
 
 use crate::error::{JobError, KeyError};
 
-/// A text from the CA is cut to this length, because it is stored.
+/// Messages from the CA are truncated to this length, because they are stored.
 const MAX_CHARACTERS: usize = 700;
 
-/// Why an order brought no certificate.
+/// Why an order produced no certificate.
 pub(crate) enum OrderError {
-    /// The failure is stored and backed off.
+    /// The failure is stored, and the order is retried after a backoff.
     Failed(Failure),
-    /// This node cannot write or open a record, usually because it no longer leads.
+    /// This node cannot write or decrypt a record, usually because it is no longer the leader.
     Interrupted(JobError),
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct Failure {
     pub(crate) remedy: Remedy,
 }
 
-/// The remedy for a failure.
+/// How to recover from a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Remedy {
     TryAgain,
@@ -47,7 +47,7 @@ impl Failure {
         Failure { message: format!("{}; {}", self.message, printable(advice)), ..self }
     }
 
-    /// Whether the CA objects to this very request, so that a different one may succeed.
+    /// Returns whether the CA rejected this specific request, so that a different request may succeed.
     pub(super) fn is_refusal(&self) -> bool {
         self.remedy == Remedy::Backoff && !matches!(self.class, FailureClass::RateLimited | FailureClass::CaUnreachable)
     }

@@ -1,4 +1,4 @@
-//! Runs the operator's program that sets and removes the TXT records of DNS-01.
+//! Runs the operator's DNS hook, which creates and removes the TXT records for DNS-01.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,14 +9,14 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities, set_no_new_privs};
 use tokio::process::{Child, Command};
 
-/// The hook returns only when its record is visible, which takes minutes with some providers.
+/// The hook returns only once its record is visible, which takes minutes with some providers.
 const TIMEOUT: Duration = Duration::from_mins(5);
 
-/// The path of the program. It is called as `<path> present|cleanup <name> <value>`.
+/// The path of the hook executable. It is invoked as `<path> present|cleanup <name> <value>`.
 #[derive(Debug, Clone)]
 pub struct DnsHook(pub PathBuf);
 
-/// Kills the hook and its children, if it still runs when this is dropped.
+/// Kills the hook and its children on drop, if it is still running.
 struct Running(Child);
 
 impl Drop for Running {
@@ -38,7 +38,8 @@ impl DnsHook {
     }
 }
 
-/// Capabilities belong to a thread. So a short-lived thread gives up its own and starts the child, and the daemon keeps them.
+/// Spawns the command without capabilities. Capabilities are per thread, so a short-lived thread drops its own and
+/// spawns the child, while the daemon keeps them.
 fn spawn_without_capabilities(mut command: Command) -> io::Result<Child> {
     let runtime = tokio::runtime::Handle::current();
     let thread = std::thread::Builder::new().spawn(move || {

@@ -1,4 +1,5 @@
-//! Sends the requests of the ACME library, each on a connection of its own, and notes what the library does not pass on.
+//! Sends the ACME library's requests, each on its own connection, and records response details that the library does
+//! not expose.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,10 +17,10 @@ use serde_json::Value;
 use crate::error::JobError;
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time for one address of the CA. A host often has an IPv6 route that leads nowhere.
+/// Timeout for each address of the CA. Hosts often have a broken IPv6 route.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 pub(super) const MAX_ANSWER_BYTES: usize = 64 * 1024;
-/// The longest `Retry-After` that is believed: the longest period of Let's Encrypt's limits.
+/// The cap on `Retry-After`, which is the longest window of the Let's Encrypt rate limits.
 pub(super) const LONGEST_WAIT: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone)]
@@ -31,9 +32,9 @@ pub(super) struct Https {
 
 #[derive(Default)]
 pub(super) struct Notes {
-    /// The `Retry-After` of the last answer, if that was an error.
+    /// The `Retry-After` of the last response, if it was an error.
     pub(super) retry_after: Option<Duration>,
-    /// The name that the CA wants in a record for DNS-PERSIST-01.
+    /// The issuer domain name that the CA expects in a DNS-PERSIST-01 record.
     pub(super) issuer_domain: Option<String>,
 }
 
@@ -60,7 +61,7 @@ impl Https {
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let wait = parts.headers.remove(RETRY_AFTER).and_then(|value| parse_wait(value.to_str().ok()?));
         if let Some(wait) = wait {
-            // The library adds the value to the time without a check.
+            // The library adds this value to the current time without checking for overflow.
             parts.headers.insert(RETRY_AFTER, wait.as_secs().max(1).into());
         }
         let mut notes = self.notes();

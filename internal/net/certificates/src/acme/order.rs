@@ -1,4 +1,4 @@
-//! Carries an order through: makes or resumes it, has it validated, and fetches and checks the certificate.
+//! Completes an ACME order: creates or resumes it, validates it, and downloads and verifies the certificate.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use crate::error::KeyError;
 use crate::job::{Edit, Job};
 use crate::plan::{self, ORDER_WINDOW_MS};
 
-/// How the CA is polled while it validates or signs.
+/// The polling policy while the CA validates or signs.
 pub(super) const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
-/// Longest time of one try, the hook's included. A CA that says `Retry-After: 0` could otherwise be polled for ever.
+/// Timeout for one try, including the hook. A CA that sends `Retry-After: 0` could otherwise be polled forever.
 const LONGEST_TRY: Duration = Duration::from_mins(15);
-/// Tries within one attempt, for errors that usually pass at once.
+/// Maximum number of tries within one attempt, for transient errors.
 const TRIES: u32 = 3;
 const TRY_PAUSE: Duration = Duration::from_millis(500);
 
 impl OpenAccount<'_> {
-    /// Makes one attempt to get the job's certificate from this directory.
+    /// Makes one attempt to obtain the job's certificate from the ACME `directory`.
     pub(crate) async fn obtain(
         job: &Job,
         settings: &AcmeSettings,
@@ -59,8 +59,8 @@ impl OpenAccount<'_> {
             return self.advance(order, key).await;
         };
         match self.advance(order, key).await {
-            // An earlier leader or try may have requested the same step. If the CA has completed it since the order was read, it refuses
-            // the second request. The next try reads the order again.
+            // An earlier leader or try may have requested the same step. If the CA completed it after the order was
+            // read, it rejects the second request. The next try reads the order again.
             Err(OrderError::Failed(failure)) if failure.class == FailureClass::Protocol && failure.is_refusal() => {
                 Err(Failure { remedy: Remedy::TryAgain, ..failure }.into())
             }
@@ -68,7 +68,7 @@ impl OpenAccount<'_> {
         }
     }
 
-    /// Takes the steps that are left of an order.
+    /// Performs the remaining steps of an order.
     async fn advance(&self, mut order: Order, key: SecretText) -> Result<WebCertificate, OrderError> {
         let domain = &self.job.domain;
         if order.state().status == OrderStatus::Pending {
@@ -87,7 +87,7 @@ impl OpenAccount<'_> {
         Err(Failure::new(FailureClass::Protocol, &format!("the CA's certificate cannot be used: {problem}")).into())
     }
 
-    /// The stored order, if the CA still knows it and it can still succeed.
+    /// Returns the stored order, if the CA still knows it and it can still succeed.
     async fn resume_order(&self) -> Result<Option<(Order, SecretText)>, OrderError> {
         let view = self.job.issuer.store.view();
         let record = self.job.record(&view);
@@ -144,8 +144,9 @@ impl OpenAccount<'_> {
             "" => NewOrder::new(&names),
             profile => NewOrder::new(&names).profile(profile),
         };
-        // An order that names the certificate it replaces is exempt from the CA's limits. If the CA refuses it, it is sent without `replaces`.
-        // So is the last try: a CA that does not know the certificate may answer with 500, which looks like an outage.
+        // An order that names the certificate it replaces is exempt from the CA's rate limits. If the CA rejects it, it
+        // is resent without `replaces`. The last try also omits `replaces`: a CA that does not know the certificate may
+        // respond with 500, which looks like an outage.
         let is_from_this_ca = record.source.as_ref() == Some(&self.job.goal.source);
         if is_from_this_ca
             && !is_last_try
@@ -157,7 +158,7 @@ impl OpenAccount<'_> {
             }
         }
         self.account.new_order(&plain()).await.map_err(|error| match Failure::from(error) {
-            // Nothing was validated yet, so it is the account that the CA refuses: it was deactivated.
+            // Nothing has been validated yet, so the CA is rejecting the account, which was deactivated.
             failure if failure.class == FailureClass::Validation => {
                 Failure { class: FailureClass::Protocol, remedy: Remedy::NewAccount, ..failure }
             }
@@ -165,7 +166,7 @@ impl OpenAccount<'_> {
         })
     }
 
-    /// Deletes an account that the CA has deactivated, or has lost when it was set up anew. The next try creates another.
+    /// Deletes an account that the CA deactivated, or lost when it was reinstalled. The next try creates a new account.
     async fn forget_account(&self) -> Result<(), OrderError> {
         let deleted = self.job.edit(|edit| {
             // Another job may have replaced the account already.

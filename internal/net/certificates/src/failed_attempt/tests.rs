@@ -8,7 +8,7 @@ use crate::plan::DAY_MS;
 
 const NOW: u64 = 20_000 * DAY_MS;
 
-/// A domain that has a stored order at the beginning of each attempt.
+/// A domain that has a stored order at the start of each attempt.
 struct Attempts {
     record: ManagedCertificate,
     goal: Goal,
@@ -25,7 +25,7 @@ impl Attempts {
         Attempts { on_staging: true, ..Attempts::new() }
     }
 
-    /// Returns whether the failure is audited.
+    /// Records a failure, and returns whether it is audited.
     fn fail(&mut self, class: FailureClass, retry_after: Option<Duration>) -> bool {
         let key = SealedValue { epoch: 1, bytes: String::new() };
         self.record.order = Some(AcmeOrder { account: "a".into(), url: "u".into(), key, key_authorization: None });
@@ -36,7 +36,7 @@ impl Attempts {
         is_audited
     }
 
-    /// Fails, and returns the time until the next attempt.
+    /// Records a failure, and returns the delay until the next attempt.
     fn pause_after(&mut self, class: FailureClass, retry_after: Option<Duration>) -> Duration {
         self.fail(class, retry_after);
         let due_ms = plan::next_attempt_ms(&self.record, &self.goal.source, self.goal.settings_version, NOW);

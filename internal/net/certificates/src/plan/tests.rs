@@ -94,7 +94,7 @@ fn settings(ca: &str) -> AcmeSettings {
     AcmeSettings { enabled: true, ca: ca.to_owned(), ..AcmeSettings::default() }
 }
 
-/// The source of a domain, or the word for what blocks it.
+/// Returns a domain's certificate source, or the result that blocks it.
 fn supplied(view: &View, name: &str, tls: RouteTls, now_ms: u64) -> &'static str {
     match supply(view, &Domain::new(name).unwrap(), tls, now_ms) {
         Supply::Custom(_) => "custom",

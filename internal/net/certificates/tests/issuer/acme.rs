@@ -25,7 +25,8 @@ async fn start(programs: &str, config: Value) -> (Leader, Pebble) {
     (leader, pebble)
 }
 
-/// Drops the renewal times that the CA suggests. Pebble supports ARI from 2.6 on, and has no setting to disable it.
+/// Drops the renewal times that the CA suggests. Pebble supports ARI since version 2.6, and has no setting to disable
+/// it.
 struct WithoutAri(Arc<MemoryStore>);
 
 impl StoreWrapper for WithoutAri {
@@ -43,7 +44,8 @@ impl StoreWrapper for WithoutAri {
     }
 }
 
-/// Pebble dates by the machine's clock. So ours goes back to that after each renewal, and the new certificate gets its whole life.
+/// Pebble dates certificates by the system clock. The test clock is therefore reset after each renewal, so that the new
+/// certificate has its full lifetime.
 #[tokio::test]
 async fn lives_of_six_days_and_of_ten_minutes_are_renewed_in_time_twice() {
     if !has_programs(&["/usr/bin/pebble"]) {
@@ -234,7 +236,7 @@ async fn a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal() {
     leader.passes().await;
     leader.clock.advance(Duration::from_hours(7));
     assert!(first.life_ms().max(leader.issued(NAME, &first.serial).await.life_ms()) <= 518_400_000);
-    // Pebble does not find a serial number that needs a leading zero: https://github.com/letsencrypt/pebble/issues/550
+    // Pebble cannot find a serial number that needs a leading zero: https://github.com/letsencrypt/pebble/issues/550
     let is_named = || pebble.logged("is a replacement of") > 0 || first.serial.starts_with("00");
     until(|| is_named().then_some(()).ok_or("the order does not name the old certificate")).await;
 }

@@ -1,4 +1,4 @@
-//! Runs the CAs of the tests: Pebble with its DNS server, and ones that answer by a script.
+//! Runs the test CAs: Pebble with its DNS server, and scripted CAs.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -15,7 +15,8 @@ use crate::leader::{Leader, domain, until};
 
 pub(crate) const INSTALLED: &str = "/usr/bin";
 
-/// The folder of a Pebble with ARI, profiles and DNS-PERSIST-01. Without one, prints that the test is skipped.
+/// Returns the directory of a Pebble build with ARI, profiles and DNS-PERSIST-01. If there is none, prints that the
+/// test is skipped.
 pub(crate) fn newest(test: &str) -> Option<&'static str> {
     let folder = Some("/var/cache/jaco-lab/sid").filter(|folder| Path::new(folder).join("pebble").exists());
     if folder.is_none() {
@@ -24,7 +25,7 @@ pub(crate) fn newest(test: &str) -> Option<&'static str> {
     folder
 }
 
-/// A free port below those that the system hands out, so that no connection takes it meanwhile.
+/// Returns a free port below the ephemeral range, so that no connection takes it in the meantime.
 fn free_port() -> u16 {
     std::iter::repeat_with(|| rand::random_range(10_000..20_000))
         .find(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok())
@@ -40,7 +41,7 @@ pub(crate) struct Pebble {
 }
 
 impl Pebble {
-    /// Every name leads to the leader's ingress. `more` is added to Pebble's configuration.
+    /// Starts Pebble. Every name resolves to the leader's ingress. `more` is merged into Pebble's configuration.
     pub(crate) async fn start(programs: &str, leader: &Leader, more: Value) -> Pebble {
         let folder = tempfile::tempdir().unwrap();
         let (port, own) = (free_port(), Ipv4Addr::new(127, 9, rand::random(), rand::random()));
@@ -50,7 +51,7 @@ impl Pebble {
         config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         std::fs::write(folder.path().join("tls"), certificate.chain + certificate.key.reveal()).unwrap();
         std::fs::write(folder.path().join("config"), json!({"pebble": config}).to_string()).unwrap();
-        // The flags differ between the versions of Debian 12, 13 and sid.
+        // The flags differ between the versions in Debian 12, 13 and sid.
         let help = Command::new(Path::new(programs).join("pebble-challtestsrv")).arg("-h").output().await.unwrap();
         let has = |flag: &&str| String::from_utf8_lossy(&help.stderr).contains(flag.trim_end_matches('='));
         let dns = Vec::from_iter(["-doh=", "-dns01", "-dnsserver"].into_iter().filter(has)).join(" ");
@@ -82,7 +83,7 @@ impl Pebble {
         }
     }
 
-    /// How often its log has this text.
+    /// Returns how often this text appears in Pebble's log.
     pub(crate) fn logged(&self, text: &str) -> usize {
         std::fs::read_to_string(self.folder.path().join("pebble")).unwrap().matches(text).count()
     }
@@ -97,10 +98,10 @@ pub(crate) async fn post(base: &str, path: &str, body: Value) {
     assert!(Command::new("curl").args(arguments).status().await.unwrap().success());
 }
 
-/// The answer of a [`ScriptedCa`] to a signed request.
+/// The response of a [`ScriptedCa`] to a signed request.
 pub(crate) struct Answer {
     pub(crate) status: u16,
-    /// Header fields, each with its line break.
+    /// Headers, each with its line break.
     pub(crate) fields: String,
     pub(crate) body: Value,
 }
@@ -120,13 +121,14 @@ impl Answer {
 pub(crate) struct Asked<'a> {
     /// The URL of the CA, without a path.
     pub(crate) base: &'a str,
-    /// `/account`, `/order`, or a path that the script has named.
+    /// `/account`, `/order`, or a path that the script has returned.
     pub(crate) path: &'a str,
-    /// Counts the requests for this path, from 1.
+    /// The number of this request for this path, starting at 1.
     pub(crate) number: usize,
 }
 
-/// A CA for what Pebble cannot do: CAA records, limits, and orders that never end. It checks no signature.
+/// A CA for what Pebble cannot simulate: CAA records, rate limits, and orders that never complete. It verifies no
+/// signatures.
 pub(crate) struct ScriptedCa {
     pub(crate) directory: String,
     paths: Arc<Mutex<Vec<String>>>,
@@ -170,12 +172,12 @@ impl ScriptedCa {
         ScriptedCa { directory, paths, _server: JoinSet::from_iter([serve]) }
     }
 
-    /// Answers every signed request with this problem.
+    /// Starts a CA that responds to every signed request with this problem.
     pub(crate) async fn refusing(leader: &Leader, problem: &'static str, fields: &'static str) -> ScriptedCa {
         ScriptedCa::start(leader, move |_| Answer::problem(problem, fields)).await
     }
 
-    /// The paths of the signed requests so far.
+    /// Returns the paths of the signed requests so far.
     pub(crate) fn asked(&self) -> Vec<String> {
         self.paths.lock().unwrap().clone()
     }

@@ -1,4 +1,4 @@
-//! Tests what the commands of operators write, and the exact errors with which they refuse. No issuer runs.
+//! Tests what operator commands write, and the exact errors with which they are rejected. No issuer runs.
 
 use jaco_certificates::{Change, LETS_ENCRYPT};
 use jaco_state::{Store, Transaction};

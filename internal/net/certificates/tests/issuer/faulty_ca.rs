@@ -21,7 +21,7 @@ async fn start(script: fn(&Asked<'_>) -> Answer) -> (Leader, ScriptedCa) {
     (leader, ca)
 }
 
-/// Waits for the domain's record after this many failures in a row.
+/// Waits for the domain's record after this many consecutive failures.
 async fn after_failures(leader: &Leader, count: u32) -> ManagedCertificate {
     leader.record_with(NAME, |record| (record.failure.as_ref()?.count == count).then(|| record.clone())).await
 }
@@ -30,7 +30,7 @@ fn new_account(asked: &Asked<'_>) -> Answer {
     Answer::created(&format!("{}/account/{}", asked.base, asked.number), json!({"status": "valid"}))
 }
 
-/// Takes every order, finishes none, and asks to be polled again in a day.
+/// Accepts every order, completes none, and requests another poll in a day.
 fn never_finishing(asked: &Asked<'_>) -> Answer {
     let order = json!({"status": "processing", "authorizations": [], "finalize": asked.base});
     match asked.path {
@@ -97,7 +97,8 @@ async fn a_retry_of_the_operator_drops_the_stored_order() {
     assert!(after_failures(&leader, 2).await.order.unwrap().url.ends_with("/order/2"), "{:?}", ca.asked());
 }
 
-/// Interrupts the first try, and refuses the resumed order's next step because an earlier request has just completed it.
+/// Interrupts the first try, and rejects the resumed order's next step because an earlier request has just completed
+/// it.
 fn overtaking(asked: &Asked<'_>, status: &str) -> Answer {
     let url = |path: &str| format!("{}/{path}", asked.base);
     let order = |status: &str| json!({"status": status, "authorizations": [url("authz")], "finalize": url("step"), "certificate": url("chain")});

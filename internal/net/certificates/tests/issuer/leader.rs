@@ -1,4 +1,4 @@
-//! Runs an issuer and an ingress on a store in memory.
+//! Runs an issuer and an ingress on an in-memory store.
 
 use std::io;
 use std::net::SocketAddr;
@@ -38,12 +38,12 @@ pub(crate) struct Outside {
     store: Arc<MemoryStore>,
     ingress: Ingress,
     pub(crate) names_exist: AtomicBool,
-    /// Whether the names lead to an ingress that knows the challenges.
+    /// Whether the names resolve to an ingress that knows the challenges.
     pub(crate) points_here: AtomicBool,
 }
 
 impl Surroundings for Outside {
-    /// The ingress learns of a challenge only here, so an order that did not wait would fail.
+    /// The ingress learns about a challenge only here, so an order that did not wait would fail.
     fn routes_applied(&self, _index: u64) -> BoxFuture<'_, ()> {
         if self.points_here.load(SeqCst) {
             self.ingress.apply(&render(&self.store.view(), NodeId(1)));
@@ -66,7 +66,7 @@ pub(crate) struct Leader {
     pub(crate) clock: Arc<ManualClock>,
     pub(crate) outside: Arc<Outside>,
     pub(crate) http: SocketAddr,
-    /// Signs the HTTPS of the CAs.
+    /// Signs the HTTPS certificates of the test CAs.
     pub(crate) ca_root: WebCertificate,
     pub(crate) sealing: Sealing,
     supervisor: Supervisor,
@@ -104,7 +104,7 @@ impl Leader {
         }
     }
 
-    /// Starts an issuer that knows only the store, as that of a new leader.
+    /// Starts an issuer with no state other than the store, like that of a new leader.
     pub(crate) async fn lead(&mut self, ca: &str, change: impl FnOnce(&mut Issuer)) {
         std::mem::take(&mut self.supervisor).stop(&[ISSUER], Duration::from_secs(5)).await;
         let mut issuer = Issuer {
@@ -127,7 +127,7 @@ impl Leader {
         self.passes().await;
     }
 
-    /// Waits until the loop has had its chance to act.
+    /// Waits until the control loop has had a chance to act.
     pub(crate) async fn passes(&self) {
         let count = || self.supervisor.status().iter().map(|task| task.runs).sum::<u64>();
         let before = count();
@@ -163,12 +163,12 @@ impl Leader {
         .await
     }
 
-    /// Waits for a certificate with another serial number than `old`.
+    /// Waits for a certificate with a serial number other than `old`.
     pub(crate) async fn issued(&self, name: &str, old: &str) -> IssuedCertificate {
         self.record_with(name, |record| record.issued.clone().filter(|issued| issued.serial != old)).await
     }
 
-    /// Waits until a domain has this result. Returns its message and its warning.
+    /// Waits until a domain has this result. Returns its message and warning.
     pub(crate) async fn result(&self, word: &str) -> String {
         until(|| {
             let view = self.store.view();

@@ -1,6 +1,6 @@
-//! Tests the issuer against Pebble and a real ingress on loopback, with a clock that the tests move.
+//! Tests the issuer against Pebble and a real ingress on loopback, with a clock that the tests control.
 
-// Helpers outside of test functions fail a test in the same way as test functions do.
+// Helpers outside test functions fail a test in the same way as test functions do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
 mod acme;

@@ -1,4 +1,4 @@
-//! Tests the internal authority, custom certificates, ticket secrets and settings.
+//! Tests the internal CA, custom certificates, session ticket secrets and settings.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tests changes that are committed between a decision and its write, of the issuer or of a command.
+//! Tests changes that are committed between the time the issuer or a command makes a decision and the time it writes.
 
 use jaco_certificates::{Change, LETS_ENCRYPT};
 use jaco_state::{MemoryStore, Store, Transaction, Write};
@@ -15,7 +15,7 @@ fn deletes(transaction: &Transaction, deleted: Kind) -> bool {
     transaction.writes.iter().any(|write| matches!(write, Write::Delete { kind, .. } if *kind == deleted))
 }
 
-/// Ends the use of the certificate of `a.lan`, and commits `comeback` just before the deletion.
+/// Makes the certificate for `a.lan` unused, and commits `comeback` just before it is deleted.
 async fn assert_certificate_stays(comeback: Transaction) {
     let mut leader = Leader::new();
     let store = DisturbedStore::new(leader.store.clone());
@@ -53,7 +53,7 @@ async fn a_dashboard_that_takes_the_domain_during_the_deletion_keeps_its_certifi
 
 const OTHER_ACCOUNT: &str = "https://ca.example/account/of-another-job";
 
-/// Gives the only account another URL, as a job does that was refused a moment earlier and has created a new one.
+/// Changes the URL of the only account, like a job that was rejected a moment earlier and has created a new account.
 fn replace_account(store: &MemoryStore) {
     let refused = store.view().list::<AcmeAccount>().next().unwrap().clone();
     let mut transaction = Transaction::new("local");
@@ -61,7 +61,7 @@ fn replace_account(store: &MemoryStore) {
     store.commit(transaction).unwrap();
 }
 
-/// Refuses the account at the first order, and ends the attempt at the second.
+/// Rejects the account on the first order, and ends the attempt on the second.
 fn refusing_the_account_once(asked: &Asked<'_>) -> Answer {
     match (asked.path, asked.number) {
         ("/account", number) => {

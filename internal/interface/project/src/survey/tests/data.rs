@@ -1,4 +1,4 @@
-//! Tests what keeps secrets and live data from being sent as project files.
+//! Tests that secrets and live data are not uploaded as project files.
 
 use std::cell::RefCell;
 use std::io::Seek;
@@ -10,11 +10,12 @@ use super::*;
 const IN_USE: &str = "the running container db mounts it (`docker compose stop` stops it)";
 
 thread_local! {
-    /// The survey takes a plain function, which can capture nothing.
+    /// The scan takes a function pointer, which cannot capture variables.
     static MOUNTS: RefCell<LocalMounts> = const { RefCell::new(Vec::new()) };
 }
 
-/// Surveys a project that writes to `./d`, while the container `db` mounts this path below the folder around the project.
+/// Scans a project that writes to `./d` while the container `db` mounts `source`, relative to the project's parent
+/// directory.
 fn beside_container(source: &str, script: &str, choices: &Choices) -> Survey {
     let folder = tempfile::tempdir().unwrap();
     MOUNTS.set(vec![(folder.path().canonicalize().unwrap().join(source), "db".to_owned())]);
@@ -29,7 +30,7 @@ fn copy_data() -> Choices {
     Choices { copy_data: only_d(), ..Choices::default() }
 }
 
-/// The paths in each archive that would be sent.
+/// Returns the paths in each archive that would be uploaded.
 fn sent(survey: Survey) -> Vec<String> {
     assert_eq!(survey.errors, []);
     let paths = |mut blob: crate::Blob| {
@@ -63,7 +64,7 @@ fn a_directory_in_use_is_a_seed_only_if_git_tracks_every_file_in_it() {
         ("", Becomes::SeededVolume),
         ("echo 1 >d/upload", in_use()),
         ("echo 1 >d/small.db; echo '*.db' >.gitignore", in_use()),
-        // git cannot answer.
+        // The Git command fails.
         ("rm .git/HEAD", in_use()),
         ("rm -r .git", in_use()),
     ] {
