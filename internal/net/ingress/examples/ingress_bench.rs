@@ -1,13 +1,14 @@
 //! Serves one catch-all route, to be driven by a load generator.
 //!
-//! Usage: `ingress_bench <listen address> <upstream address> <workers>`; requests must name the listen address' host.
+//! Usage: `ingress_bench <listen address> <upstream address> <workers>`. Requests must use the listen address as their
+//! host.
 
 use std::net::SocketAddr;
 
 use jaco_ingress::{Backend, Endpoint, HttpListener, Ingress, Options, RouteRule, Table, UpstreamProtocol};
 use jaco_types::{DeploymentName, ServiceName};
 
-/// The allocator of the daemon.
+/// The same allocator as the daemon uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

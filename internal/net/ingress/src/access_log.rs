@@ -1,6 +1,7 @@
-//! Writes one line of JSON for each request.
+//! Writes the access log, with one JSON line per request.
 //!
-//! A thread of its own writes. When it cannot keep up, lines are dropped and counted, so that a slow disk never delays a request.
+//! A dedicated thread does the writing. If it cannot keep up, lines are dropped and counted, so that a slow disk never
+//! delays a request.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -17,17 +18,17 @@ use http::header::{HOST, USER_AGENT};
 use serde::Serialize;
 
 const QUEUED_LINES: usize = 4096;
-/// Texts that the client chooses are cut to this many bytes.
+/// Client-controlled fields are truncated to this many bytes.
 const FIELD_BYTES: usize = 1024;
-/// A file of this size is renamed to `<name>.1`, so that strangers cannot fill the disk.
+/// At this size, the file is rotated to `<name>.1`, so that clients cannot fill the disk.
 const FILE_BYTES: u64 = 128 << 20;
 
-/// Where requests are logged, and what of them.
+/// The destination and contents of the access log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessLogOptions {
-    /// The file; `None` for standard output, which systemd passes to the journal.
+    /// The log file, or `None` for standard output, which systemd passes to the journal.
     pub file: Option<PathBuf>,
-    /// Whether query strings are logged. They often hold tokens.
+    /// Whether query strings are logged. They often contain tokens.
     pub with_query: bool,
 }
 
@@ -49,7 +50,7 @@ pub(crate) struct Line {
     pub(crate) duration_ms: f64,
 }
 
-/// Its thread ends when this is dropped.
+/// The access log. Dropping it stops the writer thread.
 pub(crate) struct AccessLog {
     lines: SyncSender<Box<Line>>,
     with_query: bool,
@@ -68,7 +69,7 @@ impl AccessLog {
         Ok(log)
     }
 
-    /// The line of a request that has no answer yet.
+    /// Starts the log line for a request that has no response yet.
     pub(crate) fn begin<B>(&self, request: &Request<B>, client: IpAddr, scheme: &'static str) -> Box<Line> {
         let cut = |text: &str| text[..text.floor_char_boundary(FIELD_BYTES)].to_owned();
         let field = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -107,7 +108,7 @@ fn write_all(queue: &Receiver<Box<Line>>, file: Option<&Path>, dropped: &AtomicU
     }
 }
 
-/// The file is opened for each batch, so logrotate may move it at any time.
+/// Opens the log file. It is reopened for each batch, so logrotate may move it at any time.
 fn open(path: &Path) -> io::Result<File> {
     if path.metadata().is_ok_and(|found| found.len() >= FILE_BYTES) {
         std::fs::rename(path, path.with_added_extension("1"))?;

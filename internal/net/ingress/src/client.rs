@@ -1,6 +1,6 @@
-//! Accepts the HTTP connections of clients, watches them, and limits how much each client may use.
+//! Accepts and monitors client HTTP connections, and enforces the per-client limits.
 //!
-//! This is the client's side of the ingress; [`proxy`](crate::proxy) handles the single requests.
+//! This is the client-facing side of the ingress. [`proxy`](crate::proxy) handles the individual requests.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -26,19 +26,19 @@ mod read_batch;
 mod small_writes;
 mod transport;
 
-/// A client's connection, shared by its requests and by the tunnel that one of them may open.
+/// A client connection, shared by its requests and by any tunnel that one of them opens.
 pub(crate) struct ClientConnection {
     pub(crate) worker: Arc<Worker>,
     pub(crate) activity: Arc<Activity>,
-    /// The client's address as `X-Forwarded-For` has it.
+    /// The client address, formatted for `X-Forwarded-For`.
     pub(crate) address: HeaderValue,
     pub(crate) remote: Remote,
-    /// The route for which the connection is counted.
+    /// The route whose statistics count this connection.
     pub(crate) first_route: OnceLock<Arc<RouteState>>,
 }
 
 impl ClientConnection {
-    /// Reserves memory for a request. Returns false if this client, or all clients together, hold too much already.
+    /// Reserves memory for a request. Returns false if the per-client or total memory limit would be exceeded.
     pub(crate) fn reserve(&self, bytes: usize) -> bool {
         let shared = &self.worker.shared;
         shared.memory.take(self.remote.guard.memory(), bytes, (shared.limits.memory, shared.limits.memory_per_client))

@@ -1,4 +1,4 @@
-//! Measures the time since an ingress started, in numbers that fit into atomics.
+//! Measures the time since the ingress started, as integers that fit in atomics.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ impl Clock {
         Clock(Instant::now())
     }
 
-    /// Microseconds since the start; never 0, which stands for "not set".
+    /// Returns the microseconds since the start. The result is never 0, which means "not set".
     pub(crate) fn micros(self, now: Instant) -> u64 {
         u64::try_from(now.saturating_duration_since(self.0).as_micros()).unwrap_or(u64::MAX).max(1)
     }

@@ -1,6 +1,6 @@
-//! Hands the requests for the dashboard's domain to the daemon, and its answers back.
+//! Passes requests for the dashboard domain to the daemon, and relays its responses.
 //!
-//! The daemon renders a page on its own threads, so no other request waits for that.
+//! The daemon renders pages on its own threads, so rendering delays no other request.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -11,20 +11,21 @@ use http::{Request, Response};
 use http_body::Body;
 use tokio::sync::{mpsc, oneshot};
 
-/// Requests for the dashboard that a node answers at once. An open page is one. The daemon's queue must hold as many.
+/// Maximum number of concurrent dashboard requests per node. An open page counts as one. The daemon's queue must hold
+/// this many.
 pub const DASHBOARD_REQUESTS: u32 = 1024;
-/// The same for one client address.
+/// Maximum number of concurrent dashboard requests per client address.
 pub(crate) const DASHBOARD_REQUESTS_OF_CLIENT: u32 = 64;
-/// A slow client holds no larger piece of a page than of a replica's answer.
+/// Chunk size, so that a slow client holds no more of a page than it would of a replica's response.
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// The pieces of an answer's body, and then `None`. Without that last item the answer has broken off.
+/// The chunks of a response body, followed by `None`. If that last item is missing, the response was interrupted.
 pub(crate) type Pieces = mpsc::Receiver<Option<Bytes>>;
 
-/// A request that has arrived over HTTPS.
+/// A dashboard request that arrived over HTTPS.
 #[derive(Debug)]
 pub struct DashboardRequest {
-    /// With its whole body, and with `Host`.
+    /// Includes the complete body and the `Host` header.
     request: Request<Bytes>,
     client: IpAddr,
     answer: oneshot::Sender<Response<Pieces>>,
@@ -36,7 +37,8 @@ impl DashboardRequest {
         (DashboardRequest { request, client, answer }, answered)
     }
 
-    /// Has `handle` answer the request of a client with this address. Returns when the client has the whole answer, or has left.
+    /// Calls `handle` with the request and the client address, and sends the response. Returns when the client has
+    /// received the complete response or has disconnected.
     pub async fn answer_by<B, F>(self, handle: impl FnOnce(Request<Bytes>, IpAddr) -> F)
     where
         B: Body<Data = Bytes>,
@@ -57,7 +59,7 @@ impl DashboardRequest {
     }
 }
 
-/// `None` if the body has failed, or the client has left.
+/// Sends the body in chunks. Returns `None` if the body failed or the client disconnected.
 async fn pass_on(body: impl Body<Data = Bytes>, sender: &mpsc::Sender<Option<Bytes>>) -> Option<()> {
     let mut body = pin!(body);
     while let Some(frame) = poll_fn(|context| body.as_mut().poll_frame(context).map(|next| next.map(Result::ok))).await

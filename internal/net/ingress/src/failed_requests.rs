@@ -1,6 +1,6 @@
-//! Tells the daemon of requests that were answered with a status of 500 or more.
+//! Reports requests with a response status of 500 or higher to the daemon.
 //!
-//! Strangers can cause such answers at will, so each route tells of a few in a second, and only counts the others.
+//! Any client can provoke such responses, so each route reports only a few per second and counts the rest.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -9,12 +9,12 @@ use jaco_types::{DeploymentName, ServiceName};
 
 const MOST_IN_A_SECOND: u32 = 10;
 
-/// A request of a route that was answered with a status of 500 or more.
+/// A routed request with a response status of 500 or higher.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailedRequest {
-    /// When its answer began.
+    /// When the response started.
     pub time: SystemTime,
-    /// How long it had waited by then.
+    /// How long the request waited for the response.
     pub duration: Duration,
     /// Domain and path of the route.
     pub route: String,
@@ -22,26 +22,26 @@ pub struct FailedRequest {
     pub deployment: DeploymentName,
     /// The service of the route.
     pub service: ServiceName,
-    /// The engine id of the container that was tried last, if any was.
+    /// The Docker ID of the last container that was tried, if any.
     pub container: Option<String>,
-    /// Cut to 256 bytes, like the path.
+    /// The method. Like the path, it is truncated to 256 bytes.
     pub method: String,
-    /// Without the query, which often holds tokens.
+    /// The path without the query string, which often contains tokens.
     pub path: String,
-    /// The status.
+    /// The response status.
     pub status: u16,
-    /// False if the ingress has answered in the container's place.
+    /// Whether the response came from the container rather than from the ingress itself.
     pub is_from_container: bool,
-    /// The failed requests of the route since the last one that was told of.
+    /// The number of failed requests on this route that were omitted since the last report.
     pub omitted: u64,
 }
 
-/// Cuts a text that the client has chosen.
+/// Truncates a client-controlled string.
 pub(crate) fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(256)].to_owned()
 }
 
-/// Chooses the failed requests of one route that are told of.
+/// Selects which failed requests of a route are reported.
 #[derive(Default)]
 pub(crate) struct Throttle(Mutex<Window>);
 
@@ -53,7 +53,8 @@ struct Window {
 }
 
 impl Throttle {
-    /// Calls `tell` with the number of omitted requests, unless this one is omitted too. `tell` returns whether it has worked.
+    /// Calls `report` with the number of omitted requests, unless this request is omitted too. `report` returns whether
+    /// it succeeded.
     pub(crate) fn offer(&self, now_ms: u64, tell: impl FnOnce(u64) -> bool) {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if window.second != now_ms / 1000 {

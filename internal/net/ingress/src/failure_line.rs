@@ -1,4 +1,4 @@
-//! Words a failed request as a line of its service's log, and finds the replica and the revision that it belongs to. Pure.
+//! Formats a failed request as a log line for its service, and finds the replica and revision that it belongs to. Pure.
 
 use std::time::UNIX_EPOCH;
 
@@ -8,16 +8,18 @@ use serde::Serialize;
 
 use crate::failed_requests::FailedRequest;
 
-/// A failed request as it is stored among the lines of its service.
+/// A failed request, as stored in its service's logs.
 #[derive(Debug)]
 pub struct FailureLine {
-    /// The service of the container that was tried. It is not the route's while a predecessor shares the requests.
+    /// The service of the container that was tried. It can differ from the route's service while a predecessor shares
+    /// the requests.
     pub service: ServiceName,
-    /// The replica under whose id it is stored; `None` if no container was tried, or if the view does not know that one.
+    /// The replica under which the line is stored. `None` if no container was tried, or if the view does not contain
+    /// that container.
     pub replica: Option<ReplicaId>,
-    /// The revision of that replica's container, or 0 if that is not known. Without a replica it is the active revision.
+    /// The revision of that replica's container, or 0 if unknown. Without a replica, this is the active revision.
     pub revision: u64,
-    /// Its text is a JSON object.
+    /// The log line, whose text is a JSON object.
     pub line: LogLine,
 }
 
@@ -35,7 +37,7 @@ struct Fields<'a> {
     omitted_before: Option<u64>,
 }
 
-/// Makes the line for a failed request.
+/// Builds the log line for a failed request.
 pub fn failure_line(view: &View, failed: &FailedRequest) -> FailureLine {
     let tried = failed.container.as_deref().and_then(|container| owner_of(view, container));
     let active =
@@ -60,11 +62,11 @@ pub fn failure_line(view: &View, failed: &FailedRequest) -> FailureLine {
     FailureLine { service, replica, revision, line }
 }
 
-/// Under whose name the lines of a container are stored.
+/// The identity under which a container's log lines are stored.
 struct Owner<'a> {
     service: &'a ServiceName,
     replica: &'a ReplicaId,
-    /// The revision that the container serves; 0 if that is not known.
+    /// The revision that the container runs, or 0 if unknown.
     revision: u64,
 }
 
@@ -128,7 +130,7 @@ mod tests {
         (desired, observed)
     }
 
-    /// A cluster in which revision 1 of the shop is active.
+    /// Returns a cluster in which revision 1 of `shop` is active.
     fn view_with(desired: &[&ReplicaDesired], observed: &ReplicaObserved) -> View {
         let cluster = cluster_store(&["a"]);
         let written = cluster.write(|transaction| {

@@ -1,27 +1,30 @@
-//! Forwards a node's HTTP and HTTPS requests and the traffic of its published ports to running replicas.
+//! Forwards a node's HTTP and HTTPS requests, and the traffic on its published ports, to running replicas.
 //!
-//! # How it is put together
+//! # Architecture
 //!
-//! [`render()`] turns a view of the store into a plain [`Table`] (pure). [`Ingress::apply`] compiles that table and swaps it in
-//! atomically. A request in flight stays with its replica, so a change of the table never drops it.
+//! [`render()`] is a pure function that converts a view of the cluster state into a plain [`Table`]. [`Ingress::apply`]
+//! compiles that table and swaps it in atomically. An in-flight request stays with its replica, so a table update never
+//! drops it.
 //!
-//! HTTP is served by [`Options::workers`] threads. Each has its own current-thread runtime, its own keep-alive connections to upstreams
-//! and, except for some inherited ones, its own listening sockets. So the threads rarely wait for each other: they share only the table,
-//! the limits and the counters. One more such thread serves the published ports. None of this runs on the daemon's own runtime.
+//! HTTP is served by [`Options::workers`] threads. Each has its own current-thread runtime, its own keep-alive
+//! connections to upstreams and, except for some inherited sockets, its own listening sockets. The threads share only
+//! the table, the limits and the counters, so they rarely wait for each other. One additional thread of the same kind
+//! serves the published ports. None of this runs on the daemon's own runtime.
 //!
 //! # Invariants
 //!
-//! - An upstream is identified by address *and* container: a new container that gets an old address starts with no history.
-//! - Each use of an upstream holds an in-flight guard: a request until its last body byte, a tunnel, a TCP connection, a UDP flow.
-//!   [`Ingress::withdraw`] first closes the upstream to new guards, then waits for the existing ones.
-//! - A request is sent again only if no byte of an answer has arrived, and either it was never written, or it has no body and its
-//!   method is idempotent.
-//! - The cached table serves only between the start and the first table from the store.
+//! - An upstream is identified by address *and* container, so a new container that reuses an address starts with no
+//!   history.
+//! - Every use of an upstream holds an in-flight guard: a request until its last body byte, a tunnel, a TCP connection,
+//!   or a UDP flow. [`Ingress::withdraw`] first blocks new guards for the upstream, then waits for the existing ones.
+//! - A request is retried only if no byte of the response has arrived, and it either was never written or has no body
+//!   and an idempotent method.
+//! - The cached table is used only from startup until the first table is rendered from the cluster state.
 //!
 //! # Tasks
 //!
-//! Each thread owns its runtime, and the runtime owns every task started on it. [`Ingress::stop`] ends them within a deadline. The
-//! caller runs only [`Ingress::route_loop`].
+//! Each thread owns its runtime, and the runtime owns every task spawned on it. [`Ingress::stop`] stops them within a
+//! deadline. The caller runs only [`Ingress::route_loop`].
 
 mod access_log;
 mod client;

@@ -1,6 +1,6 @@
-//! Defines the limits of an ingress: one for each resource that clients can use up, with its reason.
+//! Defines the ingress limits, one for each resource that clients can exhaust, with the rationale for each.
 //!
-//! `docs/reference/ingress.md` and `published-ports.md` have the same limits as tables.
+//! `docs/reference/ingress.md` and `published-ports.md` list the same limits in tables.
 
 use std::time::Duration;
 
@@ -9,99 +9,112 @@ use jaco_types::RateLimit;
 #[cfg(test)]
 mod tests;
 
-/// Limits for clients and upstreams. A client is an IPv4 address or an IPv6 /64. A request may have at most 100 header fields; that
-/// limit is fixed.
+/// Limits for clients and upstreams. A client is an IPv4 address or an IPv6 /64. A request may also have at most 100
+/// headers, which is not configurable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a request's head; a larger one is answered with 431. Cookies and tokens fit, and a few heads cannot fill the memory.
+    /// Maximum size of a request head; a larger one receives 431. Cookies and tokens fit, and a few heads cannot
+    /// exhaust the memory.
     pub header_bytes: usize,
-    /// Bytes of a request's body; a larger one is answered with 413. `None`: any size, as bodies are streamed and never held whole.
+    /// Maximum size of a request body; a larger one receives 413. `None` means unlimited, because bodies are streamed
+    /// and never fully buffered.
     pub request_body: Option<u64>,
-    /// HTTP connections of one client; further ones are answered with 429 and closed. An eighth of all, so that one client cannot shut
-    /// others out.
+    /// Maximum number of HTTP connections per client; additional ones receive 429 and are closed. This is an eighth of
+    /// the total, so that one client cannot starve the others.
     pub connections_per_client: u32,
-    /// HTTP connections of all clients. Each takes a file descriptor, and a second one for its connection to a replica.
+    /// Maximum total number of HTTP connections. Each uses one file descriptor, and a second for its connection to a
+    /// replica.
     pub connections: u32,
-    /// Bytes that the requests in flight of one client may reserve (see `memory_of`); a request above that is answered with 429.
-    /// Enough for a plain request on each of its connections.
+    /// Maximum bytes that one client's in-flight requests may reserve (see `memory_of`); additional requests receive 429.
+    /// This is enough for a plain request on each of its connections.
     pub memory_per_client: usize,
-    /// The same for all clients together: a node must keep its memory for its containers.
+    /// Maximum bytes that all in-flight requests may reserve, because a node must keep its memory for its containers.
     pub memory: usize,
-    /// Largest piece of an answer that is held at once, and largest head of an answer. A client that reads slowly holds two pieces for
-    /// each of its requests.
+    /// Maximum size of a buffered response chunk, and of a response head. A slow client holds two chunks per request.
     pub piece_bytes: usize,
-    /// Concurrent requests on one HTTP/2 connection; the client holds further ones back. The least that RFC 9113, 6.5.2 recommends.
+    /// Maximum number of concurrent requests on one HTTP/2 connection; the client queues additional ones. This is the
+    /// minimum that RFC 9113, 6.5.2 recommends.
     pub http2_streams: u32,
-    /// Bytes of a request's body that a client may send over HTTP/2 before a replica takes them. The window is renewed when half of it
-    /// is used, and that half is what Linux has in flight for HTTP/1.1.
+    /// Bytes of a request body that an HTTP/2 client may send before a replica reads them. The window is replenished
+    /// when half of it is used, and that half matches what Linux keeps in flight for HTTP/1.1.
     pub http2_stream_window: u32,
-    /// The same for all requests of a connection. What its two-way requests hold comes on top.
+    /// The same limit across all requests of a connection. Bytes buffered for bidirectional requests are added to it.
     pub http2_window: u32,
-    /// Bytes that all HTTP/2 connections may hold of such bodies, beyond what their requests have reserved. Above it, a connection is read
-    /// only as fast as replicas take its bodies.
+    /// Maximum bytes of such bodies that all HTTP/2 connections may buffer beyond their requests' reservations. Above
+    /// this limit, a connection is read only as fast as the replicas read its bodies.
     pub read_ahead: usize,
-    /// Bytes of an answer that an h2c replica on another node may send before the client takes them: 300 Mbit/s at 25 ms.
+    /// Response bytes that an h2c replica on another node may send before the client reads them. This allows 300 Mbit/s
+    /// at 25 ms.
     pub distant_answer_bytes: usize,
-    /// Answers that may use that much at once. Further ones get `piece_bytes`.
+    /// Maximum number of concurrent responses with that window. Additional responses use `chunk_bytes`.
     pub distant_answers: usize,
-    /// Time a client has to send a whole request head: until then its connection only takes up room.
+    /// Timeout for a client to send a complete request head. Until then, its connection only consumes resources.
     pub header_timeout: Duration,
-    /// Time a connection may stay open between two requests; longer than the ten minutes for which clouds' balancers keep theirs, as a
-    /// request that meets the close fails.
+    /// How long a connection may stay idle between requests. This exceeds the ten-minute idle timeout of cloud load
+    /// balancers, because a request that races with the close fails.
     pub idle_timeout: Duration,
-    /// Time after which an idle HTTP/1 connection gives up its buffers. Its next request makes new ones.
+    /// Idle time after which an HTTP/1 connection frees its buffers. The next request allocates new ones.
     pub rest_after: Duration,
-    /// Time for which a body may stand still because the client neither sends nor takes its next part, or because the replica does not
-    /// take it. Then the connection is closed; over HTTP/2 only the request ends.
+    /// How long a body transfer may stall because the client neither sends nor reads the next part, or because the
+    /// replica does not read it. The connection is then closed; over HTTP/2, only the request is aborted.
     pub stall_timeout: Duration,
-    /// Time an HTTP/2 client that has been silent for `stall_timeout` has to answer a ping.
+    /// Timeout for an HTTP/2 client to respond to a ping, which is sent after `stall_timeout` of inactivity.
     pub ping_timeout: Duration,
-    /// Time to connect to an upstream. Short, as another replica may answer at once.
+    /// Timeout for connecting to an upstream. It is short, because another replica may respond immediately.
     pub connect_timeout: Duration,
-    /// Time an upstream may take until its answer begins; `None`: no limit, as long polls need.
+    /// Timeout until an upstream starts its response. `None` means no timeout, which long polling requires.
     pub response_timeout: Option<Duration>,
-    /// Idle connections kept per upstream and worker; each takes a file descriptor here and in the container.
+    /// Maximum number of idle connections per upstream and worker. Each uses a file descriptor here and in the
+    /// container.
     pub upstream_idle: usize,
-    /// Time an idle upstream connection is kept. Node.js, Apache and uvicorn close theirs after 5 s, and a request that meets the close fails.
+    /// How long an idle upstream connection is kept. Node.js, Apache and uvicorn close theirs after 5 s, and a request
+    /// that races with the close fails.
     pub upstream_idle_timeout: Duration,
-    /// Time for which a failed upstream gets no requests: a restart takes seconds.
+    /// How long a failed upstream receives no requests. A restart takes seconds.
     pub eject_for: Duration,
-    /// Further tries after a failed one. Few, so that a request that crashes a service does not reach all of its replicas.
+    /// Maximum number of retries. It is low, so that a request that crashes a service does not reach all its replicas.
     pub retries: u32,
-    /// TLS handshakes of one client; further connections are closed. The lasting rate takes a few hundredths of a core.
+    /// Rate limit for TLS handshakes per client; additional connections are closed. The sustained rate uses a few
+    /// percent of one core.
     pub handshakes: RateLimit,
-    /// Passwords of one client that bcrypt checks. A right one is checked only once.
+    /// Rate limit for bcrypt password checks per client. A correct password is checked only once.
     pub password_checks: RateLimit,
-    /// Time for the answer of `forward_auth`, and for a password's turn: only one is checked at a time.
+    /// Timeout for the `forward_auth` response, and for a queued password check. Only one password is checked at a
+    /// time.
     pub auth_timeout: Duration,
-    /// Time for which a request waits for a replica that is starting.
+    /// How long a request waits for a replica that is starting.
     pub hold_for: Duration,
-    /// The same for a service that scales to zero, whose node may have to pull the image first.
+    /// How long a request waits for a service that scales to zero, whose node may have to pull the image first.
     pub wake_for: Duration,
-    /// Requests that wait in this way; one client may have an eighth. Further ones are answered with 503.
+    /// Maximum number of requests that wait for a replica, of which one client may use an eighth. Additional requests
+    /// receive 503.
     pub held_requests: u32,
-    /// Answers that are being compressed, each with up to 1 MiB. Further ones are sent as they are.
+    /// Maximum number of responses that are compressed concurrently, each using up to 1 MiB. Additional responses are
+    /// sent uncompressed.
     pub encoders: usize,
-    /// TCP connections through all published ports, each with 64 KiB of buffers.
+    /// Maximum number of TCP connections across all published ports, each with 64 KiB of buffers.
     pub port_connections: u32,
-    /// The same for one client; further ones are closed at once. An eighth of what one port allows, so that one client cannot shut
-    /// others out.
+    /// Maximum number of such connections per client; additional ones are closed immediately. This is an eighth of the
+    /// per-port limit, so that one client cannot starve the others.
     pub port_connections_per_client: u32,
-    /// TCP connections through one published port; further ones wait until one ends. So other ports keep room.
+    /// Maximum number of TCP connections per published port, which leaves capacity for other ports. Additional
+    /// connections wait until one closes.
     pub tcp_connections: usize,
-    /// Silence in both directions after which a TCP connection through a published port is closed. Long, so that a pool of database
-    /// connections survives an idle weekend; a client that has vanished is noticed by keep-alive within two minutes.
+    /// Idle timeout, in both directions, for a TCP connection through a published port. It is long, so that a database
+    /// connection pool survives an idle weekend. TCP keep-alive detects a dead client within two minutes.
     pub tcp_idle: Duration,
-    /// Flows (client address and port) through all published UDP ports. Each takes a local port, and a host has only 28,232 of them for
-    /// all its outgoing connections, DNS included. Above the limit, an old flow ends for each new one.
+    /// Maximum number of flows (client address and port) across all published UDP ports. Each uses an ephemeral port,
+    /// of which a host has only 28,232 for all its outgoing connections, including DNS. At the limit, each new flow
+    /// evicts an old one.
     pub udp_flows: usize,
-    /// The same for one client.
+    /// Maximum number of UDP flows per client.
     pub udp_flows_per_client: usize,
-    /// Time without a datagram after which a flow ends.
+    /// Idle timeout of a UDP flow.
     pub udp_idle: Duration,
-    /// The same until the replica has answered. Shorter, so that datagrams with forged senders do not hold flows for long.
+    /// Idle timeout of a UDP flow until the replica has responded. It is shorter, so that datagrams with spoofed source
+    /// addresses do not hold flows for long.
     pub udp_unanswered: Duration,
-    /// Time for which TCP connections may go on after their port was removed.
+    /// How long TCP connections may stay open after their port is removed.
     pub port_linger: Duration,
 }
 
@@ -152,27 +165,30 @@ impl Default for Limits {
     }
 }
 
-/// Bytes of a body over HTTP/2 that may wait for a replica at the expense of their own request.
+/// Bytes of an HTTP/2 request body that may be buffered within the request's own memory reservation.
 pub(crate) const UPLOAD_BYTES: usize = 64 * 1024;
 
-/// A client that takes less than this from a connection on which an answer waits counts as not reading at all.
+/// A client that reads more slowly than this while a response is pending is treated as not reading at all.
 const SLOWEST_BYTES_PER_SECOND: u128 = 1024;
 
 impl Limits {
-    /// Bytes of memory that a request may hold, from the sizes of its head and body. `None`: the body's size is unknown.
+    /// Returns how many bytes of memory a request may hold, given the sizes of its head and body. `body` is `None` if
+    /// its size is unknown.
     ///
-    /// They are for the head, for two pieces of the answer (one on its way to the client, one read ahead), and for the parts of the body
-    /// that were read ahead from the client or wait for the replica.
+    /// This covers the head, two response chunks (one being sent to the client, one read ahead), and the parts of the
+    /// body that were read ahead from the client or are waiting for the replica.
     pub(crate) fn memory_of(&self, head: usize, body: Option<u64>) -> usize {
         let most = 2 * self.header_bytes.max(UPLOAD_BYTES) + self.piece_bytes;
         let body = body.and_then(|length| usize::try_from(length).ok()).map_or(most, |length| length.min(most));
         head + body + 2 * self.piece_bytes
     }
 
-    /// Whether an answer over HTTP/2 waits because the client's network is slow, not because the client neglects this answer.
+    /// Returns whether an HTTP/2 response is waiting because the client's network is slow, rather than because the
+    /// client is not reading this response.
     ///
-    /// `taken` counts the bytes that the client took from the whole connection meanwhile. Very few mean that the client does not read.
-    /// More than all its requests can have had queued before this answer mean that it reads the other answers and not this one.
+    /// `sent` is the number of bytes that the client read from the entire connection in the meantime. Very few bytes
+    /// mean that the client is not reading. More bytes than all its requests could have queued ahead of this response
+    /// mean that it reads the other responses but not this one.
     pub(crate) fn is_slow_network(&self, waited: Duration, taken: u64) -> bool {
         let least = SLOWEST_BYTES_PER_SECOND * waited.as_millis() / 1000;
         let most = self.piece_bytes as u64 * u64::from(self.http2_streams);

@@ -1,4 +1,4 @@
-//! Opens listening sockets, distributes them over the workers, and sets the options of connections.
+//! Opens listening sockets, distributes them among the workers, and sets socket options on connections.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -7,15 +7,16 @@ use std::time::Duration;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::TcpStream;
 
-/// Connections the kernel queues per socket before it drops new ones; `net.core.somaxconn` caps it.
+/// Number of connections that the kernel queues per socket before it drops new ones. `net.core.somaxconn` caps it.
 const BACKLOG: i32 = 4096;
 
-/// After a minute of silence the kernel probes the other end, and closes the connection after six probes without an answer. Otherwise the
-/// tunnels and long polls of clients that have vanished would stay open for ever.
+/// After a minute of inactivity, the kernel probes the peer, and closes the connection after six unanswered probes.
+/// Otherwise the tunnels and long polls of dead clients would stay open forever.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10)).with_retries(6);
 
-/// Sets the options of a proxied connection: small messages are sent at once, and an end that has vanished is noticed.
+/// Enables `TCP_NODELAY` and keep-alive on a proxied connection, so that small messages are sent immediately and a dead
+/// peer is detected.
 pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
@@ -31,7 +32,7 @@ pub enum Scheme {
 }
 
 impl Scheme {
-    /// As in a URL.
+    /// Returns the scheme as it appears in a URL.
     pub fn as_str(self) -> &'static str {
         match self {
             Scheme::Http => "http",
@@ -43,14 +44,15 @@ impl Scheme {
 /// Where HTTP or HTTPS is served.
 #[derive(Debug)]
 pub enum HttpListener {
-    /// Bind this address: one socket per worker, by `SO_REUSEPORT`.
+    /// Bind this address, with one socket per worker using `SO_REUSEPORT`.
     Bind(SocketAddr),
-    /// Serve this open socket. Several sockets of one address are spread over the workers; a single one is shared by all of them.
+    /// Serve this open socket. Several sockets for one address are distributed among the workers; a single socket is
+    /// shared by all of them.
     Inherited(TcpListener),
 }
 
-/// Opens a listening socket. `shared` allows further sockets for the same address (`SO_REUSEPORT`); without it, an address that another
-/// program uses is an error.
+/// Opens a listening socket. `shared` allows additional sockets on the same address (`SO_REUSEPORT`). Without it, an
+/// address that another process uses is an error.
 pub(crate) fn bind_tcp(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
     let socket = socket(address, Type::STREAM, Protocol::TCP)?;
     socket.set_reuse_address(true)?;
@@ -106,7 +108,7 @@ pub(crate) fn spread(http: Vec<HttpListener>, workers: usize) -> io::Result<Vec<
     Ok(spread)
 }
 
-/// Duplicates each socket once, also those that several workers share.
+/// Duplicates each socket exactly once, even if several workers share it.
 pub(crate) fn distinct(spread: &[Vec<TcpListener>]) -> io::Result<Vec<TcpListener>> {
     let mut sockets: Vec<(u64, TcpListener)> = Vec::new();
     for socket in spread.iter().flatten() {
@@ -120,8 +122,8 @@ pub(crate) fn distinct(spread: &[Vec<TcpListener>]) -> io::Result<Vec<TcpListene
 
 /// Binds one socket per worker. For port 0 the system chooses a port once, and all sockets use it.
 fn bind_shared(address: SocketAddr, workers: usize) -> io::Result<(SocketAddr, Vec<TcpListener>)> {
-    // With `SO_REUSEPORT` two daemons could share the port unnoticed, each with a part of the requests. So the address is first bound
-    // without it, which fails if another program listens there.
+    // With `SO_REUSEPORT`, two daemons could share the port unnoticed, each receiving some of the requests. The address
+    // is therefore first bound without it, which fails if another process is listening there.
     let probe = socket(address, Type::STREAM, Protocol::TCP)?;
     probe.set_reuse_address(true)?;
     probe.bind(&address.into())?;

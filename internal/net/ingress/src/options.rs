@@ -1,4 +1,4 @@
-//! Defines the options with which an ingress is started.
+//! Defines the startup options of an ingress.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -22,28 +22,29 @@ pub struct Options {
     pub http: Vec<HttpListener>,
     /// Where HTTPS is served.
     pub https: Vec<HttpListener>,
-    /// The addresses whose PROXY headers and `X-Forwarded-*` fields are believed.
+    /// The addresses whose PROXY headers and `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// `None`: requests are not logged.
+    /// The access log, or `None` to disable it.
     pub access_log: Option<AccessLogOptions>,
-    /// Gets the requests that have failed. No request waits for it.
+    /// Receives the failed requests. No request ever waits for this channel.
     pub failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
-    /// Gets the requests for the dashboard. They are refused while it is full.
+    /// Receives the dashboard requests. They are rejected while the channel is full.
     pub dashboard: Option<tokio::sync::mpsc::Sender<DashboardRequest>>,
-    /// Where the daemon answers the requests for sandboxes.
+    /// The address at which the daemon serves sandbox requests.
     pub gateway: Option<std::net::SocketAddr>,
-    /// Opens the secrets in the store; `None` while the node belongs to no cluster.
+    /// Decrypts the secrets in the cluster state. `None` while the node is not in a cluster.
     pub unseal: Option<Arc<dyn Unseal>>,
-    /// Seals the secrets in `cache_file`; `None`: they are not cached.
+    /// Encrypts the secrets in `cache_file`. If `None`, secrets are not cached.
     pub cache_key: Option<SealSecretKey>,
-    /// Threads that serve HTTP; 0 counts as 1.
+    /// Number of threads that serve HTTP. 0 is treated as 1.
     pub workers: usize,
-    /// File for the last known table, `<data_dir>/ingress/cache/routes.json`; `None`: the table is not cached.
+    /// The file for the last known table, `<data_dir>/ingress/cache/routes.json`. If `None`, the table is not cached.
     pub cache_file: Option<PathBuf>,
     /// Address that published ports listen on.
     pub port_address: IpAddr,
-    /// Sockets of published ports that the previous process had open. Each is used as soon as a table, also the cached one, names its
-    /// protocol and port. Those that are not in the table of the first [`Ingress::apply`](crate::Ingress::apply) are closed for good.
+    /// Published port sockets inherited from the previous process. Each is used as soon as a table, including the
+    /// cached one, lists its protocol and port. Sockets that are not in the table of the first
+    /// [`Ingress::apply`](crate::Ingress::apply) are closed permanently.
     pub ports: Vec<PortSocket>,
     /// Keeps the sockets of published ports open for the next process.
     pub port_keeper: Arc<dyn PortKeeper>,
@@ -52,7 +53,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Two workers, no cache, published ports on every IPv4 address, none of them inherited or kept, default limits.
+    /// Returns the defaults: two workers, no cache, published ports on all IPv4 addresses with no inherited or kept
+    /// sockets, and default limits.
     pub fn new(http: Vec<HttpListener>) -> Self {
         Options {
             http,

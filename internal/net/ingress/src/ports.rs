@@ -1,8 +1,9 @@
-//! Opens the published ports of the table, and forwards their connections and datagrams to replicas.
+//! Opens the published ports in the routing table, and forwards their connections and datagrams to replicas.
 //!
-//! One thread has the sockets of all ports, and shares their TCP connections with further threads. A port that leaves the table is closed
-//! at once; its TCP connections may go on for a limited time. A port that cannot be opened is reported and tried again. Sockets that the
-//! previous process had open are taken over when a table names their port; those that the first table from the store does not name are closed.
+//! One thread owns the sockets of all ports, and shares their TCP connections with additional threads. A port that is
+//! removed from the table closes immediately, and its TCP connections may stay open for a limited time. A port that
+//! cannot be opened is reported and retried. A socket inherited from the previous process is adopted once a table lists
+//! its port, and closed if the first table from the cluster state does not list it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,20 +36,20 @@ pub use inherited::{PortKeeper, PortSocket};
 pub(crate) use threads::RelayThreads;
 pub use unavailable::unavailable_ports_report;
 
-/// Time between two tries to open ports that could not be opened.
+/// Interval between attempts to open unavailable ports.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// Options for opening the ports.
 pub(crate) struct Setup {
     /// Address that all ports listen on.
     pub(crate) address: IpAddr,
-    /// Sockets of the previous process.
+    /// Sockets inherited from the previous process.
     pub(crate) inherited: Vec<PortSocket>,
     pub(crate) keeper: Arc<dyn PortKeeper>,
     pub(crate) threads: Arc<RelayThreads>,
 }
 
-/// Runs until the ingress is stopped and the last connection has ended, or it is killed.
+/// Runs until the ingress has shut down and the last connection has closed, or until a forced stop.
 pub(crate) async fn run(shared: Arc<Shared>, setup: Setup) {
     let mut changed = shared.changed.subscribe();
     let mut listeners = Listeners::new(Arc::clone(&shared), setup);
@@ -70,7 +71,7 @@ pub(crate) async fn run(shared: Arc<Shared>, setup: Setup) {
     }
 }
 
-/// A port that is open now.
+/// An open port.
 struct Open {
     closed: CancellationToken,
     /// Shared with the listener's task; `None` for UDP.
@@ -109,7 +110,7 @@ impl Listeners {
     }
 
     fn reconcile(&mut self) {
-        // Read before the table: if it is true, the table below comes from the store, not from the cache.
+        // Read this before the table: if it is true, the table below comes from the cluster state, not from the cache.
         let confirmed = self.shared.is_confirmed();
         let table = self.shared.table.load_full();
         let keeper = &self.keeper;
@@ -176,8 +177,8 @@ impl Listeners {
         Ok(Open { closed, listener })
     }
 
-    /// Closes the sockets of this process; the keeper's duplicates of them still queue connections. Returns the tasks of the connections
-    /// that go on.
+    /// Closes this process's sockets. The keeper's duplicates continue to queue connections. Returns the tasks of the
+    /// connections that are still open.
     fn stop(self) -> JoinSet<()> {
         for open in self.open.into_values() {
             open.closed.cancel();

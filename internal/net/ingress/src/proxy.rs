@@ -1,7 +1,7 @@
-//! Answers one request: finds its route, applies the route's options, and forwards it to a replica.
+//! Handles one request: finds its route, applies the route options, and forwards it to a replica.
 //!
-//! The order is: ACME challenge, dashboard, route, redirect to HTTPS, `allow`, `rate_limit`, `redirect`, `max_body`, `basic_auth`, `forward_auth`,
-//! `headers`, replica.
+//! The order is: ACME challenge, dashboard, route, redirect to HTTPS, `allow`, `rate_limit`, `redirect`, `max_body`,
+//! `basic_auth`, `forward_auth`, `headers`, replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,12 +47,13 @@ mod tally;
 mod to_dashboard;
 mod tunnel;
 
-/// The health check of load balancers, for any host.
+/// The health check endpoint for load balancers, served for any host.
 const HEALTH_PATH: &str = "/.well-known/jaco/health";
 
 type Outcome = Result<Response<ResponseBody>, Refusal>;
 
-/// Answers one request. Never fails: a request that cannot be forwarded gets an answer from the ingress itself.
+/// Handles one request. This never fails: if the request cannot be forwarded, the ingress generates the response
+/// itself.
 pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<ClientBody>>) -> Response<ResponseBody> {
     let client = Arc::clone(&exchange.client);
     let shared = &client.worker.shared;
@@ -84,10 +85,10 @@ async fn route(
     }
     let client = &Arc::clone(&exchange.client);
     let (parts, body) = request.into_parts();
-    // From here on, a body that is dropped before its end is noticed.
+    // From here on, dropping the body before its end is detected.
     let (body, upload) = stream_body(body, &exchange);
     let request = Request::from_parts(parts, body);
-    // HAProxy's check sends no Host.
+    // HAProxy's health check sends no Host header.
     if request.uri().path() == HEALTH_PATH {
         let can_serve = client.worker.shared.table.load().can_serve && !client.worker.is_draining();
         return if can_serve { Ok(reply::text(StatusCode::OK, "ok\n".into())) } else { Err(Refusal::Unhealthy) };
@@ -124,7 +125,7 @@ async fn route(
     Ok(response)
 }
 
-/// The redirects and refusals that depend on neither the request's fields nor its body.
+/// Returns the redirect or rejection, if any, that depends on neither the request headers nor the body.
 fn answer_without_replica(routed: &Routed<'_>, path: &PathAndQuery) -> Option<Outcome> {
     let Routed { client, origin, destination, route, .. } = routed;
     let shared = &client.worker.shared;
@@ -189,7 +190,7 @@ async fn forward(
     Ok(response)
 }
 
-/// Limits the request's body, and reserves its memory.
+/// Applies the body size limit, and reserves memory for the request.
 fn check_size(
     routed: &Routed<'_>,
     request: &Request<RequestBody>,
@@ -214,7 +215,7 @@ fn check_size(
     }
 }
 
-/// Turns the client's header fields into those for a replica. Returns the client's side of an upgrade, if it asks for one.
+/// Rewrites the client's headers for the replica. Returns the client side of the upgrade, if one is requested.
 fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Option<OnUpgrade> {
     let Routed { client, origin, destination, route, .. } = routed;
     let upgradable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
@@ -244,10 +245,10 @@ fn answer_client(answer: Answer, client_side: Option<OnUpgrade>, exchange: Arc<E
     let Answer { mut response, borrowed } = answer;
     exchange.answer_begins();
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        // The client cannot follow an upstream that switches protocols without being asked.
+        // The client cannot follow an upstream that switches protocols unsolicited.
         let client_side = client_side.ok_or(Refusal::Upstream)?;
         if let Some(connection) = borrowed.connection {
-            // The task ends by itself when it has handed the socket over to the tunnel.
+            // The task exits by itself once it has handed the socket to the tunnel.
             connection.task.detach();
         }
         return Ok(tunnel::switch(&exchange.client, client_side, response, borrowed.target));

@@ -1,30 +1,30 @@
-//! Reads and writes the header of the PROXY protocol, by which a proxy names the client of a TCP connection. Pure.
+//! Parses and writes the PROXY protocol header, with which a proxy identifies the client of a TCP connection. Pure.
 
 use std::net::{IpAddr, SocketAddr};
 
 const V1: &[u8] = b"PROXY ";
 const V1_MAX_BYTES: usize = 107;
 const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-/// Version 2 with a client, and without one.
+/// The version 2 commands for a connection with and without a client.
 const PROXY: u8 = 0x21;
 const LOCAL: u8 = 0x20;
 const TCP4: u8 = 0x11;
 const TCP6: u8 = 0x21;
 
-/// Both ends of a client's connection.
+/// The addresses of both ends of a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Addresses {
     pub(crate) client: SocketAddr,
     pub(crate) server: SocketAddr,
 }
 
-/// What the first bytes of a connection are.
+/// The result of parsing the first bytes of a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Parsed {
     Incomplete,
     NoHeader,
     Malformed,
-    /// A header of this length. The health checks of a proxy name no addresses.
+    /// A header of this length. A proxy's health checks carry no addresses.
     Header(usize, Option<Addresses>),
 }
 
@@ -82,7 +82,7 @@ where
 }
 
 impl Addresses {
-    /// The header in version 2.
+    /// Returns the version 2 header.
     pub(crate) fn header(self) -> Vec<u8> {
         let as_v6 = |ip| match ip {
             IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
@@ -128,7 +128,7 @@ mod tests {
         }
     }
 
-    /// A header ends where the parser says, whatever follows it.
+    /// A header ends at the length that the parser reports, regardless of what follows it.
     #[test]
     fn fuzz_proxy_protocol() {
         let v2 = Addresses { client: "[::2]:5".parse().unwrap(), server: "[::1]:80".parse().unwrap() }.header();

@@ -1,6 +1,6 @@
-//! Turns the records of the store into the routing table, and finds the route of a request in it.
+//! Builds the routing table from the cluster state, and looks up the route for a request.
 //!
-//! Everything that decides where traffic goes belongs here; [`proxy`](crate::proxy) and [`ports`](crate::ports) forward it.
+//! All routing decisions belong here. [`proxy`](crate::proxy) and [`ports`](crate::ports) forward the traffic.
 
 pub(crate) mod cache;
 pub(crate) mod compiled;

@@ -1,4 +1,4 @@
-//! Starts and stops the ingress, and takes containers out of routing.
+//! Starts and stops the ingress, and withdraws containers from routing.
 
 mod route_loop;
 
@@ -31,22 +31,23 @@ use crate::shared::Shared;
 use crate::stats::Stats;
 use crate::worker::Worker;
 
-/// Longest wait for the table that no longer names a stopping container of another node.
+/// How long to wait for a table that no longer lists a stopping container on another node.
 const TABLE_WAIT: Duration = Duration::from_secs(3);
 
-/// The same for a container of this node. Without a leader that table does not come, and the container must still stop.
+/// The same timeout for a local container. Without a leader, that table never arrives, and the container must still
+/// stop.
 const OWN_TABLE_WAIT: Duration = Duration::from_secs(1);
 
-/// Why the ingress did not start.
+/// Why the ingress failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// An HTTP address is taken, or a socket is unusable.
+    /// An HTTP address is in use, or a socket is unusable.
     #[error("the ingress cannot listen for {}", .0.as_str().to_uppercase())]
     Listen(Scheme, #[source] io::Error),
-    /// The file of the access log cannot be opened.
+    /// The access log file cannot be opened.
     #[error("the access log cannot be written")]
     AccessLog(#[source] io::Error),
-    /// The system refused a thread or an event queue.
+    /// The system could not create a thread or an event queue.
     #[error("the ingress cannot start a serving thread")]
     Thread(#[source] io::Error),
 }
@@ -54,19 +55,20 @@ pub enum StartError {
 /// How a withdrawal ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WithdrawalResult {
-    /// Nothing is in flight to the container any more.
+    /// Nothing is in flight to the container anymore.
     Idle,
-    /// The time limit passed while this many requests, tunnels, connections and flows were left.
+    /// The timeout expired while this many requests, tunnels, connections and flows remained.
     InFlight(usize),
 }
 
-/// A running ingress. Dropping it ends its threads at once; [`Ingress::stop`] lets requests in flight finish.
+/// A running ingress. Dropping it stops its threads immediately, whereas [`Ingress::stop`] lets in-flight requests
+/// finish.
 pub struct Ingress {
     shared: Arc<Shared>,
     cache_file: Option<PathBuf>,
     cache_key: Option<SealSecretKey>,
     unseal: Option<Arc<dyn Unseal>>,
-    /// Log index of the view whose table is in force.
+    /// Log index of the view that the active table was rendered from.
     applied_index: watch::Sender<u64>,
     sockets: Mutex<Vec<(Scheme, TcpListener)>>,
     threads: Mutex<Vec<Serving>>,
@@ -75,12 +77,12 @@ pub struct Ingress {
 
 struct Serving {
     thread: JoinHandle<()>,
-    /// Resolves (to an error, as nothing is sent) when the thread has dropped its runtime.
+    /// Resolves when the thread has dropped its runtime. The result is an error, because nothing is ever sent.
     ended: oneshot::Receiver<()>,
 }
 
 impl Ingress {
-    /// Opens the sockets, loads the cached table, and starts serving it. Blocks briefly; needs no runtime.
+    /// Opens the sockets, loads the cached table, and starts serving it. Blocks briefly, and needs no runtime.
     pub fn start(options: Options) -> Result<Self, StartError> {
         let workers = options.workers.max(1);
         let mut sockets = Vec::new();
@@ -136,7 +138,7 @@ impl Ingress {
         Ok(ingress)
     }
 
-    /// Starts further threads for the TCP connections of published ports.
+    /// Starts additional threads for the TCP connections of published ports.
     fn spawn_relays(&self, count: usize) -> Result<ports::RelayThreads, StartError> {
         let unused = CancellationToken::new();
         let in_use = unused.clone().drop_guard();
@@ -163,7 +165,7 @@ impl Ingress {
             .name(name.to_owned())
             .spawn(move || {
                 runtime.block_on(future);
-                // Ends the remaining tasks of the thread.
+                // Cancels the thread's remaining tasks.
                 drop(runtime);
                 drop(alive);
             })
@@ -176,7 +178,7 @@ impl Ingress {
         let Some(path) = &self.cache_file else { return };
         match cache::load(path, self.cache_key.as_ref()) {
             Ok(Some(table)) => {
-                // After a boot the mesh is not up yet, and the containers of this node do not run.
+                // After a reboot, the mesh is not up yet, and this node's containers are not running.
                 self.shared.state().registry.count_as_starting(&table);
                 self.shared.apply(&table);
                 tracing::info!(routes = table.routes.len(), "serving the last known routes until the store is read");
@@ -186,14 +188,14 @@ impl Ingress {
         }
     }
 
-    /// The addresses that are served: those of HTTP, then those of HTTPS.
+    /// Returns the listening addresses: HTTP first, then HTTPS.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Duplicates of every socket of a scheme, to be handed to the service manager or the next process
-    /// ([`HttpListener::Inherited`](crate::HttpListener::Inherited)). While a duplicate is open, connections that arrive after
-    /// [`Ingress::stop`] wait in the socket's queue instead of being refused.
+    /// Returns duplicates of all sockets for a scheme, to be handed to the service manager or the next process
+    /// ([`HttpListener::Inherited`](crate::HttpListener::Inherited)). While a duplicate is open, connections that
+    /// arrive after [`Ingress::stop`] wait in the socket's queue instead of being refused.
     pub fn listeners(&self, scheme: Scheme) -> io::Result<Vec<OwnedFd>> {
         lock(&self.sockets)
             .iter()
@@ -202,19 +204,19 @@ impl Ingress {
             .collect()
     }
 
-    /// Puts a table in force; requests in flight go on as they began. Returns whether the table differs from the previous one. The first
-    /// call also closes inherited sockets whose ports the table does not name.
+    /// Activates a table. In-flight requests are unaffected. Returns whether the table differs from the previous one.
+    /// The first call also closes inherited sockets whose ports the table does not list.
     pub fn apply(&self, table: &Table) -> bool {
         let changed = self.shared.apply(table);
         self.shared.confirm();
         changed
     }
 
-    /// Takes a container out of routing at once, and waits until nothing is in flight to it, at most for `limit`. Mostly tunnels and
-    /// long-lived TCP connections use up that time; UDP flows are ended at once.
+    /// Withdraws a container from routing immediately, and waits up to `limit` until nothing is in flight to it. It is
+    /// mostly tunnels and long-lived TCP connections that reach the timeout. UDP flows end immediately.
     ///
-    /// The container stays withdrawn until a table no longer names it. If the table in force does not name it already, the next table
-    /// that does brings it back. Dropping the future before its end undoes the withdrawal.
+    /// The container stays withdrawn until a table no longer lists it. If the active table already omits it, the next
+    /// table that lists it restores it. Dropping the future before it completes undoes the withdrawal.
     pub fn withdraw(&self, container: &str, limit: Duration) -> impl Future<Output = WithdrawalResult> + Send + use<> {
         let upstreams = self.shared.state().registry.withdraw(container);
         let mut undo = Undo { shared: Arc::clone(&self.shared), container: Some(container.to_owned()) };
@@ -236,15 +238,16 @@ impl Ingress {
         }
     }
 
-    /// The same for a container that this node has reported as stopping. It first waits for the table without it, because only that one
-    /// is sure to name its successor. A connection through a published port does not wait for a replica.
+    /// Withdraws a local container that this node has reported as stopping. It first waits for the table without that
+    /// container, because only that table is sure to list the successor, and connections to published ports do not wait
+    /// for a replica.
     pub async fn withdraw_own(&self, container: &str, limit: Duration) -> WithdrawalResult {
         let _still_named = timeout(OWN_TABLE_WAIT, self.until_unnamed(container)).await;
         self.withdraw(container, limit).await
     }
 
-    /// The same for a container of another node, which has reported to the store that it stops. The table decides: a container that it
-    /// still names after three seconds stays in routing, because this node may never learn when it is back.
+    /// Withdraws a container that another node has reported as stopping. The table is authoritative: a container that
+    /// it still lists after three seconds stays in routing, because this node may never learn when it is back.
     pub async fn withdraw_remote(&self, container: &str, limit: Duration) {
         if timeout(TABLE_WAIT, self.until_unnamed(container)).await.is_ok() {
             self.withdraw(container, limit).await;
@@ -257,23 +260,24 @@ impl Ingress {
         while self.shared.state().registry.names(container) && changed.changed().await.is_ok() {}
     }
 
-    /// Waits until the change of the routing with this log index is in force. The caller sets the deadline.
+    /// Waits until the routing change with this log index is active. The caller sets the timeout.
     pub async fn until_applied(&self, index: u64) {
         // The sender lives as long as `self`, so this cannot fail.
         drop(self.applied_index.subscribe().wait_for(|applied| *applied >= index).await);
     }
 
-    /// Takes the results of the probes of the mesh, by which the route loop avoids the nodes that do not answer.
+    /// Returns the sender for the mesh ping results, which the route loop uses to avoid unresponsive nodes.
     pub fn echoes(&self) -> watch::Sender<Echoes> {
         self.shared.echoes.clone()
     }
 
-    /// Published ports that cannot be opened on this node, with the reason. The ingress tries them again every second.
+    /// Returns the published ports that cannot be opened on this node, with the reason. The ingress retries them every
+    /// second.
     pub fn unavailable_ports(&self) -> watch::Receiver<UnavailablePorts> {
         self.shared.unavailable_ports.subscribe()
     }
 
-    /// Counters since the start.
+    /// Returns the counters since startup.
     pub fn stats(&self) -> Stats {
         let mut sum = Stats::default();
         for worker in &self.shared.stats {
@@ -290,8 +294,8 @@ impl Ingress {
         sum
     }
 
-    /// Stops accepting connections, lets requests in flight finish, and ends those that are left after `limit`. Idle keep-alive
-    /// connections are closed after half a second. Returns when every thread has ended.
+    /// Stops accepting connections, lets in-flight requests finish, and aborts those that remain after `limit`. Idle
+    /// keep-alive connections are closed after half a second. Returns when all threads have exited.
     pub async fn stop(&self, limit: Duration) {
         let deadline = Instant::now() + limit;
         // Clients could still connect to a socket that stays open here, but no thread would accept them.
@@ -301,7 +305,7 @@ impl Ingress {
         for mut serving in threads {
             if tokio::time::timeout_at(deadline, &mut serving.ended).await.is_err() {
                 self.shared.stop.killed.cancel();
-                // Nothing is ever sent: the error means that the thread has ended.
+                // Nothing is ever sent, so the error means that the thread has exited.
                 let _ended = serving.ended.await;
             }
             if serving.thread.join().is_err() {
@@ -318,7 +322,7 @@ impl Drop for Ingress {
     }
 }
 
-/// Puts a container back into routing if its withdrawal is dropped before its end.
+/// Restores a container to routing if its withdrawal is dropped before it completes.
 struct Undo {
     shared: Arc<Shared>,
     container: Option<String>,

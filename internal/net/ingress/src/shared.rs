@@ -1,4 +1,4 @@
-//! Holds the state that all threads of an ingress share: the table, limits, counters and stop signals.
+//! Holds the state that all ingress threads share: the routing table, limits, counters and shutdown signals.
 
 use std::io;
 use std::net::IpAddr;
@@ -28,23 +28,23 @@ pub(crate) struct Shared {
     pub(crate) clock: Clock,
     pub(crate) workers: usize,
     pub(crate) table: ArcSwap<LiveTable>,
-    /// Grows with every new table, and when the table is confirmed.
+    /// Incremented for every new table, and when the table is confirmed.
     pub(crate) changed: watch::Sender<u64>,
     pub(crate) state: Mutex<State>,
-    /// Connections of HTTP clients.
+    /// HTTP client connections.
     pub(crate) clients: Arc<ClientCount>,
-    /// Memory that requests in flight have reserved.
+    /// Memory reserved by in-flight requests.
     pub(crate) memory: Budget,
     /// Memory that HTTP/2 connections have borrowed for uploads.
     pub(crate) read_ahead: Budget,
     pub(crate) rates: Rates,
-    /// Requests that wait for a starting replica.
+    /// Requests that are waiting for a starting replica.
     pub(crate) held: Arc<ClientCount>,
     pub(crate) dashboard_requests: Arc<ClientCount>,
-    /// One permit, so that bcrypt never takes more than one core.
+    /// A single permit, so that bcrypt never uses more than one core.
     pub(crate) password_check: Arc<Semaphore>,
     pub(crate) encoders: Arc<Semaphore>,
-    /// Answers of distant h2c replicas that have a wide window.
+    /// Permits for responses from remote h2c replicas that use a wide window.
     pub(crate) distant_answers: Arc<Semaphore>,
     pub(crate) access_log: Option<AccessLog>,
     pub(crate) failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
@@ -60,7 +60,7 @@ pub(crate) struct Shared {
     pub(crate) unavailable_ports: watch::Sender<UnavailablePorts>,
     pub(crate) echoes: watch::Sender<Echoes>,
     pub(crate) stop: Stop,
-    /// Set when the store has given a table; until then at most the cached one is in force.
+    /// Set once a table from the cluster state is active. Until then, only the cached table can be active.
     confirmed: AtomicBool,
 }
 
@@ -68,18 +68,18 @@ pub(crate) struct Shared {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) registry: Registry,
-    /// The table in force; `None` before the first one.
+    /// The active table, or `None` before the first one.
     pub(crate) current: Option<Table>,
 }
 
-/// The two steps of stopping.
+/// The two phases of shutdown.
 #[derive(Default)]
 pub(crate) struct Stop {
-    /// Set before `draining` is cancelled; cheap to read with every request.
+    /// Set before `draining` is canceled. It is cheap to read on every request.
     pub(crate) began: AtomicBool,
-    /// Accept no new connections, and finish the requests in flight.
+    /// Accept no new connections, and finish the in-flight requests.
     pub(crate) draining: CancellationToken,
-    /// End everything now.
+    /// Stop everything immediately.
     pub(crate) killed: CancellationToken,
 }
 
@@ -133,7 +133,7 @@ impl Shared {
         self.trusted_proxies.iter().any(|range| range.contains(&address.to_canonical()))
     }
 
-    /// Ends TLS for names without a certificate.
+    /// Returns the acceptor that terminates TLS for names without a certificate.
     pub(crate) fn placeholder(&self) -> io::Result<WebAcceptor> {
         let make = || {
             WebAcceptor::new(
@@ -144,12 +144,12 @@ impl Shared {
         self.placeholder.get_or_init(make).clone().map_err(io::Error::other)
     }
 
-    /// Connects to containers that speak HTTPS.
+    /// Returns the connector for containers that serve HTTPS.
     pub(crate) fn container_tls(&self) -> io::Result<WebConnector> {
         self.container_tls.get_or_init(WebConnector::unverified).clone().map_err(io::Error::other)
     }
 
-    /// Puts a table in force. Returns false if it already is.
+    /// Activates a table. Returns false if it is already active.
     pub(crate) fn apply(&self, table: &Table) -> bool {
         let mut state = self.state();
         if state.current.as_ref() == Some(table) {
@@ -164,7 +164,7 @@ impl Shared {
         true
     }
 
-    /// Notes that the table in force comes from the store, not from the cache.
+    /// Records that the active table comes from the cluster state, not from the cache.
     pub(crate) fn confirm(&self) {
         if !self.confirmed.swap(true, Ordering::SeqCst) {
             self.notify();

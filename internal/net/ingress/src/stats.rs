@@ -1,63 +1,63 @@
-//! Counts requests, connections and bytes. Each worker has its own counters; they are added up when read.
+//! Counts requests, connections and bytes. Each worker has its own counters, which are summed when read.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Upper bounds of the duration buckets in microseconds; one more bucket above them is unbounded.
+/// Upper bounds of the duration buckets, in microseconds. One additional bucket above them is unbounded.
 pub const DURATION_BUCKETS_MICROS: [u64; 13] =
     [500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000, 10_000_000];
 
-/// Counters of all workers since the start.
+/// The counters of all workers since startup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Requests that have ended.
+    /// Finished requests.
     pub finished: Finished,
-    /// Open client connections, tunnels included.
+    /// Open client connections, including tunnels.
     pub active_connections: u64,
-    /// Client connections ever accepted.
+    /// Total number of accepted client connections.
     pub connections: u64,
-    /// Client connections refused by a limit.
+    /// Client connections that were rejected by a limit.
     pub refused_connections: u64,
-    /// How often an idle HTTP/1 connection has given up its buffers.
+    /// How often an idle HTTP/1 connection was parked, which frees its buffers.
     pub rests: u64,
-    /// Requests sent again to another or the same replica.
+    /// Requests that were retried, on the same or another replica.
     pub retries: u64,
-    /// Failed attempts to connect to an upstream, and connections lost before the first byte of an answer.
+    /// Failed attempts to connect to an upstream, and connections lost before the first response byte.
     pub upstream_failures: u64,
-    /// Bytes of answers that wait for clients to take them.
+    /// Response bytes that are waiting for clients to read them.
     pub waiting_bytes: u64,
-    /// Lines of the access log that could not be written.
+    /// Access log lines that could not be written.
     pub dropped_log_lines: u64,
-    /// The routes in force, by domain and path. `:80` and `:443` are the services that publish these ports.
+    /// The active routes, by domain and path. `:80` and `:443` are the services that publish these ports.
     pub routes: BTreeMap<String, RouteStats>,
 }
 
-/// Counters of requests that have ended.
+/// Counters of finished requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Finished {
     /// Finished requests by the first digit of their status: index 0 is 1xx, index 4 is 5xx.
     pub requests: [u64; 5],
-    /// Finished requests by duration, from the head's arrival to the last byte handed over; not cumulative. Of a tunnel, only the time
-    /// until the switch counts.
+    /// Finished requests by duration, from the arrival of the head until the last byte is handed over. The buckets are
+    /// not cumulative. For a tunnel, only the time until the upgrade counts.
     pub durations: [u64; DURATION_BUCKETS_MICROS.len() + 1],
-    /// Sum of those durations, microseconds.
+    /// The sum of those durations, in microseconds.
     pub duration_micros: u64,
 }
 
 /// Counters of one route.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RouteStats {
-    /// Requests that have ended.
+    /// Finished requests.
     pub finished: Finished,
-    /// Requests that have not.
+    /// In-flight requests.
     pub in_flight: u64,
-    /// Requests and WebSockets that the replicas of its service have now.
+    /// Requests and WebSockets that the service's replicas are currently handling.
     pub at_replicas: u64,
     /// Open connections whose first request was for this route.
     pub connections: u64,
-    /// Bytes of bodies from clients.
+    /// Body bytes received from clients.
     pub received_bytes: u64,
-    /// Bytes of bodies to clients.
+    /// Body bytes sent to clients.
     pub sent_bytes: u64,
 }
 
@@ -71,16 +71,17 @@ pub(crate) struct WorkerStats {
     pub(crate) rests: AtomicU64,
     pub(crate) retries: AtomicU64,
     pub(crate) upstream_failures: AtomicU64,
-    /// Bytes of answers handed over to client connections.
+    /// Response bytes handed over to client connections.
     pub(crate) handed_over: AtomicU64,
-    /// The part of `handed_over` that clients' sockets have taken, or that was given up.
+    /// The part of `handed_over` that was written to client sockets or discarded.
     pub(crate) taken: AtomicU64,
 }
 
 impl WorkerStats {
     pub(crate) fn add_to(&self, sum: &mut Stats) {
         self.finished.add_to(&mut sum.finished);
-        // `closed` is read first: a connection that opens and closes in between must not make the difference negative.
+        // Read `closed` first, so that a connection that opens and closes in between cannot make the difference
+        // negative.
         let closed = self.closed.load(Relaxed);
         let opened = self.opened.load(Relaxed);
         sum.active_connections += opened.saturating_sub(closed);

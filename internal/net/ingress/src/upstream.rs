@@ -1,10 +1,10 @@
-//! Chooses the upstream for a request or connection, by the load and health of a backend's containers.
+//! Chooses the upstream for a request or connection, based on the load and health of a backend's containers.
 //!
-//! Each upstream also keeps its idle connections for the next request; [`connect`] opens new ones.
+//! Each upstream also pools its idle connections for later requests. [`connect`] opens new ones.
 //!
-//! Guards and withdrawals follow one rule: a guard is taken *before* the withdrawn flag is read, and the flag is set *before* the guards
-//! are counted. So a withdrawal misses no request: either it counts the request's guard, or the request sees the flag and gives the
-//! guard back.
+//! Guards and withdrawals follow one rule: a guard is taken *before* the withdrawn flag is read, and the flag is set
+//! *before* the guards are counted. A withdrawal therefore misses no request: either it counts the request's guard, or
+//! the request sees the flag and releases the guard.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -44,11 +44,11 @@ pub(crate) struct Upstream {
     pub(crate) key: UpstreamKey,
     /// The [`short_hash`] of its container, for sticky cookies.
     pub(crate) id: u64,
-    /// Cancelled when its node is down.
+    /// Canceled when its node is down.
     lost: CancellationToken,
-    /// Requests, tunnels, connections and flows in flight.
+    /// In-flight requests, tunnels, connections and flows.
     active: AtomicUsize,
-    /// Until when the upstream is left out after a failure, in milliseconds of the ingress' clock.
+    /// Until when the upstream is ejected after a failure, in milliseconds of the ingress clock.
     ejected_until: AtomicU64,
     withdrawn: watch::Sender<bool>,
     withdrawn_flag: AtomicBool,
@@ -65,12 +65,13 @@ struct IdlePool {
     http2: Mutex<Http2Pool>,
 }
 
-/// An HTTP/1 connection to an upstream. Dropping it closes it at once. The HTTP library alone would first wait until the upstream has
-/// taken everything that was sent, so an upstream that hangs would keep the request's memory occupied for ever.
+/// An HTTP/1 connection to an upstream. Dropping it closes it immediately. On its own, the HTTP library would first
+/// wait until the upstream has read everything that was sent, so a hung upstream would hold the request's memory
+/// forever.
 pub(crate) struct Http1Connection {
     pub(crate) sender: http1::SendRequest<RequestBody>,
     pub(crate) task: AbortOnDropHandle<()>,
-    /// The name in its TLS handshake. Servers refuse requests for other names on it.
+    /// The server name in its TLS handshake. Servers reject requests for other names on this connection.
     pub(crate) server_name: Option<Box<str>>,
 }
 
@@ -102,18 +103,19 @@ impl Upstream {
         self.active.load(Ordering::SeqCst)
     }
 
-    /// Ends its connections, because its node is down.
+    /// Closes the upstream's connections, because its node is down.
     pub(crate) fn mark_lost(&self) {
         self.lost.cancel();
     }
 
-    /// A token for one connection, which is cancelled when the node is down. Each poll of a connection takes the lock of its token, so
-    /// with a common one all threads would wait for each other.
+    /// Returns a per-connection token that is canceled when the node is down. Every poll of a connection locks its
+    /// token, so a shared token would make all threads contend.
     pub(crate) fn new_lost_token(&self) -> CancellationToken {
         self.lost.child_token()
     }
 
-    /// The lower one of two is chosen: the less loaded, and the nearer one when they are equal.
+    /// Returns the selection cost, where lower wins: the load first, and in a tie, a local upstream before a remote
+    /// one.
     fn cost(&self) -> (usize, bool) {
         (self.active(), self.key.remote.is_some())
     }
@@ -122,8 +124,8 @@ impl Upstream {
         self.withdrawn_flag.load(Ordering::SeqCst)
     }
 
-    /// Refuses new guards, or allows them again. Most programs wait for their connections to end before they stop. So a withdrawal closes
-    /// the idle connections at once, and each other one when its request ends.
+    /// Blocks new guards, or allows them again. Most applications wait for their connections to close before they exit.
+    /// A withdrawal therefore closes idle connections immediately, and every other connection when its request ends.
     pub(crate) fn set_withdrawn(&self, withdrawn: bool) {
         self.withdrawn_flag.store(withdrawn, Ordering::SeqCst);
         self.withdrawn.send_replace(withdrawn);
@@ -142,7 +144,8 @@ impl Upstream {
         let _closed = watched.wait_for(|withdrawn| *withdrawn).await;
     }
 
-    /// Resolves when nothing is in flight any more. Only for a withdrawn upstream: others do not notify `drained`.
+    /// Resolves when nothing is in flight anymore. Use this only for a withdrawn upstream, because others do not notify
+    /// `drained`.
     pub(crate) async fn until_drained(&self) {
         loop {
             let drained = self.drained.notified();
@@ -153,7 +156,7 @@ impl Upstream {
         }
     }
 
-    /// Leaves the upstream out for this length of time, after a failure.
+    /// Ejects the upstream from load balancing for this duration, after a failure.
     pub(crate) fn eject(&self, now_ms: u64, length: Duration) {
         let length = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
         self.ejected_until.store(now_ms.saturating_add(length), Ordering::Relaxed);
@@ -163,7 +166,7 @@ impl Upstream {
         !self.is_withdrawn() && self.ejected_until.load(Ordering::Relaxed) <= now_ms
     }
 
-    /// An idle HTTP/1 connection of this worker that can take a request now.
+    /// Takes one of this worker's idle HTTP/1 connections that is ready for a request.
     pub(crate) fn take_http1(
         &self,
         worker: usize,
@@ -187,8 +190,8 @@ impl Upstream {
         None
     }
 
-    /// Keeps a connection for the next request; it may still be finishing its last one. The connection is closed if `bound` idle ones are
-    /// kept already, or if the upstream is withdrawn.
+    /// Pools a connection for the next request, even if it is still finishing its last one. The connection is closed
+    /// instead if `bound` idle connections are already pooled, or if the upstream is withdrawn.
     pub(crate) fn put_http1(&self, worker: usize, connection: Http1Connection, since: Instant, bound: usize) {
         // After a PROXY header the connection belongs to one client.
         if connection.sender.is_closed() || self.key.protocol == UpstreamProtocol::ProxyV2 {
@@ -196,7 +199,8 @@ impl Upstream {
         }
         if let Some(pool) = self.pools.get(worker) {
             let mut idle = lock(&pool.http1);
-            // Checked under the lock: a withdrawal sets the flag first, and then takes the lock to close the idle connections.
+            // Check under the lock: a withdrawal first sets the flag, and then takes the lock to close the idle
+            // connections.
             if idle.len() < bound && !self.is_withdrawn() {
                 idle.push(IdleConnection { connection, since });
             }
@@ -216,7 +220,7 @@ impl Upstream {
         }
     }
 
-    /// Closes the connections of this worker that were idle for too long.
+    /// Closes this worker's connections that have been idle too long.
     pub(crate) fn sweep(&self, worker: usize, max_idle: Duration) {
         let Some(pool) = self.pools.get(worker) else { return };
         lock(&pool.http1).retain(|idle| !idle.connection.sender.is_closed() && idle.since.elapsed() < max_idle);
@@ -251,9 +255,9 @@ impl Drop for InFlightGuard {
 /// The upstreams of one backend.
 pub(crate) struct UpstreamSet {
     upstreams: Box<[Arc<Upstream>]>,
-    /// Until when the service counts as starting, in milliseconds of the ingress' clock.
+    /// Until when the service counts as starting, in milliseconds of the ingress clock.
     pub(crate) starting_until_ms: u64,
-    /// The service scales to zero.
+    /// Whether the service scales to zero.
     pub(crate) may_sleep: bool,
 }
 
@@ -266,7 +270,8 @@ impl UpstreamSet {
         self.upstreams.iter().map(|upstream| upstream.active()).sum()
     }
 
-    /// Whether a request that finds no replica should wait. After a withdrawal, only the next table tells whether a successor comes.
+    /// Returns whether a request that finds no replica should wait. After a withdrawal, only the next table shows
+    /// whether a successor is coming.
     pub(crate) fn expects_replica(&self, now_ms: u64) -> bool {
         now_ms < self.starting_until_ms
             || (!self.upstreams.is_empty() && self.upstreams.iter().all(|upstream| upstream.is_withdrawn()))
@@ -276,7 +281,7 @@ impl UpstreamSet {
         InFlightGuard::take(self.upstreams.iter().find(|upstream| upstream.id == id && upstream.is_usable(now_ms))?)
     }
 
-    /// The engine id of the container of an upstream.
+    /// Returns the Docker container ID of an upstream.
     pub(crate) fn container_of(&self, id: u64) -> Option<String> {
         self.upstreams.iter().find(|upstream| upstream.id == id).map(|upstream| upstream.key.container.clone())
     }
@@ -285,8 +290,8 @@ impl UpstreamSet {
         self.upstreams.iter().any(|own| Arc::ptr_eq(own, upstream))
     }
 
-    /// Chooses the less loaded of two random upstreams that are usable and not in `tried`. If no upstream is usable, chooses the least
-    /// loaded of those that were ejected: otherwise a short failure would become an outage.
+    /// Chooses the less loaded of two random upstreams that are usable and not in `tried`. If none is usable, chooses
+    /// the least loaded ejected upstream, because otherwise a brief failure would become an outage.
     pub(crate) fn choose(&self, random: u64, now_ms: u64, tried: &[SocketAddr]) -> Option<InFlightGuard> {
         let usable = |upstream: &&Arc<Upstream>| upstream.is_usable(now_ms) && !tried.contains(&upstream.key.address);
         if let [only] = &*self.upstreams {

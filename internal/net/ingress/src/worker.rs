@@ -9,15 +9,15 @@ use tokio_util::task::TaskTracker;
 use crate::shared::Shared;
 use crate::stats::WorkerStats;
 
-/// One serving thread: a current-thread runtime, its client connections, its upstream connections.
+/// One worker thread: a current-thread runtime with its client and upstream connections.
 pub(crate) struct Worker {
     pub(crate) index: usize,
     pub(crate) shared: Arc<Shared>,
-    /// Tasks of client connections, their streams and tunnels.
+    /// Tasks of client connections, and of their streams and tunnels.
     pub(crate) clients: TaskTracker,
     /// Tasks of upstream connections.
     pub(crate) upstreams: TaskTracker,
-    /// Cancelled when the stop begins.
+    /// Canceled when shutdown begins.
     pub(crate) draining: CancellationToken,
     random: AtomicU64,
 }
@@ -26,7 +26,7 @@ impl Worker {
     pub(crate) fn new(index: usize, shared: Arc<Shared>) -> Self {
         Worker {
             index,
-            // A child token has a lock of its own, so that the connections of different workers do not wait for each other.
+            // A child token has its own lock, so the connections of different workers do not contend.
             draining: shared.stop.draining.child_token(),
             shared,
             clients: TaskTracker::new(),
@@ -43,7 +43,7 @@ impl Worker {
         self.shared.stop.began.load(Relaxed)
     }
 
-    /// xorshift64*: good enough to spread load, and only this worker uses it.
+    /// Returns a random number. xorshift64* is good enough for load balancing, and only this worker uses the state.
     pub(crate) fn random(&self) -> u64 {
         let mut state = self.random.load(Relaxed);
         state ^= state >> 12;
@@ -53,7 +53,7 @@ impl Worker {
         state.wrapping_mul(0x2545_F491_4F6C_DD1D)
     }
 
-    /// Counts a client connection that has ended.
+    /// Records that a client connection has closed.
     pub(crate) fn closed(&self) {
         if let Some(stats) = self.stats() {
             stats.closed.fetch_add(1, Relaxed);

@@ -1,4 +1,4 @@
-//! Accepts client connections, and ends a worker after a stop when its last connection has ended.
+//! Accepts client connections. During shutdown, stops the worker once its last connection has closed.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,13 +16,14 @@ use crate::proxy::reply::TOO_MANY_CONNECTIONS;
 use crate::proxy_protocol::Addresses;
 use crate::worker::Worker;
 
-/// Time between two searches for upstream connections that were idle for too long.
+/// Interval between sweeps for upstream connections that have been idle too long.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Pause after the system had no descriptor or memory for a new connection.
+/// Delay after the system ran out of file descriptors or memory for a new connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Serves clients until the ingress stops. Then returns when the last client connection has ended, or at once when it is killed.
+/// Serves clients until the ingress shuts down. Then returns when the last client connection has closed, or immediately
+/// on a forced stop.
 pub(crate) async fn run(worker: Arc<Worker>, listeners: Vec<(Scheme, TcpListener)>) {
     let accepting = TaskTracker::new();
     for (scheme, listener) in listeners {
@@ -63,7 +64,7 @@ async fn accept(worker: &Arc<Worker>, scheme: Scheme, listener: &TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, client)) => admit(worker, scheme, stream, client),
-            // The client left before its connection was accepted.
+            // The client disconnected before its connection was accepted.
             Err(error) if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {
             }
             Err(error) => {
@@ -81,7 +82,7 @@ fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: Socket
         if let Some(stats) = stats {
             stats.refused.fetch_add(1, Relaxed);
         }
-        // The socket's buffer is empty, so one try is enough; if it fails, the client gets no answer.
+        // The socket buffer is empty, so one attempt is enough. If it fails, the client receives no response.
         if scheme == Scheme::Http {
             let _written = stream.try_write(TOO_MANY_CONNECTIONS);
         }

@@ -1,6 +1,6 @@
-//! Records what a client connection is doing, and decides when it has been slow or idle for too long.
+//! Tracks the activity of a client connection, and decides when it has been stalled or idle for too long.
 //!
-//! The record is cheap enough to be updated with every request, so one timer per connection is enough.
+//! The tracking is cheap enough to update on every request, so one timer per connection is sufficient.
 
 use std::io;
 use std::pin::Pin;
@@ -17,11 +17,13 @@ use crate::client::transport::Transport;
 use crate::clock::Clock;
 use crate::limits::Limits;
 
-/// The current state of a client connection. Times are microseconds of `clock`; 0 means that the state does not apply now.
+/// The current state of a client connection. Times are in microseconds of `clock`, and 0 means that the state does not
+/// currently apply.
 pub(crate) struct Activity {
     limits: Arc<Limits>,
     clock: Clock,
-    /// The connection speaks HTTP/2: there, bytes that arrive between requests need not be the beginning of a request.
+    /// Whether the connection uses HTTP/2, where bytes that arrive between requests are not necessarily the start of a
+    /// request.
     multiplexed: bool,
     in_flight: AtomicU32,
     served: AtomicU32,
@@ -30,22 +32,22 @@ pub(crate) struct Activity {
     write_blocked_since: AtomicU64,
     body_awaited_since: AtomicU64,
     body_offered_since: AtomicU64,
-    /// The body of a request was dropped before its end.
+    /// Whether a request body was dropped before its end.
     unread: AtomicBool,
     lingers_since: AtomicU64,
-    /// The stream is being shut down.
+    /// Whether the stream is shutting down.
     ending: AtomicBool,
     /// See [`Activity::keeping_open`].
     kept_open: AtomicBool,
-    /// Bytes that the client's socket has taken.
+    /// Bytes written to the client socket.
     taken: AtomicU64,
 }
 
-/// The decision about a connection or stream when its timer has run out.
+/// What to do with a connection or stream whose timer has expired.
 pub(crate) enum TimerDecision {
     /// Check again at this time.
     Until(Instant),
-    /// Close it: the client is too slow or was idle for too long, or the replica does not take the request.
+    /// Close it: the client is too slow or has been idle too long, or the replica is not reading the request.
     Close,
 }
 
@@ -71,17 +73,17 @@ impl Activity {
         }
     }
 
-    /// Whether several requests share the connection: HTTP/2.
+    /// Returns whether several requests share the connection, as in HTTP/2.
     pub(crate) fn is_multiplexed(&self) -> bool {
         self.multiplexed
     }
 
-    /// Bytes that the client has taken so far.
+    /// Returns the number of bytes written to the client so far.
     pub(crate) fn bytes_taken(&self) -> u64 {
         self.taken.load(Relaxed)
     }
 
-    /// Notes that a request's head is complete. Returns when the request began.
+    /// Records that a request head is complete. Returns the start time of the request.
     pub(crate) fn request_begins(&self) -> u64 {
         self.in_flight.fetch_add(1, Relaxed);
         self.served.store(1, Relaxed);
@@ -98,10 +100,10 @@ impl Activity {
         self.body_offered_since.store(0, Relaxed);
     }
 
-    /// Notes that the client has taken a piece of an answer.
+    /// Records that the client has accepted a response chunk.
     ///
-    /// The last pieces may be taken after their request has ended, and the connection is idle only from then on. While an answer makes
-    /// progress, the request's body may stand still.
+    /// The last chunks may be sent after their request has ended, and the connection counts as idle only from then on.
+    /// While a response makes progress, the request body may stall.
     pub(crate) fn answer_moves(&self) {
         if self.in_flight.load(Relaxed) == 0 {
             self.idle_since.store(self.clock.now_micros(), Relaxed);
@@ -113,22 +115,22 @@ impl Activity {
         }
     }
 
-    /// Notes whether the ingress waits for the client to send more of the request's body.
+    /// Records whether the ingress is waiting for the client to send more of the request body.
     pub(crate) fn body_awaited(&self, awaited: bool) {
         mark(&self.body_awaited_since, awaited, self.clock);
     }
 
-    /// Notes whether the ingress waits for the replica to take a piece of the request's body.
+    /// Records whether the ingress is waiting for the replica to accept a chunk of the request body.
     pub(crate) fn body_offered(&self, offered: bool) {
         mark(&self.body_offered_since, offered, self.clock);
     }
 
-    /// Notes that the body of a request was dropped before its end.
+    /// Records that a request body was dropped before its end.
     pub(crate) fn left_unread(&self) {
         self.unread.store(true, Relaxed);
     }
 
-    /// Since when there has been nothing to read or to write; `None` while there is.
+    /// Returns the time since which there has been nothing to read or write, or `None` if the connection is busy.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         let has_request = self.in_flight.load(Relaxed) > 0 || self.head_since.load(Relaxed) != 0;
         let has_remains = self.write_blocked_since.load(Relaxed) != 0 || self.unread.load(Relaxed);
@@ -138,7 +140,7 @@ impl Activity {
         Some(self.clock.instant(self.idle_since.load(Relaxed)))
     }
 
-    /// While `work` runs, a shutdown of the stream succeeds and does nothing.
+    /// Runs `work`, during which a stream shutdown succeeds without any effect.
     pub(super) fn keeping_open<T>(&self, work: impl FnOnce() -> T) -> T {
         self.kept_open.store(true, Relaxed);
         let done = work();
@@ -152,7 +154,7 @@ impl Activity {
         }
     }
 
-    /// Decides at `now` whether the connection may stay open.
+    /// Decides whether the connection may stay open at `now`.
     pub(crate) fn decision(&self, now: Instant) -> TimerDecision {
         let limits = &self.limits;
         let mut next = now + limits.stall_timeout.min(limits.idle_timeout).min(limits.header_timeout);
@@ -190,7 +192,7 @@ pub(crate) fn mark(since: &AtomicU64, set: bool, clock: Clock) {
     }
 }
 
-/// A client's socket that reports to an [`Activity`]. `prefix` holds the bytes that were read to detect the protocol.
+/// A client socket that reports to an [`Activity`]. `prefix` holds the bytes that were read to detect the protocol.
 pub(crate) struct ClientStream {
     stream: Transport,
     prefix: Bytes,
@@ -212,8 +214,8 @@ impl ClientStream {
         ClientStream { stream, prefix, activity, batch }
     }
 
-    /// Has these bytes read again, as the beginning of a request. The prefix is made anew even for none, as an empty one still holds
-    /// its old buffer.
+    /// Pushes bytes back, to be read again as the start of a request. The prefix is reallocated even for an empty
+    /// slice, because an empty prefix still holds its old buffer.
     pub(super) fn put_back(&mut self, bytes: &[u8]) {
         self.prefix = [bytes, &self.prefix].concat().into();
         if !self.prefix.is_empty() {
@@ -221,7 +223,7 @@ impl ClientStream {
         }
     }
 
-    /// Ready when the client has sent a byte, which stays to be read, or has closed the connection.
+    /// Ready when the client has sent a byte, which is not consumed, or has closed the connection.
     pub(super) fn poll_next_byte(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut byte = [0];
         let mut read = ReadBuf::new(&mut byte);
@@ -284,16 +286,16 @@ impl AsyncWrite for ClientStream {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(cx);
-        // TLS has a buffer of its own, so a client that does not read may block only the flush.
+        // TLS has its own buffer, so a client that does not read may block only the flush.
         if matches!(self.stream, Transport::Tls(_)) {
             mark(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
         }
         polled
     }
 
-    /// Ends the connection. Closing a socket with unread bytes resets the connection, and the reset may overtake the answer on its way to
-    /// the client (RFC 9112, 9.6). So the rest of a body that was dropped is read and thrown away, until the client stops sending or the
-    /// connection's timer ends it.
+    /// Closes the connection. Closing a socket with unread bytes sends a reset, which may reach the client before the
+    /// response (RFC 9112, 9.6). The rest of a dropped body is therefore read and discarded, until the client stops
+    /// sending or the connection times out.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.activity.kept_open.load(Relaxed) {
             return Poll::Ready(Ok(()));

@@ -1,7 +1,7 @@
-//! Limits the connections and the memory of clients, for each client and for all together.
+//! Limits client connections and memory, both per client and in total.
 //!
-//! One client may have at most an eighth of everything when it is alone, and less when other clients have
-//! much already. So even many greedy clients together leave room for a new one.
+//! A lone client may use at most an eighth of the total, and less if other clients already use a lot. Even many greedy
+//! clients therefore leave capacity for a new one.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,19 +10,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jaco_types::client_network;
 
-/// The amount that one client may have of `total`, if `free` is left then.
+/// Returns how much of `total` one client may use, given that `free` remains afterward.
 ///
-/// A client that is alone gets an eighth. The share falls with the square of the free part, so that it takes hundreds of greedy clients
-/// to use everything up. With a fixed fraction of the free part, some sixty would do.
+/// A lone client may use an eighth. The share shrinks with the square of the free fraction, so it takes hundreds of
+/// greedy clients to exhaust the total. With a fixed fraction of the free amount, about sixty would suffice.
 fn share(free: usize, total: usize) -> usize {
     // (total / 8) × (free / (total × 7/8))²
     let share = (free as u128).pow(2).saturating_mul(8).checked_div(49 * total as u128).unwrap_or(0);
     usize::try_from(share).unwrap_or(usize::MAX)
 }
 
-/// Counts connections by client.
+/// Counts and limits connections per client.
 pub(crate) struct ClientCount {
-    /// Limit for all clients together.
+    /// Limit across all clients.
     most: u32,
     /// Limit for one client.
     most_per_client: u32,
@@ -50,7 +50,7 @@ impl ClientCount {
         self.counted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts a new connection; `None` if it would be above a limit.
+    /// Counts a new connection. Returns `None` if it would exceed a limit.
     pub(crate) fn enter(self: &Arc<Self>, client: IpAddr) -> Option<ClientGuard> {
         let client = client_network(client);
         let mut counted = self.counted();
@@ -86,7 +86,7 @@ pub(crate) struct ClientGuard {
 }
 
 impl ClientGuard {
-    /// Memory that all connections of this client have reserved together.
+    /// Returns the memory reserved by all connections of this client.
     pub(crate) fn memory(&self) -> &Budget {
         &self.memory
     }
@@ -103,8 +103,8 @@ impl Drop for ClientGuard {
 pub(crate) struct Budget(AtomicUsize);
 
 impl Budget {
-    /// Reserves bytes for a client; all clients together may have `most`, and each may have `most_per_client`. Returns false if there is
-    /// no room.
+    /// Reserves bytes for a client, within a total limit of `max` and a per-client limit of `max_per_client`. Returns
+    /// false if a limit would be exceeded.
     pub(crate) fn take(&self, client: &Budget, bytes: usize, (most, most_per_client): (usize, usize)) -> bool {
         let all = self.add(bytes);
         let own = client.add(bytes);
@@ -131,7 +131,8 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// An attacker may well have the 256 networks of an IPv6 /56. A new client must still get connections, and memory for its requests.
+    /// An attacker may well control the 256 networks of an IPv6 /56. A new client must still get connections, and
+    /// memory for its requests.
     #[test]
     fn hundreds_of_greedy_clients_leave_room_for_another() {
         let (all, limits) = (Budget::default(), (2048 * MIB, 256 * MIB));

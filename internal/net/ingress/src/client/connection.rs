@@ -1,4 +1,4 @@
-//! Serves one client connection, and closes it when the client is too slow or at a stop.
+//! Serves one client connection, and closes it if the client is too slow or the ingress shuts down.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -24,13 +24,13 @@ use crate::routes::live_route::LiveRoute;
 use crate::upstream::relay::relay;
 use crate::worker::Worker;
 
-/// Time for which idle connections are still served after a stop has begun; their next answer has `Connection: close`. Closing them at
-/// once would cut off requests that are on their way.
+/// How long idle connections are still served after shutdown begins. Their next response has `Connection: close`.
+/// Closing them immediately would drop requests that are in transit.
 const STOP_GRACE: Duration = Duration::from_millis(500);
 
-/// Serves a client until it leaves, is too slow, or the ingress stops.
+/// Serves a client until it disconnects or times out, or the ingress shuts down.
 ///
-/// Each stage is boxed, so that an idle connection holds only the memory of its own stage and protocol.
+/// Each stage is boxed, so that an idle connection holds only the memory for its current stage and protocol.
 pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut remote: Remote) -> io::Result<()> {
     let opening = Box::pin(async {
         listen::prepare(&stream)?;
@@ -43,7 +43,7 @@ pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut remote: Re
         Ok(Opened::Passthrough(stream, route)) => Box::pin(pass_through(&worker, &remote, stream, &route)).await,
         Err(error) => Err(error),
     };
-    // An HTTP connection counts its own end, as a tunnel may outlive this task.
+    // An HTTP connection records its own close, because a tunnel may outlive this task.
     worker.closed();
     result
 }
@@ -92,7 +92,7 @@ async fn serve_http(
     Ok(())
 }
 
-/// Gives a step of the opening as much time as the head of a request.
+/// Runs a connection setup step, with the same timeout as a request head.
 async fn while_opening<T>(worker: &Worker, step: impl Future<Output = T>) -> io::Result<T> {
     tokio::select! {
         done = tokio::time::timeout(worker.shared.limits.header_timeout, step) => Ok(done?),
@@ -100,13 +100,13 @@ async fn while_opening<T>(worker: &Worker, step: impl Future<Output = T>) -> io:
     }
 }
 
-/// Resolves when [`STOP_GRACE`] has passed since the stop began.
+/// Resolves [`STOP_GRACE`] after shutdown begins.
 async fn grace_is_over(worker: &Worker) {
     worker.draining.cancelled().await;
     tokio::time::sleep(STOP_GRACE).await;
 }
 
-/// Runs a connection until it ends, is too slow, or has finished its requests after a stop.
+/// Runs a connection until it closes, times out, or has finished its requests during shutdown.
 async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>, activity: &Activity) {
     let mut timer = pin!(tokio::time::sleep_until(Instant::now().into()));
     let mut grace_is_over = pin!(grace_is_over(worker));
@@ -122,7 +122,8 @@ async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>
                 TimerDecision::Close => return Poll::Ready(()),
             }
         }
-        // After its first poll, `grace_is_over` wakes this task by itself, so it need not be polled again with every request.
+        // After its first poll, `grace_is_over` wakes this task itself, so it does not need to be polled on every
+        // request.
         if !closing && (!registered || worker.is_draining()) {
             registered = true;
             if grace_is_over.as_mut().poll(cx).is_ready() {

@@ -1,7 +1,7 @@
-//! Serves the requests of an HTTP/1 connection, and gives up its buffers while it is idle.
+//! Serves the requests of an HTTP/1 connection, and frees its buffers while it is idle.
 //!
-//! The HTTP library keeps 16 KiB and more for a connection as long as it has it. So an idle connection is taken from it, and *rests* as a
-//! bare stream until the client's next byte.
+//! The HTTP library holds at least 16 KiB for every connection that it owns. An idle connection is therefore taken back
+//! from the library and *parked* as a bare stream until the client sends its next byte.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -39,7 +39,7 @@ enum State {
 
 struct Serving {
     connection: http1::UpgradeableConnection<TokioIo<ClientStream>, Requests>,
-    /// When to look whether it may rest; `None` once it is being closed.
+    /// When to check whether the connection can be parked. `None` once it is closing.
     next_look: Option<Pin<Box<Sleep>>>,
 }
 
@@ -70,7 +70,7 @@ impl Http1Connection {
         }
     }
 
-    /// Closes it at once if it is idle, and otherwise after its request.
+    /// Closes the connection immediately if it is idle, and otherwise after the current request.
     pub(super) fn go_away(&mut self) {
         self.wake();
         if let State::Serving(serving) = &mut self.state {
@@ -83,7 +83,8 @@ impl Http1Connection {
         // There are no parts after an upgrade.
         let Some(parts) = serving.connection.into_parts() else { return };
         let mut stream = parts.io.into_inner();
-        // The beginning of a request may have come together with the last one. The empty line that some clients send after a body is none.
+        // The start of the next request may have arrived with the previous one. The empty line that some clients send
+        // after a body does not count.
         let line_ends = parts.read_buf.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
         stream.put_back(parts.read_buf.get(line_ends..).unwrap_or_default());
         self.state = State::Resting(stream);
@@ -112,7 +113,7 @@ impl Serving {
         Box::new(Serving { connection, next_look: Some(Box::pin(sleep(limits.rest_after))) })
     }
 
-    /// Ready when the connection has had nothing to do for long enough.
+    /// Ready when the connection has been idle long enough to be parked.
     fn poll_idle(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<()> {
         let Some(next_look) = &mut self.next_look else { return Poll::Pending };
         let rest_after = client.worker.shared.limits.rest_after;
@@ -127,8 +128,8 @@ impl Serving {
         }
     }
 
-    /// Has the library end its work, but not the connection. Only the library knows for certain that it has nothing left to read or
-    /// write. If it has, it finishes that first, and then does close the connection.
+    /// Makes the library finish without closing the connection. Only the library knows for certain whether it has
+    /// anything left to read or write. If it does, it completes that first and then really closes the connection.
     fn poll_let_go(&mut self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<Result<(), hyper::Error>> {
         self.close_gracefully();
         client.activity.keeping_open(|| Pin::new(&mut self.connection).poll(cx))
@@ -140,7 +141,7 @@ impl Serving {
     }
 }
 
-/// Hands the requests of a connection to the proxy.
+/// Passes a connection's requests to the proxy.
 struct Requests(Arc<ClientConnection>);
 
 impl Service<Request<Incoming>> for Requests {

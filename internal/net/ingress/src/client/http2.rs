@@ -1,6 +1,7 @@
-//! Runs a client's HTTP/2 connection: accepts its requests, collects their bodies, and notices when the client has vanished.
+//! Runs an HTTP/2 client connection: accepts its requests, buffers their bodies, and detects a dead client.
 //!
-//! It uses the library below hyper, which gives the client its window back as soon as a frame is taken out (ADR 4).
+//! It uses `h2`, the library beneath hyper, because hyper releases the flow control window as soon as a frame is read
+//! (ADR 4).
 
 use std::future::Future as _;
 use std::pin::Pin;
@@ -23,9 +24,10 @@ use crate::limits::Limits;
 use crate::proxy::exchange::{Exchange, Piece};
 use crate::proxy::streams;
 
-/// Calls of one connection that may be held back with a full window, and still take nothing from the window of the others.
+/// Maximum number of streams per connection that may be blocked with a full window without shrinking the window of the
+/// other streams.
 const HELD_CALLS: u32 = 16;
-/// The largest window of the protocol.
+/// The largest window that the protocol allows.
 const MAX_WINDOW: u32 = (1 << 31) - 1;
 
 pub(super) struct Http2Connection {
@@ -33,9 +35,9 @@ pub(super) struct Http2Connection {
     client: Arc<ClientConnection>,
     batch: Arc<ReadBatch>,
     read_ahead: ReadAhead,
-    /// It is not read, as there is no memory for more of its bodies.
+    /// Whether reading is paused because no memory is available for more body data.
     is_paused: bool,
-    /// The window of the whole connection.
+    /// The connection-level flow control window.
     window: u32,
     pings: Pings,
 }
@@ -51,7 +53,8 @@ impl Http2Connection {
         let mut library = server::Builder::new()
             .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
             .max_concurrent_streams(limits.http2_streams)
-            // When a deadline passes, a gRPC client cancels all its calls at once. Many more in one batch are an attack.
+            // When a deadline expires, a gRPC client cancels all its calls at once. Many more resets than that in one
+            // batch indicate an attack.
             .max_pending_accept_reset_streams(2 * limits.http2_streams as usize)
             .initial_window_size(limits.http2_stream_window)
             .initial_connection_window_size(limits.http2_window)
@@ -70,17 +73,17 @@ impl Http2Connection {
         })
     }
 
-    /// Tells the client to begin no more requests here.
+    /// Sends GOAWAY, so that the client starts no more requests on this connection.
     pub(super) fn go_away(&mut self) {
         self.library.graceful_shutdown();
     }
 
-    /// Ready when the connection has ended.
+    /// Ready when the connection has closed.
     pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         loop {
             while let Poll::Ready(accepted) = self.library.poll_accept(cx) {
                 let Some((request, mut reply)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
-                // A request that is cancelled already must cost no replica any work.
+                // A request that is already canceled must not cause any work for a replica.
                 if reply.poll_reset(cx).is_pending() {
                     self.begin(request, reply);
                 }
@@ -103,7 +106,8 @@ impl Http2Connection {
         self.pings.poll_vanished(cx).map(Ok)
     }
 
-    /// Calls that their replicas hold back may do so for long. They must not use up the window that the other requests need.
+    /// Adjusts the connection window. A replica may block a call for a long time, and such calls must not use up the
+    /// window that other requests need.
     fn adjust_window(&mut self) {
         let limits = &self.client.worker.shared.limits;
         let most = limits.http2_stream_window.saturating_mul(HELD_CALLS);
@@ -116,7 +120,7 @@ impl Http2Connection {
     }
 
     fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Piece>) {
-        // The library ends a stream whose data does not agree with this field.
+        // The library resets a stream whose data does not match this header.
         let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let exchange = Exchange::begin(&self.client);
         let request = request.map(|stream| {
@@ -131,7 +135,7 @@ impl Http2Connection {
     }
 }
 
-/// Asks a silent client whether it is still there. A call that streams in both directions has no other limit of time.
+/// Pings an inactive client to check that it is still alive. A bidirectional streaming call has no other timeout.
 struct Pings {
     library: Option<PingPong>,
     interval: Duration,
@@ -153,7 +157,7 @@ impl Pings {
         (self.heard_at, self.is_asked) = (Instant::now(), false);
     }
 
-    /// Ready when the client has sent nothing since a ping, and its time is over.
+    /// Ready when the client has sent nothing since a ping, and the ping timeout has expired.
     fn poll_vanished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             ready!(self.timer.as_mut().poll(cx));
@@ -167,7 +171,8 @@ impl Pings {
                 continue;
             }
             if let Some(library) = &mut self.library {
-                // A new ping needs the answer to the last one taken out. If that never came, the last ping stands for this one.
+                // The previous pong must be consumed before a new ping can be sent. If it never arrived, the previous
+                // ping serves as this one.
                 let _answer = library.poll_pong(cx);
                 let _sent = library.send_ping(Ping::opaque());
             }

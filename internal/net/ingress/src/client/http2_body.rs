@@ -1,6 +1,7 @@
-//! Holds the body of an HTTP/2 request until a replica takes it, packed tightly whatever the size of its frames.
+//! Buffers an HTTP/2 request body until a replica reads it, packed tightly regardless of the frame sizes.
 //!
-//! The client gets its window back only for bytes that a replica has taken. So the window is a limit for the memory as well.
+//! The flow control window is released only for bytes that a replica has read, so the window also bounds the memory
+//! use.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,27 +12,27 @@ use bytes::Bytes;
 use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
 
-/// Size of the pieces that waiting bytes are packed into: that of a full frame.
+/// Size of the chunks into which buffered bytes are packed. It equals one full frame.
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// The body, as the request has it. Dropping it discards what has arrived, and what still arrives.
+/// The request's handle to the body. Dropping it discards the buffered data and any data that arrives later.
 pub(crate) struct Http2Body {
     inbox: Arc<Mutex<Inbox>>,
-    /// Bytes that are still to be taken, if the client has announced a length.
+    /// Bytes that remain to be read, if the client declared a length.
     remaining: Option<u64>,
 }
 
-/// The same body, as its connection has it.
+/// The connection's handle to the same body.
 pub(super) struct Inlet(Weak<Mutex<Inbox>>);
 
 struct Inbox {
     stream: RecvStream,
     waiting: Pieces,
-    /// Set when no more data will arrive, with the error if the client broke off.
+    /// Set when no more data will arrive. Holds the error if the client aborted.
     end: Option<Result<(), h2::Error>>,
-    /// The task that takes the body.
+    /// The task that reads the body.
     reader: Waker,
-    /// The task of the connection, if it wants to know when less waits.
+    /// The connection's task, if it is waiting for the buffer to shrink.
     connection: Option<Waker>,
 }
 
@@ -51,7 +52,7 @@ impl Http2Body {
 }
 
 impl Inlet {
-    /// Packs the frames that have arrived, and returns the bytes that wait. `None`: the body was dropped.
+    /// Packs the frames that have arrived, and returns the number of buffered bytes, or `None` if the body was dropped.
     pub(super) fn collect(&self) -> Option<usize> {
         let inbox = self.0.upgrade()?;
         let mut inbox = lock(&inbox);
@@ -59,7 +60,7 @@ impl Inlet {
         Some(inbox.waiting.bytes)
     }
 
-    /// Has `task` woken when a piece is taken, or the body is dropped.
+    /// Wakes `task` when a chunk is read or the body is dropped.
     pub(super) fn wake_when_taken(&self, task: &Waker) {
         if let Some(inbox) = self.0.upgrade() {
             lock(&inbox).connection = Some(task.clone());
@@ -69,7 +70,8 @@ impl Inlet {
 
 impl Inbox {
     fn collect(&mut self) {
-        // The library keeps one waker for a stream. It must stay the reader's, also when the connection collects.
+        // The library keeps one waker per stream. It must remain the reader's, even when the connection collects the
+        // frames.
         let mut cx = Context::from_waker(&self.reader);
         while self.end.is_none()
             && let Poll::Ready(next) = self.stream.poll_data(&mut cx)
@@ -82,9 +84,9 @@ impl Inbox {
         }
     }
 
-    /// Lets the client send as many more bytes.
+    /// Allows the client to send this many more bytes.
     fn give_back_window(&mut self, bytes: usize) {
-        // It fails only for more bytes than have arrived.
+        // This fails only if more bytes are released than have arrived.
         let _released = self.stream.flow_control().release_capacity(bytes);
         if let Some(connection) = self.connection.take() {
             connection.wake();
@@ -132,7 +134,7 @@ impl Body for Http2Body {
     }
 }
 
-/// A queue of bytes. Only its last piece has unused room.
+/// A byte queue in which only the last chunk has spare capacity.
 #[derive(Default)]
 struct Pieces {
     queue: VecDeque<Vec<u8>>,
@@ -148,7 +150,7 @@ impl Pieces {
             data = rest;
         }
         if !data.is_empty() {
-            // A replica that keeps up takes each frame alone, which then needs no room for others.
+            // A replica that keeps up reads each frame on its own, so the chunk needs no extra capacity.
             let room = if self.queue.is_empty() { data.len() } else { data.len().max(PIECE_BYTES) };
             let mut piece = Vec::with_capacity(room);
             piece.extend_from_slice(data);
@@ -158,7 +160,7 @@ impl Pieces {
 
     fn pop(&mut self) -> Option<Bytes> {
         let mut piece = self.queue.pop_front()?;
-        // The connection to the replica limits the bytes that it queues, not the room around them.
+        // The upstream connection limits the bytes that it queues, but not their unused capacity.
         piece.shrink_to_fit();
         self.bytes -= piece.len();
         Some(piece.into())

@@ -1,4 +1,4 @@
-//! Reads the start of a client's connection: the header of a trusted proxy, the TLS handshake, and the version of HTTP.
+//! Reads the start of a client connection: a trusted proxy's PROXY header, the TLS handshake, and the HTTP version.
 
 use std::io;
 use std::sync::Arc;
@@ -18,25 +18,25 @@ use crate::routes::compiled::TlsTarget;
 use crate::routes::live_route::LiveRoute;
 use crate::worker::Worker;
 
-/// The first bytes from a client that speaks HTTP/2 (RFC 9113, 3.4).
+/// The first bytes that an HTTP/2 client sends (RFC 9113, 3.4).
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Maximum number of bytes of a ClientHello, and of a PROXY header. Browsers send about 2 KiB.
+/// Maximum size of a ClientHello or a PROXY header. Browsers send about 2 KiB.
 const MAX_BYTES: usize = 16 * 1024;
 const READ_BYTES: usize = 2048;
 
-/// The other end of a connection.
+/// The remote end of a connection.
 pub(crate) struct Remote {
     pub(crate) addresses: Addresses,
     pub(crate) scheme: Scheme,
-    /// Whether it is a trusted proxy, whose `X-Forwarded-*` fields are believed.
+    /// Whether it is a trusted proxy, whose `X-Forwarded-*` headers are honored.
     pub(crate) is_trusted: bool,
-    /// Keeps the connection counted until it, or the tunnel made from it, has ended.
+    /// Keeps the connection counted until it, or the tunnel that it was upgraded to, has closed.
     pub(crate) guard: ClientGuard,
 }
 
 /// A connection whose protocol is known.
 pub(super) enum Opened {
-    /// `prefix` has the bytes of HTTP that were read already.
+    /// `prefix` holds the HTTP bytes that were already read.
     Http {
         transport: Transport,
         prefix: Bytes,
@@ -45,7 +45,8 @@ pub(super) enum Opened {
     Passthrough(Replay, Arc<LiveRoute>),
 }
 
-/// The caller sets the deadline. After a PROXY header, `remote` is the client that the header names.
+/// Determines the protocol of a connection. The caller sets the timeout. After a PROXY header, `remote` is the client
+/// named in that header.
 pub(super) async fn open(worker: &Worker, stream: TcpStream, remote: &mut Remote) -> io::Result<Opened> {
     let mut stream = Replay::new(stream);
     if remote.is_trusted
@@ -66,7 +67,7 @@ async fn open_tls(worker: &Worker, mut stream: Replay, remote: &mut Remote) -> i
     let shared = &worker.shared;
     let mut read = Vec::new();
     let hello = read_hello(&mut stream, &mut read).await?;
-    // Clients send no name when they connect to an address.
+    // Clients send no server name when they connect to an IP address.
     let name = hello
         .as_ref()
         .ok()
@@ -128,7 +129,8 @@ async fn read_proxy_header(stream: &mut Replay) -> io::Result<Option<Addresses>>
     Ok(addresses)
 }
 
-/// The inner error means that the bytes are not TLS. The service that publishes port 443 may understand them all the same.
+/// Reads the ClientHello. The inner error means that the bytes are not TLS. The service that publishes port 443 may
+/// still understand them.
 async fn read_hello(stream: &mut Replay, read: &mut Vec<u8>) -> io::Result<io::Result<ClientHello>> {
     let mut reader = HelloReader::default();
     loop {
@@ -138,7 +140,7 @@ async fn read_hello(stream: &mut Replay, read: &mut Vec<u8>) -> io::Result<io::R
     }
 }
 
-/// Reads until the version of HTTP is clear. After ALPN a client sends the preface of HTTP/2 as well.
+/// Reads until the HTTP version is known. A client sends the HTTP/2 preface even after ALPN.
 async fn detect_version(mut transport: Transport) -> io::Result<Opened> {
     let mut read = Vec::with_capacity(HTTP2_PREFACE.len());
     while HTTP2_PREFACE.starts_with(&read) && read.len() < HTTP2_PREFACE.len() {

@@ -1,6 +1,7 @@
-//! Limits how often each client does something, in bounded memory.
+//! Enforces per-client rate limits in bounded memory.
 //!
-//! For each client it keeps one number: the time until which its past uses are paid for (the generic cell rate algorithm).
+//! It uses the generic cell rate algorithm, which stores one number per client: the time by which its past usage is
+//! paid off.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -10,18 +11,19 @@ use std::time::Duration;
 
 use jaco_types::{RateLimit, client_network};
 
-/// Clients with an entry of their own.
+/// Maximum number of clients with their own entry.
 const MAX_CLIENTS: usize = 100_000;
-/// Further clients share this many entries of each subject. So they stay limited, and few of them share with an attacker.
+/// Additional clients share this many entries per subject. They remain rate limited, and few of them share an entry
+/// with an attacker.
 const SHARED_ENTRIES: u64 = 256;
 const SWEEP_MICROS: u64 = 1_000_000;
 
-/// What is limited.
+/// The activity that is rate limited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Subject {
     Handshakes,
     PasswordChecks,
-    /// The requests of the route with this id.
+    /// Requests to the route with this ID.
     Route(u64),
 }
 
@@ -41,12 +43,12 @@ struct Entries {
 }
 
 impl Rates {
-    /// Counts one use at `now`, in microseconds. Over the limit it returns how long the client has to wait.
+    /// Counts one use at `now`, in microseconds. If the limit is exceeded, returns how long the client must wait.
     pub(crate) fn take(&self, subject: Subject, client: IpAddr, limit: RateLimit, now: u64) -> Result<(), Duration> {
         self.with_entry(subject, client, now, |until| pay(*until, limit, now).map(|next| *until = next))
     }
 
-    /// The same without counting.
+    /// Checks the limit without counting a use.
     pub(crate) fn check(&self, subject: Subject, client: IpAddr, limit: RateLimit, now: u64) -> Result<(), Duration> {
         self.with_entry(subject, client, now, |until| pay(*until, limit, now).map(drop))
     }
@@ -67,7 +69,7 @@ impl Rates {
     }
 }
 
-/// An entry's value after one more use, or the time until that use is allowed.
+/// Returns an entry's value after one more use, or the delay until that use is allowed.
 fn pay(paid_until: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
     let cost = 1_000_000 / u64::from(limit.per_second.max(1));
     let next = now.max(paid_until) + cost;

@@ -1,7 +1,8 @@
-//! Pays for the bodies that wait for a replica on one HTTP/2 connection.
+//! Accounts for the memory of the request bodies that one HTTP/2 connection buffers for replicas.
 //!
-//! The windows of a connection are wide, so that an upload is fast over a long way. Each upload has reserved only [`UPLOAD_BYTES`]. A
-//! connection that has more waiting borrows from a pool of the node, and is not read while the pool has no room.
+//! The flow control windows are large, so that uploads are fast over high-latency links. Each upload reserves only
+//! [`UPLOAD_BYTES`]. A connection that buffers more borrows from a node-wide pool, and is not read while that pool is
+//! exhausted.
 
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -12,22 +13,22 @@ use crate::client::http2_body::Inlet;
 use crate::limits::UPLOAD_BYTES;
 use crate::proxy::exchange::Exchange;
 
-/// Memory is borrowed in such steps, so that ordinary uploads rarely touch the budgets.
+/// Memory is borrowed in steps of this size, so that ordinary uploads rarely touch the budgets.
 const STEP: usize = 512 * 1024;
 
-/// Uploads of one connection whose own reservations count towards what may wait.
+/// Maximum number of uploads per connection whose own reservations count toward the buffered bytes.
 const COUNTED_UPLOADS: usize = 16;
 
 pub(super) struct ReadAhead {
     client: Arc<ClientConnection>,
     uploads: Vec<(Inlet, Weak<Exchange>)>,
-    /// Bytes that wait in [two-way](Exchange::is_two_way) requests.
+    /// Bytes buffered for [bidirectional](Exchange::is_bidirectional) requests.
     two_way_bytes: usize,
     /// The connection's share of the pool.
     share: Budget,
-    /// Bytes of the pool.
+    /// Bytes borrowed from the pool.
     borrowed: usize,
-    /// Bytes of the client's memory for requests.
+    /// Bytes reserved from the client's request memory.
     reserved: usize,
 }
 
@@ -40,12 +41,13 @@ impl ReadAhead {
         self.uploads.push((upload, Arc::downgrade(exchange)));
     }
 
-    /// The bytes that wait in two-way requests, in whole steps.
+    /// Returns the bytes buffered for bidirectional requests, rounded down to whole steps.
     pub(super) fn two_way_bytes(&self) -> usize {
         self.two_way_bytes / STEP * STEP
     }
 
-    /// Collects the frames that have arrived. Ready when all that waits is paid for, so that more may be read.
+    /// Collects the frames that have arrived. Ready when memory is reserved for all buffered bytes, so that more may be
+    /// read.
     pub(super) fn poll_paid(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut bytes = 0;
         self.two_way_bytes = 0;
@@ -58,7 +60,7 @@ impl ReadAhead {
             true
         });
         let due = bytes.saturating_sub(self.uploads.len().min(COUNTED_UPLOADS) * UPLOAD_BYTES);
-        // One more step is kept than needed, so that small changes do not touch the budgets each time.
+        // Keep one more step than needed, so that small changes do not touch the budgets every time.
         self.keep_at_most(if due == 0 { 0 } else { due.next_multiple_of(STEP) + STEP });
         if due > 0 {
             self.uploads.iter().for_each(|(upload, _)| upload.wake_when_taken(cx.waker()));
@@ -66,11 +68,12 @@ impl ReadAhead {
         if self.pay(due) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// A two-way request must not wait for the pool: the client's leave to send more of the answer would stay unread, and the
-    /// replica would never take the body. Its client pays instead.
+    /// Reserves memory for `due` bytes. A bidirectional request must not wait for the pool: the client's window updates
+    /// for the response would remain unread, so the replica would never read the body. It uses the client's own memory
+    /// budget instead.
     fn pay(&mut self, due: usize) -> bool {
         let shared = &self.client.worker.shared;
-        // The window is the limit for one connection.
+        // The window already limits each connection.
         let most = (shared.limits.read_ahead, usize::MAX);
         while self.borrowed + self.reserved < due {
             if shared.read_ahead.take(&self.share, STEP, most) {
@@ -84,7 +87,7 @@ impl ReadAhead {
         true
     }
 
-    /// The client's memory is given back first, as its further requests need it.
+    /// Releases the memory above `bytes`. The client's memory is released first, because its other requests need it.
     fn keep_at_most(&mut self, bytes: usize) {
         let surplus = (self.borrowed + self.reserved).saturating_sub(bytes);
         if surplus == 0 {

@@ -1,11 +1,11 @@
 //! Limits how much the HTTP/2 library reads from a client at a time.
 //!
-//! By itself it reads all that has arrived, and keeps each frame with the whole buffer that it was read into. Between two batches the
-//! connection takes those frames out.
+//! Otherwise it would read everything that has arrived, and each frame would retain the entire buffer that it was read
+//! into. The connection drains those frames between batches.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Bytes after which a batch is over. Even if they are all tiny frames, they take a fraction of a megabyte in the library.
+/// A batch ends after this many bytes. Even as tiny frames, they occupy only a fraction of a megabyte in the library.
 const BATCH_BYTES: usize = 8 * 1024;
 
 /// Counts the bytes of the current batch. Shared by a connection and its socket.
@@ -13,7 +13,8 @@ const BATCH_BYTES: usize = 8 * 1024;
 pub(crate) struct ReadBatch(AtomicUsize);
 
 impl ReadBatch {
-    /// While a batch is over, the socket is pending and wakes nobody. The connection must begin the next batch, and read again.
+    /// Returns whether the batch has ended. If so, the socket stays pending without waking any task, and the connection
+    /// must begin the next batch and read again.
     pub(crate) fn is_over(&self) -> bool {
         self.0.load(Relaxed) >= BATCH_BYTES
     }

@@ -1,4 +1,4 @@
-//! Sends a small message with one plain write, by copying its buffers together.
+//! Coalesces the buffers of a small message into a single plain write.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -6,10 +6,10 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Up to this many bytes, copying is cheaper than handing the kernel a list of buffers.
+/// Up to this size, copying is cheaper than a vectored write.
 const COPIED_BYTES: usize = 2048;
 
-/// A stream that joins short lists of buffers into one write.
+/// A stream that coalesces small vectored writes.
 pub(crate) struct SmallWrites<S>(pub(crate) S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for SmallWrites<S> {

@@ -1,4 +1,4 @@
-//! Defines the streams below HTTP: a socket into which bytes can be put back, with or without TLS above it.
+//! Defines the streams beneath HTTP: a socket that bytes can be pushed back into, optionally wrapped in TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -42,7 +42,7 @@ impl AsyncRead for Replay {
     }
 }
 
-/// The stream that carries a client's HTTP.
+/// The stream that carries a client's HTTP traffic.
 pub(crate) enum Transport {
     Plain(Replay),
     Tls(Box<WebStream<Replay>>),
@@ -66,7 +66,7 @@ impl AsyncRead for Transport {
     }
 }
 
-/// Passes all writes on to the type's `writer()`.
+/// Delegates all writes to the type's `writer()`.
 macro_rules! delegate_writes {
     ($type:ty) => {
         impl AsyncWrite for $type {

@@ -17,7 +17,7 @@ fn a_request_reserves_what_it_may_hold() {
     ] {
         assert_eq!(limits.memory_of(head, body), bytes, "{head} {body:?}");
     }
-    // There is memory for a plain request on each connection, of one client and of all clients together.
+    // There is enough memory for a plain request on every connection, both per client and in total.
     assert!(limits.connections_per_client as usize * plain <= limits.memory_per_client);
     assert!(limits.connections as usize * plain <= limits.memory);
 }

@@ -1,7 +1,7 @@
-//! Receives datagrams with the address that they were sent to, and answers from that address.
+//! Receives datagrams together with their destination address, and sends responses from that address.
 //!
-//! Otherwise the kernel would choose the sender by the route to the client. On a host with several addresses that may be another one, and
-//! the client would drop the answer.
+//! Otherwise the kernel would choose the source address based on the route to the client. On a host with several
+//! addresses, it may pick a different one, and the client would drop the response.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,15 +14,15 @@ use nix::sys::socket::{
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// The two ends of a datagram from a client.
+/// The destination and source of a client's datagram.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ends {
-    /// Unspecified if the kernel did not tell, or if no answer can come from it.
+    /// Unspecified if the kernel did not report it, or if it cannot be the source of a response.
     pub(super) asked: IpAddr,
     pub(super) client: SocketAddr,
 }
 
-/// Makes the kernel tell the asked address. A socket of IPv6 gets datagrams of both families.
+/// Makes the kernel report the destination address. An IPv6 socket receives datagrams of both families.
 pub(super) fn enable(socket: &std::net::UdpSocket) -> io::Result<()> {
     setsockopt(socket, sockopt::Ipv4PacketInfo, &true)?;
     if socket.local_addr()?.is_ipv6() {
@@ -31,7 +31,7 @@ pub(super) fn enable(socket: &std::net::UdpSocket) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the length of the datagram, and its ends. Safe to cancel.
+/// Receives a datagram, and returns its length and addresses. Cancel safe.
 pub(super) async fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, Ends)> {
     let attempt = || {
         let mut parts = [IoSliceMut::new(buffer)];
@@ -52,7 +52,7 @@ fn address_of(address: &SockaddrStorage) -> Option<SocketAddr> {
 
 fn asked_in(message: &ControlMessageOwned) -> Option<IpAddr> {
     if let ControlMessageOwned::Ipv4PacketInfo(info) = message {
-        // For a broadcast this field has the host's own address.
+        // For a broadcast, this field contains the host's own address.
         return Some(Ipv4Addr::from(info.ipi_spec_dst.s_addr.to_ne_bytes()).into());
     }
     let ControlMessageOwned::Ipv6PacketInfo(info) = message else { return None };

@@ -1,7 +1,8 @@
-//! Keeps the UDP flows of a node, and decides which flow ends when there are too many. Pure.
+//! Tracks a node's UDP flows, and decides which flow to evict when there are too many. Pure.
 //!
-//! The sender's address of a datagram may be forged. So flows that are not proven end first. A flow is proven when its client has sent
-//! another datagram after an answer: a sender with a forged address does not see the answer, and can only guess.
+//! The source address of a datagram may be spoofed, so unproven flows are evicted first. A flow is proven once its
+//! client sends another datagram after a response. A sender with a spoofed address never sees the response, and can
+//! only guess.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -11,22 +12,22 @@ use jaco_types::client_network;
 #[cfg(test)]
 mod tests;
 
-/// The address and published port that the client asks, and its own address.
+/// The destination address with the published port, and the client address.
 pub(super) type FlowKey = (SocketAddr, SocketAddr);
 
-/// A flow in use moves up in the order at most once in this time, so that frequent datagrams cost little.
+/// An active flow is reranked at most once per interval, so that frequent datagrams are cheap.
 const STEP_MS: u64 = 1000;
 
-/// The order in which flows end: unproven flows before proven ones, then by their last use.
+/// The eviction order: unproven flows before proven ones, then least recently used first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     proven: bool,
     used_ms: u64,
-    /// Distinguishes flows with the same time of use.
+    /// Breaks ties between flows that were last used at the same time.
     number: u64,
 }
 
-/// All flows of a node, each with a value of the caller.
+/// All flows of a node, each with a caller-defined value.
 pub(super) struct FlowTable<T> {
     most: usize,
     most_per_client: usize,
@@ -48,8 +49,8 @@ impl<T> FlowTable<T> {
         }
     }
 
-    /// Finds the flow of a client that has just sent a datagram, and notes its use. `answered` says whether the client had an answer
-    /// before.
+    /// Finds the flow of a client that just sent a datagram, and records its use. `responded` returns whether the
+    /// client has already received a response.
     pub(super) fn used(&mut self, key: &FlowKey, now_ms: u64, answered: impl FnOnce(&T) -> bool) -> Option<&T> {
         let (rank, flow) = self.flows.get(key)?;
         let proven = rank.proven || answered(flow);
@@ -60,7 +61,7 @@ impl<T> FlowTable<T> {
         self.flows.get(key).map(|(_, flow)| flow)
     }
 
-    /// Adds a new flow. Returns the flow that was removed for it, if its client or all clients together have too many.
+    /// Adds a new flow. Returns the flow that was evicted for it, if the per-client or total limit was reached.
     pub(super) fn add(&mut self, key: FlowKey, now_ms: u64, flow: T) -> Option<T> {
         let of_client = self.ranked_by_client.get(&client_network(key.1.ip()));
         let evicted = match of_client.filter(|flows| flows.len() >= self.most_per_client) {
@@ -74,7 +75,8 @@ impl<T> FlowTable<T> {
         evicted.map(|(_, flow)| flow)
     }
 
-    /// Removes a flow. `is_same` says whether it is the flow that the caller knows: a newer flow may have taken its key.
+    /// Removes a flow. `is_same` returns whether it is the flow that the caller means, because a newer flow may have
+    /// reused the key.
     pub(super) fn remove(&mut self, key: &FlowKey, is_same: impl FnOnce(&T) -> bool) {
         if self.flows.get(key).is_some_and(|(_, flow)| is_same(flow)) {
             self.unrank(key);

@@ -1,4 +1,4 @@
-//! Finds out which program has a port that cannot be opened, from the kernel's tables.
+//! Uses the kernel's socket tables to identify the process that is using an unavailable port.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,26 +13,27 @@ const HELD: &str = "another program has it";
 /// State LISTEN in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
 
-/// Ports whose holders are searched for. Each search goes through all processes, and a deployment may publish a thousand ports.
+/// Maximum number of ports whose owners are looked up. Each lookup scans all processes, and a deployment may publish a
+/// thousand ports.
 const MAX_SEARCHED: usize = 4;
-/// Time after which the holder of a port is searched for again.
+/// How long the owner of a port is cached.
 const KNOWN_FOR: Duration = Duration::from_secs(60);
 
-/// A socket that has a port.
+/// A socket that is bound to a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Socket {
     inode: u64,
     user: u32,
 }
 
-/// Remembers the holders found so far: ports are tried again every second, which is too often for a new search.
+/// Caches the port owners. Ports are retried every second, which is too often for a new lookup.
 #[derive(Default)]
 pub(super) struct Holders {
     known: BTreeMap<PortKey, (Instant, String)>,
 }
 
 impl Holders {
-    /// Explains why a port cannot be opened, and names the program that has it if this process may see that.
+    /// Explains why a port cannot be opened, and names the process that uses it if that process is visible.
     pub(super) fn explain(&mut self, key: PortKey, error: &io::Error) -> String {
         if error.kind() != io::ErrorKind::AddrInUse {
             return format!("it cannot be opened: {error}");
@@ -49,7 +50,7 @@ impl Holders {
         }
     }
 
-    /// Forgets ports that are open now, or no longer published.
+    /// Forgets ports that have been opened or are no longer published.
     pub(super) fn retain(&mut self, fails: impl Fn(&PortKey) -> bool) {
         self.known.retain(|key, _| fails(key));
     }
@@ -83,7 +84,8 @@ fn socket_in(table: &str, protocol: Protocol, port: u16) -> Option<Socket> {
     })
 }
 
-/// The name of the process that has the socket open; `None` when it belongs to a user whose processes this one may not see.
+/// Returns the name of the process that has the socket open, or `None` if its user's processes are not visible to this
+/// process.
 fn process_with(socket: Socket) -> Option<String> {
     let wanted = format!("socket:[{}]", socket.inode);
     let process =

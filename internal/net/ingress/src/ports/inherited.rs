@@ -1,4 +1,4 @@
-//! Hands the sockets of published ports to a keeper, and takes them back after a restart.
+//! Hands the sockets of published ports to a keeper, such as systemd, and adopts them again after a restart.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,20 +11,21 @@ use socket2::{SockRef, Type};
 use super::port::PortKey;
 use crate::listen;
 
-/// Keeps duplicates of the sockets of published ports for the next process, as a service manager can. While one is kept, connections
-/// and datagrams that arrive after [`Ingress::stop`](crate::Ingress::stop) wait in the socket's queue.
+/// Keeps duplicates of the published port sockets for the next process, as a service manager can. While a socket is
+/// kept, connections and datagrams that arrive after [`Ingress::stop`](crate::Ingress::stop) wait in its queue.
 ///
-/// Its methods are called on the thread that serves all ports, in the order in which ports open and close; they must return quickly.
+/// The methods are called on the thread that serves all ports, in the order in which ports open and close. They must
+/// return quickly.
 pub trait PortKeeper: std::fmt::Debug + Send + Sync {
-    /// Keeps the socket of a port that was opened. Called for inherited sockets as well, which the keeper may have already.
+    /// Keeps the socket of a newly opened port. Also called for inherited sockets, which the keeper may already have.
     fn keep(&self, protocol: Protocol, port: u16, socket: BorrowedFd<'_>);
 
-    /// Drops the socket of a port that was closed for good; not called when the ingress stops. Until the duplicate is closed, the port
-    /// stays taken.
+    /// Drops the socket of a permanently closed port. Not called when the ingress shuts down. The port remains in use
+    /// until the duplicate is closed.
     fn forget(&self, protocol: Protocol, port: u16);
 }
 
-/// Keeps nothing: ports are closed between two processes.
+/// Keeps nothing, so ports are closed during a restart.
 #[derive(Debug)]
 pub(crate) struct NoKeeper;
 
@@ -44,7 +45,8 @@ pub enum PortSocket {
 }
 
 impl PortSocket {
-    /// Binds `address`. If that stands for both families and cannot be had, binds IPv4 alone: another program may have the port for IPv6.
+    /// Binds `address`. If it is the dual-stack wildcard and cannot be bound, falls back to IPv4 only, because another
+    /// process may be using the port on IPv6.
     pub(super) fn bind_widest(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
         match PortSocket::bind(key, address) {
             Err(_) if address == Ipv6Addr::UNSPECIFIED => PortSocket::bind(key, Ipv4Addr::UNSPECIFIED.into()),
@@ -60,7 +62,7 @@ impl PortSocket {
         }
     }
 
-    /// The socket's transport protocol.
+    /// Returns the socket's transport protocol.
     pub fn protocol(&self) -> Protocol {
         match self {
             PortSocket::Tcp(_) => Protocol::Tcp,
@@ -68,7 +70,7 @@ impl PortSocket {
         }
     }
 
-    /// The address that the socket is bound to.
+    /// Returns the address that the socket is bound to.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             PortSocket::Tcp(listener) => listener.local_addr(),
@@ -76,7 +78,7 @@ impl PortSocket {
         }
     }
 
-    /// Makes an inherited socket ready for use. Returns false if it cannot take connections or datagrams.
+    /// Prepares an inherited socket for use. Returns false if it cannot accept connections or receive datagrams.
     fn prepare(&self) -> io::Result<bool> {
         let (socket, kind) = match self {
             PortSocket::Tcp(listener) => (SockRef::from(listener), Type::STREAM),
@@ -86,7 +88,7 @@ impl PortSocket {
         Ok(socket.r#type()? == kind && (kind == Type::DGRAM || socket.is_listener()?))
     }
 
-    /// Closes the socket and, for TCP, takes every duplicate of it out of service.
+    /// Closes the socket. For TCP, this also stops all its duplicates from listening.
     fn close(self) {
         match self {
             PortSocket::Tcp(listener) => stop_listening(&listener),
@@ -95,21 +97,21 @@ impl PortSocket {
     }
 }
 
-/// Stops a socket and all its duplicates from listening. Otherwise a duplicate that a keeper still has would queue connections that no
-/// process accepts, and would keep the next listener from being opened.
+/// Stops a socket and all its duplicates from listening. Otherwise a duplicate that a keeper still holds would queue
+/// connections that no process accepts, and would prevent the next listener from opening.
 pub(super) fn stop_listening(listener: &impl AsFd) {
     if let Err(error) = SockRef::from(listener).shutdown(Shutdown::Both) {
         tracing::debug!(%error, "a listener was closed already");
     }
 }
 
-/// Inherited sockets that no table has named yet.
+/// Inherited sockets that no table has listed yet.
 #[derive(Debug, Default)]
 pub(super) struct Unclaimed(BTreeMap<PortKey, PortSocket>);
 
 impl Unclaimed {
-    /// Takes the inherited sockets. Those that cannot be used are closed at once, here and at the keeper, so that their ports can be
-    /// bound again.
+    /// Adopts the inherited sockets. Unusable ones are closed immediately, both here and in the keeper, so that their
+    /// ports can be bound again.
     pub(super) fn new(inherited: Vec<PortSocket>, address: IpAddr, keeper: &dyn PortKeeper) -> Unclaimed {
         let mut unclaimed = Unclaimed::default();
         for socket in inherited {
@@ -132,12 +134,12 @@ impl Unclaimed {
         unclaimed
     }
 
-    /// Takes out the socket of a port that a table names.
+    /// Removes and returns the socket for a port that a table lists.
     pub(super) fn take(&mut self, key: PortKey) -> Option<PortSocket> {
         self.0.remove(&key)
     }
 
-    /// Closes the remaining sockets for good.
+    /// Closes the remaining sockets permanently.
     pub(super) fn close(&mut self, keeper: &dyn PortKeeper) {
         for (key, socket) in std::mem::take(&mut self.0) {
             tracing::info!(protocol = key.0.as_str(), port = key.1, "an inherited port is published no longer");

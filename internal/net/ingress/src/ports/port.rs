@@ -1,4 +1,4 @@
-//! Defines a published port, and the counts of connections and flows that all ports of a node share.
+//! Defines a published port, and the connection and flow counts that all ports of a node share.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,20 +14,20 @@ use crate::limits::Limits;
 use crate::shared::Shared;
 use crate::upstream::Upstream;
 
-/// Protocol and number.
+/// Protocol and port number.
 pub(super) type PortKey = (Protocol, u16);
 
-/// A published port, as its listener and its connections use it.
+/// A published port, as used by its listener and connections.
 #[derive(Clone)]
 pub(super) struct Port {
     pub(super) shared: Arc<Shared>,
     pub(super) shares: Arc<Shares>,
     pub(super) key: PortKey,
-    /// Cancelled when the port leaves the table, or the ingress stops.
+    /// Canceled when the port is removed from the table or the ingress shuts down.
     pub(super) closed: CancellationToken,
 }
 
-/// How much each client uses of all published ports of the node.
+/// Per-client usage across all published ports of the node.
 pub(super) struct Shares {
     /// Counts TCP connections.
     pub(super) clients: Arc<ClientCount>,
@@ -52,8 +52,8 @@ pub(super) struct Flow {
     pub(super) socket: UdpSocket,
     pub(super) upstream: Arc<Upstream>,
     pub(super) used_ms: AtomicU64,
-    /// The replica has answered.
+    /// Whether the replica has responded.
     pub(super) answered: AtomicBool,
-    /// Notified when the flow must end: to make room for another one, or because its replica can no longer be used.
+    /// Notified when the flow must end, because it was evicted or its replica is no longer usable.
     pub(super) ended: Notify,
 }

@@ -1,4 +1,5 @@
-//! Serves a published TCP port: each connection goes to the less loaded of two replicas, or to another one if that cannot be reached.
+//! Serves a published TCP port. Each connection goes to the less loaded of two replicas, or to another replica if that
+//! one is unreachable.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,7 +16,7 @@ use crate::listen::prepare;
 use crate::proxy_protocol::Addresses;
 use crate::upstream::relay::relay;
 
-/// Pause after the system had no descriptor or memory for a new connection.
+/// Delay after the system ran out of file descriptors or memory for a new connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<RelayThreads>) {
@@ -23,7 +24,7 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<R
     loop {
         let full = connections.len() >= port.shared.limits.tcp_connections;
         tokio::select! {
-            // Polled first: after the listener was closed, every `accept` fails.
+            // Polled first, because every `accept` fails once the listener is closed.
             biased;
             () = port.closed.cancelled() => break,
             Some(_ended) = connections.join_next() => {}
@@ -37,7 +38,7 @@ pub(super) async fn serve(port: Port, listener: Arc<TcpListener>, threads: Arc<R
         }
     }
     drop(listener);
-    // Connections that are still open after that end when the set is dropped.
+    // Connections that are still open after the timeout are closed when the set is dropped.
     let finished = async { while connections.join_next().await.is_some() {} };
     let _in_time = timeout(port.shared.limits.port_linger, finished).await;
 }
@@ -47,7 +48,8 @@ fn admit(port: &Port, stream: TcpStream, client: SocketAddr, threads: &RelayThre
         tracing::debug!(port = port.key.1, %client, "a client has too many connections through published ports");
         return;
     };
-    // A socket belongs to the runtime that made it, which would have to wake the other thread for each read.
+    // A socket is registered with the runtime that created it, which would have to wake the other thread for every
+    // read.
     let Ok(stream) = stream.into_std() else { return };
     let port = port.clone();
     let forwarded = async move {

@@ -1,15 +1,15 @@
-//! Spreads the TCP connections of published ports over several threads.
+//! Distributes the TCP connections of published ports across several threads.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::runtime::Handle;
 use tokio_util::sync::DropGuard;
 
-/// The threads that relay connections beside the one that accepts them.
+/// The threads that relay connections, in addition to the thread that accepts them.
 pub(crate) struct RelayThreads {
     others: Vec<Handle>,
     connections: AtomicUsize,
-    /// The other threads end when this is dropped, which is after their last connection.
+    /// The other threads exit when this is dropped, which happens after their last connection closes.
     _in_use: DropGuard,
 }
 
@@ -18,7 +18,7 @@ impl RelayThreads {
         RelayThreads { others, connections: AtomicUsize::new(0), _in_use: in_use }
     }
 
-    /// The runtime for the next connection. The threads take turns, the calling one included.
+    /// Returns the runtime for the next connection, in round-robin order that includes the calling thread.
     pub(super) fn next(&self) -> Handle {
         let turn = self.connections.fetch_add(1, Relaxed) % (self.others.len() + 1);
         self.others.get(turn).cloned().unwrap_or_else(Handle::current)

@@ -1,4 +1,4 @@
-//! Serves a published UDP port: each client address has one flow, with its own socket to one replica.
+//! Serves a published UDP port. Each client address has one flow, with its own socket to one replica.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,7 +21,7 @@ const DATAGRAM_BYTES: usize = 65_536;
 pub(super) async fn serve(port: Port, listener: UdpSocket) {
     let closed = port.closed.clone();
     let listener = Arc::new(Listener { socket: listener, answer: Mutex::new(vec![0; DATAGRAM_BYTES]), port });
-    // Owns one task per flow, which carries the answers back to the client.
+    // Owns one task per flow, which relays the responses to the client.
     let mut answers = JoinSet::new();
     let mut datagram = vec![0; DATAGRAM_BYTES];
     loop {
@@ -29,7 +29,8 @@ pub(super) async fn serve(port: Port, listener: UdpSocket) {
             () = closed.cancelled() => return,
             Some(_ended) = answers.join_next() => {}
             received = asked::receive(&listener.socket, &mut datagram) => {
-                // An error here was caused by an earlier answer to a client that has vanished; the next datagram is unaffected.
+                // An error here results from an earlier response to a client that is gone. The next datagram is
+                // unaffected.
                 if let Ok((length, ends)) = received
                     && let Some(data) = datagram.get(..length)
                 {
@@ -43,7 +44,7 @@ pub(super) async fn serve(port: Port, listener: UdpSocket) {
 struct Listener {
     port: Port,
     socket: UdpSocket,
-    /// The buffer for one answer at a time; one for each flow would take too much memory.
+    /// One response buffer for all flows, because a buffer per flow would use too much memory.
     answer: Mutex<Vec<u8>>,
 }
 
@@ -56,10 +57,10 @@ impl Listener {
         ((ends.asked, self.port.key.1).into(), ends.client)
     }
 
-    /// Forwards one datagram. If it cannot be sent, it is lost, as datagrams may be.
+    /// Forwards one datagram. If it cannot be sent, it is dropped, as UDP allows.
     async fn forward(self: &Arc<Self>, ends: Ends, data: &[u8], answers: &mut JoinSet<()>) {
         let Some(set) = self.port.shared.table.load().ports.get(&self.port.key).cloned() else { return };
-        // Two tries: that a replica is gone shows only when the next datagram fails.
+        // Try twice, because a dead replica is detected only when the next datagram fails.
         for _ in 0..2 {
             let Some(flow) = self.flow_of(ends, &set).or_else(|| self.open(ends, &set, answers)) else { return };
             match flow.socket.send(data).await {
@@ -73,7 +74,7 @@ impl Listener {
         }
     }
 
-    /// The client's flow, unless its replica may no longer be used.
+    /// Returns the client's flow, unless its replica is no longer usable.
     fn flow_of(&self, ends: Ends, set: &UpstreamSet) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
         let key = self.key_of(ends);
@@ -127,7 +128,7 @@ fn connected(address: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket)
 }
 
-/// Carries the answers of one flow back to its client. The flow is removed from the table when this is dropped.
+/// Relays one flow's responses to its client. Dropping it removes the flow from the table.
 struct ReturnPath {
     listener: Arc<Listener>,
     key: FlowKey,
@@ -136,7 +137,7 @@ struct ReturnPath {
 }
 
 impl ReturnPath {
-    /// Runs until the flow is idle for too long or must end, or until its replica is withdrawn or gone.
+    /// Runs until the flow times out or is ended, or until its replica is withdrawn or gone.
     async fn run(self) {
         let limits = &self.listener.port.shared.limits;
         let withdrawn = self.in_flight.upstream().until_withdrawn();

@@ -1,10 +1,10 @@
-//! Writes the published ports that this node cannot open into the node's status. Pure.
+//! Records the published ports that this node cannot open in the node status. Pure.
 
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, NodeId, NodeStatus, PORTS_DETAIL, UnavailablePorts, write_unavailable_ports};
 
-/// A transaction that puts these ports into the node's status; other details of the status stay. `None` if the status names them
-/// already, or if the node has no status yet. Other nodes may still serve the ports.
+/// Returns a transaction that records these ports in the node status and preserves its other details. Returns `None` if
+/// the status is already up to date, or if the node has no status yet. Other nodes may still serve the ports.
 pub fn unavailable_ports_report(view: &View, node: NodeId, conditions: &UnavailablePorts) -> Option<Transaction> {
     let key = node.to_string();
     let before = view.get::<NodeStatus>(&key)?;

@@ -1,4 +1,4 @@
-//! Makes one try of a request at one replica, on a pooled connection or a new one.
+//! Makes one attempt to send a request to one replica, on a pooled or new connection.
 
 use std::sync::Arc;
 
@@ -12,21 +12,21 @@ use crate::upstream::http2_pool::Window;
 use crate::upstream::{InFlightGuard, connect};
 use crate::worker::Worker;
 
-/// The head of a replica's answer, and the connection on which its body follows.
+/// The head of a replica's response, and the connection on which the body follows.
 pub(super) struct Answer {
     pub(super) response: Response<Incoming>,
     pub(super) borrowed: BorrowedConnection,
 }
 
-/// Why a try failed.
+/// Why an attempt failed.
 pub(super) enum Failure {
     /// No connection could be opened, so the request was not sent.
     Unconnected(Box<Request<RequestBody>>),
-    /// The connection ended before an answer began; `request` is there if it was never written.
+    /// The connection closed before the response started. `request` is set if it was never written.
     Unanswered { request: Option<Box<Request<RequestBody>>>, reused: bool },
-    /// An h2c replica has said that it did not process the request.
+    /// An h2c replica reported that it did not process the request.
     Unprocessed { reused: bool },
-    /// The answer is not valid HTTP.
+    /// The response is not valid HTTP.
     Unreadable,
 }
 
@@ -127,7 +127,8 @@ fn failure_of(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, 
     }
 }
 
-/// The library gives the error of a GOAWAY only to the streams after the last one that the replica has processed.
+/// Returns whether the replica did not process the request. The library reports a GOAWAY error only to streams after
+/// the last one that the replica processed.
 fn is_unprocessed(error: &hyper::Error) -> bool {
     let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
     cause.is_some_and(|cause| {

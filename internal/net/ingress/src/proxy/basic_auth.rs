@@ -1,4 +1,4 @@
-//! Checks the user and the password of a request against the bcrypt hashes of its route.
+//! Verifies a request's user name and password against the bcrypt hashes of its route.
 
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
@@ -14,7 +14,8 @@ use crate::client::rates::Subject;
 use crate::routes::live_route::{LiveRoute, RouteState};
 use crate::shared::Shared;
 
-/// Replaces `Authorization` by `X-Forwarded-User`, so that the service never sees the password.
+/// Verifies the credentials, and replaces `Authorization` with `X-Forwarded-User` so that the service never sees the
+/// password.
 pub(super) async fn check(
     shared: &Shared,
     route: &LiveRoute,
@@ -23,26 +24,27 @@ pub(super) async fn check(
 ) -> Result<(), Refusal> {
     let Credentials { user, password } = take_credentials(headers).ok_or(Refusal::Unauthorized)?;
     let users = &route.options.basic_auth;
-    // An unknown user takes as long as a known one, so the time does not tell which users exist.
+    // An unknown user takes as long as a known one, so timing does not reveal which users exist.
     let hash = users.get(&user).or_else(|| users.values().next()).ok_or(Refusal::Unauthorized)?.clone();
     let digest: [u8; 32] = Sha256::new().chain_update(hash.reveal()).chain_update(&password).finalize().into();
     let logins = || route.state.logins.lock().unwrap_or_else(PoisonError::into_inner);
     let is_known = || users.contains_key(&user) && logins().get(&user) == Some(&digest);
     let limit = shared.limits.password_checks;
     let now = || shared.clock.now_micros();
-    // This comes before the known logins: otherwise a client over its limit could go on guessing against them, without bcrypt.
+    // This precedes the cache of verified passwords. Otherwise a rate-limited client could keep guessing against the
+    // cache, bypassing bcrypt.
     shared.rates.check(Subject::PasswordChecks, client, limit, now()).map_err(Refusal::RateLimited)?;
     if !is_known() {
         shared.rates.take(Subject::PasswordChecks, client, limit, now()).map_err(Refusal::RateLimited)?;
         let turn = await_turn(shared, &route.state).await?;
         let verify = move || {
-            // The turn lasts as long as the work, even if the client leaves.
+            // Hold the permit until the work is done, even if the client disconnects.
             let _turn = turn;
             bcrypt::verify(password, hash.reveal()).unwrap_or(false)
         };
-        // Another request with the same password may have had its turn meanwhile.
+        // Another request with the same password may have been verified in the meantime.
         let is_right = is_known() || tokio::task::spawn_blocking(verify).await.unwrap_or(false);
-        // The password of an unknown user was compared with another user's hash.
+        // An unknown user's password was compared with another user's hash.
         let user_exists = users.contains_key(&user);
         if !is_right || !user_exists {
             return Err(Refusal::Unauthorized);
@@ -55,8 +57,8 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Waits for the right to run bcrypt. Only one request of each route stands in the common queue, so a flood on one route cannot shut
-/// out the others.
+/// Waits for the permit to run bcrypt. Only one request per route waits in the shared queue, so a flood on one route
+/// cannot starve the others.
 async fn await_turn(shared: &Shared, route: &RouteState) -> Result<OwnedSemaphorePermit, Refusal> {
     let queued = async {
         let _first_of_route = route.password_queue.lock().await;
@@ -66,7 +68,7 @@ async fn await_turn(shared: &Shared, route: &RouteState) -> Result<OwnedSemaphor
     waited.ok().and_then(Result::ok).ok_or(Refusal::AuthUnavailable)
 }
 
-/// Has no `Debug`, so that it cannot get into a log.
+/// Deliberately does not implement `Debug`, so that it cannot end up in a log.
 struct Credentials {
     user: String,
     password: String,

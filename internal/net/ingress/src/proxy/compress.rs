@@ -1,4 +1,4 @@
-//! Decides whether an answer is compressed, and compresses it piece by piece.
+//! Decides whether to compress a response, and compresses it chunk by chunk.
 
 use std::io::{self, Write};
 
@@ -15,12 +15,12 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::headers::has_token;
 
-/// A smaller answer fits into one packet anyway.
+/// A smaller response fits in one packet anyway.
 const MIN_BYTES: u64 = 1024;
 /// A window of 128 KiB keeps a zstd encoder below 1 MiB.
 const ZSTD_WINDOW_LOG: u32 = 17;
 
-/// The first of the route's encodings that the client accepts.
+/// Returns the first of the route's encodings that the client accepts.
 pub(super) fn choose(offered: &[Encoding], request: &HeaderMap) -> Option<Encoding> {
     let accepts = |item: &str, encoding: Encoding| {
         let (name, weight) = item.split_once(';').unwrap_or((item, ""));
@@ -39,7 +39,7 @@ fn is_compressible(answer: &Response<impl Body>) -> bool {
         headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next()).unwrap_or_default().trim();
     let is_text =
         kind.starts_with("text/") || ["json", "xml", "javascript", "wasm"].iter().any(|end| kind.ends_with(end));
-    // A stream of events would keep its encoder for hours, and gRPC has a compression of its own.
+    // An event stream would hold its encoder for hours, and gRPC has its own compression.
     let is_stream = kind == "text/event-stream"
         || kind.starts_with("application/grpc")
         || headers.contains_key(http::header::TRAILER);
@@ -51,7 +51,7 @@ fn is_compressible(answer: &Response<impl Body>) -> bool {
         && !headers.get_all(CACHE_CONTROL).iter().any(|value| has_token(value, "no-transform"))
 }
 
-/// The encoder of one answer.
+/// The encoder for one response.
 pub(crate) struct Encoder {
     codec: Codec,
     _permit: OwnedSemaphorePermit,
@@ -63,7 +63,8 @@ enum Codec {
 }
 
 impl Encoder {
-    /// Changes the answer's head for compression. `None` if the answer stays as it is, also for lack of a permit.
+    /// Updates the response head for compression. Returns `None` if the response stays uncompressed, including when no
+    /// permit is available.
     pub(super) fn begin(
         answer: &mut Response<impl Body>,
         encoding: Option<Encoding>,
@@ -86,7 +87,7 @@ impl Encoder {
         headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.as_str()));
         headers.remove(CONTENT_LENGTH);
         headers.remove(ACCEPT_RANGES);
-        // A strong tag promises the same bytes.
+        // A strong ETag promises identical bytes.
         let strong = headers.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""));
         if let Some(weak) = strong.and_then(|tag| HeaderValue::try_from([b"W/", tag.as_bytes()].concat()).ok()) {
             headers.insert(ETAG, weak);
@@ -94,7 +95,8 @@ impl Encoder {
         Some(Box::new(Encoder { codec, _permit: permit }))
     }
 
-    /// Compresses a piece, and flushes: the client of a streamed answer must not wait for the next piece.
+    /// Compresses a chunk and flushes it, because the client of a streamed response must not have to wait for the next
+    /// chunk.
     pub(super) fn encode(&mut self, piece: &[u8]) -> io::Result<Bytes> {
         let write = |encoder: &mut dyn Write| encoder.write_all(piece).and_then(|()| encoder.flush());
         let output = match &mut self.codec {
@@ -104,7 +106,7 @@ impl Encoder {
         Ok(std::mem::take(output?).into())
     }
 
-    /// The last bytes.
+    /// Finishes the stream, and returns its final bytes.
     pub(super) fn finish(self) -> io::Result<Bytes> {
         match self.codec {
             Codec::Gzip(encoder) => encoder.finish().map(Bytes::from),

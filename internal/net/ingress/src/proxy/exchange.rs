@@ -1,8 +1,9 @@
-//! Limits the memory of one request and its answer, and notices when their client does not keep up.
+//! Bounds the memory of one request and its response, and detects a client that does not keep up.
 //!
-//! An answer is passed on piece by piece: the next piece is fetched from the replica only when the client's socket has taken the one
-//! before. So however slowly a client reads, its answer holds two pieces: the current one, and one that was read ahead. Memory for them
-//! is reserved before the request is forwarded, together with memory for its head and for the buffered part of its body.
+//! A response is forwarded chunk by chunk: the next chunk is fetched from the replica only after the previous one was
+//! written to the client socket. However slowly a client reads, its response therefore holds two chunks: the current
+//! one, and one that was read ahead. Memory for them is reserved before the request is forwarded, along with memory for
+//! the request head and the buffered part of the body.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,25 +15,27 @@ use bytes::{Buf, Bytes};
 use crate::client::ClientConnection;
 use crate::client::activity::{TimerDecision, mark};
 
-/// The state of one request and its answer, shared by their bodies, the piece on its way, and the timer of the stream. Times are
-/// microseconds of the ingress' clock; 0 means that there is nothing to wait for.
+/// The state of one request and its response, shared by their bodies, the chunk being sent, and the stream timer. Times
+/// are in microseconds of the ingress clock, and 0 means that nothing is pending.
 pub(crate) struct Exchange {
     pub(crate) client: Arc<ClientConnection>,
     reserved: AtomicUsize,
-    /// Since when a piece of the answer waits for the client to take it.
+    /// Since when a response chunk has been waiting for the client to read it.
     piece_since: AtomicU64,
-    /// Bytes that the client had taken from its whole connection at `piece_since`.
+    /// Bytes that had been sent on the entire connection at `chunk_since`.
     taken_before_piece: AtomicU64,
-    /// Since when the ingress waits for more of the request's body. Only for HTTP/2; an HTTP/1 connection has one request at a time, and
-    /// its `Activity` has this field.
+    /// Since when the ingress has been waiting for more of the request body. HTTP/2 only: an HTTP/1 connection handles
+    /// one request at a time, so its `Activity` tracks this.
     body_awaited_since: AtomicU64,
-    /// Since when the ingress waits for the replica to take a piece of the request's body. Only for HTTP/2, as above.
+    /// Since when the ingress has been waiting for the replica to accept a chunk of the request body. HTTP/2 only, as
+    /// above.
     body_offered_since: AtomicU64,
-    /// An answer has begun. From then on the request's body may pause, as calls that stream in both directions do.
+    /// Whether the response has started. From then on, the request body may pause, as it does in bidirectional
+    /// streaming calls.
     answered: AtomicBool,
-    /// It is a call to an h2c replica with a body of unknown length.
+    /// Whether this is a call to an h2c replica with a body of unknown length.
     is_streaming_call: AtomicBool,
-    /// The task that waits until it may fetch the next piece.
+    /// The task that is waiting to fetch the next chunk.
     waiting_task: Mutex<Option<Waker>>,
 }
 
@@ -51,8 +54,8 @@ impl Exchange {
         })
     }
 
-    /// Reserves the memory for a request from the sizes of its head and body. Returns false if its client, or all clients together, hold
-    /// too much already.
+    /// Reserves memory for a request, given the sizes of its head and body. Returns false if the per-client or total
+    /// memory limit would be exceeded.
     pub(crate) fn reserve(&self, head: usize, body: Option<u64>) -> bool {
         self.reserve_more(self.client.worker.shared.limits.memory_of(head, body))
     }
@@ -65,13 +68,13 @@ impl Exchange {
         granted
     }
 
-    /// Gives back what [`Exchange::reserve_more`] has granted, before the request ends.
+    /// Releases memory from [`Exchange::reserve_more`] before the request ends.
     pub(crate) fn give_back(&self, bytes: usize) {
         self.reserved.fetch_sub(bytes, Relaxed);
         self.client.give_back(bytes);
     }
 
-    /// Notes whether the ingress waits for the client to send more of the request's body.
+    /// Records whether the ingress is waiting for the client to send more of the request body.
     pub(crate) fn body_awaited(&self, awaited: bool) {
         let activity = &self.client.activity;
         if activity.is_multiplexed() {
@@ -81,7 +84,7 @@ impl Exchange {
         }
     }
 
-    /// Notes whether the ingress waits for the replica to take a piece of the request's body.
+    /// Records whether the ingress is waiting for the replica to accept a chunk of the request body.
     pub(crate) fn body_offered(&self, offered: bool) {
         let activity = &self.client.activity;
         if activity.is_multiplexed() {
@@ -99,7 +102,8 @@ impl Exchange {
         self.is_streaming_call.store(true, Relaxed);
     }
 
-    /// Whether the replica may leave the request's body untaken for long, for example until the client has taken more of the answer.
+    /// Returns whether the replica may leave the request body unread for a long time, for example until the client has
+    /// read more of the response.
     pub(crate) fn is_two_way(&self) -> bool {
         self.answered.load(Relaxed) || self.is_streaming_call.load(Relaxed)
     }
@@ -108,10 +112,11 @@ impl Exchange {
         self.waiting_task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Ready when the next piece may be fetched.
+    /// Ready when the next chunk may be fetched.
     pub(crate) fn poll_taken(&self, cx: &mut Context<'_>) -> Poll<()> {
         if self.piece_since.load(Relaxed) != 0 {
-            // Checked again under the lock: if the piece is taken just now, the waker must be there to be woken.
+            // Check again under the lock: if the chunk is being sent right now, the waker must be registered in time to
+            // be woken.
             let mut waiting_task = self.waiting_task();
             if self.piece_since.load(Relaxed) != 0 {
                 *waiting_task = Some(cx.waker().clone());
@@ -121,7 +126,7 @@ impl Exchange {
         Poll::Ready(())
     }
 
-    /// Wraps a piece of the answer. The next piece is fetched only after this one was dropped.
+    /// Wraps a response chunk. The next chunk is fetched only after this one is dropped.
     pub(crate) fn hand_over(self: &Arc<Self>, data: Bytes) -> Piece {
         self.taken_before_piece.store(self.client.activity.bytes_taken(), Relaxed);
         self.piece_since.store(self.client.worker.shared.clock.now_micros(), Relaxed);
@@ -146,7 +151,7 @@ impl Exchange {
         }
     }
 
-    /// Decides at `now` whether this stream may go on.
+    /// Decides whether this stream may continue at `now`.
     pub(crate) fn decision(&self, now: Instant) -> TimerDecision {
         let shared = &self.client.worker.shared;
         let patience = shared.limits.stall_timeout;
@@ -164,7 +169,7 @@ impl Exchange {
         if upload >= patience || (answer >= patience && !shared.limits.is_slow_network(answer, taken)) {
             return TimerDecision::Close;
         }
-        // A piece that a slow network delays is checked again after another full `patience`.
+        // A chunk that is delayed by a slow network is checked again after another full `timeout`.
         let longest = if answer < patience { upload.max(answer) } else { upload };
         TimerDecision::Until(now + patience - longest)
     }
@@ -176,10 +181,10 @@ impl Drop for Exchange {
     }
 }
 
-/// A piece of an answer on its way into the client's socket.
+/// A response chunk that is being written to the client socket.
 pub(crate) struct Piece {
     data: Bytes,
-    /// Its exchange and length; `None` for the ingress' own short texts.
+    /// The chunk's exchange and length, or `None` for the short bodies that the ingress generates itself.
     handed_over: Option<(Arc<Exchange>, usize)>,
 }
 

@@ -1,4 +1,4 @@
-//! Describes a request that has failed, for the logs of its service.
+//! Reports a failed request for its service's logs.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
@@ -11,10 +11,10 @@ use crate::failed_requests::{FailedRequest, cut};
 #[derive(Clone, Copy)]
 pub(super) struct Failure<'a> {
     pub(super) method: &'a Method,
-    /// Microseconds of the ingress' clock.
+    /// The start time, in microseconds of the ingress clock.
     pub(super) began: u64,
     pub(super) status: StatusCode,
-    /// The ingress itself has answered.
+    /// Whether the ingress generated the response itself.
     pub(super) is_refused: bool,
 }
 
@@ -41,7 +41,8 @@ pub(super) fn tell(routed: &Routed<'_>, failure: Failure<'_>) {
     });
 }
 
-/// A request that was held or tried again may have gone to a container of a later table.
+/// Returns the last container that was tried. A request that waited or was retried may have gone to a container from a
+/// later table.
 fn last_container(routed: &Routed<'_>) -> Option<String> {
     let id = routed.last_upstream.load(Relaxed);
     routed.route.upstreams.container_of(id).or_else(|| {

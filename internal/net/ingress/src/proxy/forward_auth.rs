@@ -1,4 +1,4 @@
-//! Asks another service whether a request may pass.
+//! Implements `forward_auth`, in which another service decides whether a request is allowed.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -15,14 +15,15 @@ use super::reply::Refusal;
 use super::routing::Routed;
 use crate::upstream::body::RequestBody;
 
-/// Sends the request's head to the service as a GET. Returns its answer if that is a refusal, which the client then gets.
+/// Sends the request head to the auth service as a GET. If the service denies the request, returns its response, which
+/// is sent to the client.
 pub(super) async fn ask(
     routed: &Routed<'_>,
     auth: &ForwardAuth,
     request: &mut Request<RequestBody>,
 ) -> Result<Option<Answer>, Refusal> {
     let copied: Vec<HeaderName> = auth.copy_headers.iter().filter_map(|name| name.parse().ok()).collect();
-    // The application trusts these fields, so a client must not set them itself.
+    // The application trusts these headers, so clients must not be able to set them.
     for name in &copied {
         request.headers_mut().remove(name);
     }
@@ -38,7 +39,7 @@ pub(super) async fn ask(
             request.headers_mut().append(&name, value.clone());
         }
     }
-    // A short body has arrived with the head. Taking it frees the connection for the next question.
+    // A short body arrives with the head. Reading it frees the connection for the next auth request.
     let mut body = answer.response.into_body();
     let _first_frame = poll_fn(|cx| Poll::Ready(Pin::new(&mut body).poll_frame(cx))).await;
     if body.is_end_stream() {
@@ -54,7 +55,7 @@ fn question(routed: &Routed<'_>, request: &Request<RequestBody>) -> Result<Reque
     for name in [CONTENT_LENGTH, CONNECTION, UPGRADE] {
         headers.remove(name);
     }
-    // Some programs take `%2F` for a slash, and the service must judge the path that they would serve.
+    // Some applications treat `%2F` as a slash, and the auth service must authorize the path that they would serve.
     let target = &routed.destination.target;
     let uri = target.slashes_decoded.as_ref().unwrap_or(&target.normal);
     for (name, value) in [("x-forwarded-method", request.method().as_str()), ("x-forwarded-uri", uri.as_str())] {

@@ -1,4 +1,4 @@
-//! Removes and sets the header fields of requests and answers that are passed on. Pure.
+//! Removes and sets the headers of forwarded requests and responses. Pure.
 
 use http::header::{
     CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, FORWARDED, HOST, HeaderMap, HeaderName, HeaderValue, TE,
@@ -14,7 +14,7 @@ const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host")
 pub(super) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
-/// The fields of a request's head that need attention, collected in one pass.
+/// The request headers that need processing, collected in one pass.
 #[derive(Default)]
 struct Seen {
     connection: bool,
@@ -23,8 +23,8 @@ struct Seen {
     remove: Vec<HeaderName>,
 }
 
-/// Removes the fields that concern only one connection, and those that only a proxy may set. Returns the protocol that the client wants
-/// to switch to, if the switch may be passed on; `upgradable` says whether this request may switch at all.
+/// Removes the hop-by-hop headers and those that only a proxy may set. Returns the protocol that the client wants to
+/// upgrade to, if the upgrade may be forwarded. `upgradable` specifies whether this request may upgrade at all.
 pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option<HeaderValue> {
     let mut seen = Seen::default();
     for name in headers.keys() {
@@ -52,11 +52,11 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option
     for name in seen.remove {
         headers.remove(name);
     }
-    // After a switch to h2c, further requests would bypass the routing.
+    // After an upgrade to h2c, subsequent requests would bypass routing.
     upgrade.filter(|protocol| switches && upgradable && !has_token(protocol, "h2c"))
 }
 
-/// Further fields that concern only the connection, or that only a proxy may set, in any spelling.
+/// Returns whether this is one of the remaining hop-by-hop or proxy-only headers, in any spelling.
 fn is_proxy_field(name: &str) -> bool {
     if name.bytes().any(|byte| folded(byte) != byte) {
         let plain: String = name.bytes().map(|byte| char::from(folded(byte))).collect();
@@ -75,13 +75,14 @@ fn is_proxy_field(name: &str) -> bool {
     ) || name.starts_with("x-forwarded-")
 }
 
-/// CGI, WSGI, Rack and PHP turn names into variables, in which `X_Forwarded_For` and `X-Forwarded-For` are the same. Some of them
-/// treat all punctuation so.
+/// Maps punctuation to `-`. CGI, WSGI, Rack and PHP convert header names to variables, in which `X_Forwarded_For` and
+/// `X-Forwarded-For` are identical. Some of them treat all punctuation this way.
 fn folded(byte: u8) -> u8 {
     if byte.is_ascii_alphanumeric() { byte } else { b'-' }
 }
 
-/// Removes the fields that a program would take for one of the `controlled` fields, though their names differ.
+/// Removes the headers that an application would mistake for one of the `controlled` headers, even though their names
+/// differ.
 pub(crate) fn remove_other_spellings(headers: &mut HeaderMap, controlled: &[HeaderName]) {
     let is_alike =
         |one: &HeaderName, other: &HeaderName| one.as_str().bytes().map(folded).eq(other.as_str().bytes().map(folded));
@@ -93,13 +94,13 @@ pub(crate) fn remove_other_spellings(headers: &mut HeaderMap, controlled: &[Head
     }
 }
 
-/// Approximate size of the fields in bytes.
+/// Returns the approximate size of the headers in bytes.
 pub(crate) fn size_of(headers: &HeaderMap) -> usize {
     headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum()
 }
 
-/// Whether the body is framed by its length, or by chunks and nothing else. If it were also compressed by a transfer coding, it would
-/// reach the upstream compressed, but without the field that names the coding.
+/// Returns whether the body is framed only by its length or by chunked encoding. A body that a transfer coding also
+/// compresses would reach the upstream compressed, but without the header that names the coding.
 pub(crate) fn is_plainly_framed(headers: &HeaderMap) -> bool {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     match (codings.next(), codings.next()) {
@@ -109,7 +110,7 @@ pub(crate) fn is_plainly_framed(headers: &HeaderMap) -> bool {
     }
 }
 
-/// Removes `Connection` and the fields it names. Returns whether it names `upgrade`.
+/// Removes `Connection` and the headers that it lists. Returns whether it lists `upgrade`.
 fn remove_connection_fields(headers: &mut HeaderMap) -> bool {
     let mut upgrade = false;
     let mut named = Vec::new();
@@ -121,7 +122,7 @@ fn remove_connection_fields(headers: &mut HeaderMap) -> bool {
             }
             match HeaderName::from_bytes(token) {
                 Ok(UPGRADE) => upgrade = true,
-                // These belong to the message: removing them would change its meaning or its destination.
+                // These are end-to-end headers. Removing them would change the message's meaning or destination.
                 Ok(HOST | CONTENT_LENGTH | TRANSFER_ENCODING | TE | COOKIE) | Err(_) => {}
                 Ok(name) => named.push(name),
             }
@@ -143,7 +144,7 @@ pub(super) fn has_token(value: &HeaderValue, wanted: &str) -> bool {
     })
 }
 
-/// Sets the fields that describe the client to the upstream. Call it after [`clean_request`].
+/// Sets the headers that describe the client to the upstream. Call this after [`clean_request`].
 pub(crate) fn set_forwarded(headers: &mut HeaderMap, client: &HeaderValue, scheme: &'static str, host: HeaderValue) {
     headers.insert(X_FORWARDED_FOR, client.clone());
     headers.insert(X_REAL_IP, client.clone());
@@ -151,7 +152,7 @@ pub(crate) fn set_forwarded(headers: &mut HeaderMap, client: &HeaderValue, schem
     headers.insert(X_FORWARDED_HOST, host);
 }
 
-/// Joins the cookie fields that HTTP/2 allows to be split (RFC 9113, 8.2.3).
+/// Joins the cookie headers, which HTTP/2 allows to be split (RFC 9113, 8.2.3).
 pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     if headers.get_all(COOKIE).iter().nth(1).is_none() {
         return;
@@ -168,14 +169,14 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the fields of an answer that concern only the upstream's connection.
+/// Removes the hop-by-hop headers from a response.
 pub(crate) fn clean_response(headers: &mut HeaderMap) {
     let mut connection = false;
     let mut remove = Vec::new();
     for name in headers.keys() {
         match *name {
             CONNECTION => connection = true,
-            // Beside a transfer coding a length means nothing, and must not be passed on (RFC 9112, 6.3).
+            // With a transfer coding, the length is meaningless and must not be forwarded (RFC 9112, 6.3).
             TRANSFER_ENCODING => remove.extend([TRANSFER_ENCODING, CONTENT_LENGTH]),
             UPGRADE => remove.push(UPGRADE),
             _ if matches!(name.as_str(), "keep-alive" | "proxy-connection") => remove.push(name.clone()),
@@ -190,8 +191,9 @@ pub(crate) fn clean_response(headers: &mut HeaderMap) {
     }
 }
 
-/// The host that a request names in an absolute target or in `:authority`, otherwise in its one `Host` field. An HTTP/1.0 request may
-/// leave that field out; the host is then empty. `None` if the host is missing, repeated or malformed.
+/// Returns the host from an absolute target or `:authority`, or otherwise from the single `Host` header. An HTTP/1.0
+/// request may omit that header, in which case the host is empty. Returns `None` if the host is missing, duplicated or
+/// malformed.
 pub(crate) fn host_of<B>(request: &Request<B>) -> Option<HeaderValue> {
     if let Some(authority) = request.uri().authority() {
         // User names and passwords must not reach any log.
@@ -206,7 +208,8 @@ pub(crate) fn host_of<B>(request: &Request<B>) -> Option<HeaderValue> {
     }
 }
 
-/// Name, IPv4 or bracketed IPv6 address, with or without a port; empty is allowed by the grammar.
+/// Returns whether this is a name, an IPv4 address or a bracketed IPv6 address, with an optional port. The grammar
+/// allows an empty host.
 fn is_host(host: &[u8]) -> bool {
     host.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:[]%!$&'()*+,;=".contains(byte))
 }

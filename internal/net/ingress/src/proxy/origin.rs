@@ -1,4 +1,4 @@
-//! Finds out where a request comes from. Only trusted proxies may name another client than themselves. Pure.
+//! Determines where a request comes from. Only trusted proxies may report a client other than themselves. Pure.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,10 +15,10 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// The origin that this trusted proxy reports.
+    /// Returns the origin that this trusted proxy reports.
     ///
-    /// Each proxy appends its own client to `X-Forwarded-For`. So the list is read from its end, up to the first address that is no
-    /// trusted proxy. The client may have made up everything before that.
+    /// Each proxy appends its own client to `X-Forwarded-For`. The list is therefore read from the end, up to the first
+    /// address that is not a trusted proxy. The client may have forged everything before that.
     pub(super) fn behind_proxy(mut self, headers: &HeaderMap, trusts: impl Fn(IpAddr) -> bool) -> Origin {
         let from_end = |name| {
             headers
@@ -50,7 +50,7 @@ fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    /// The origin that the proxy 10.0.0.1 reports with these fields. All of 10.0.0.0/8 is trusted.
+    /// Returns the origin that the proxy 10.0.0.1 reports with these headers. All of 10.0.0.0/8 is trusted.
     fn reported(fields: &[(&'static str, &str)]) -> Origin {
         let mut headers = HeaderMap::new();
         for (name, value) in fields {

@@ -1,4 +1,5 @@
-//! Sends a request to a replica: chooses one, tries another after a failure, and waits for one that is starting.
+//! Sends a request to a replica: chooses a replica, retries on another after a failure, and waits for one that is
+//! starting.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,37 +24,38 @@ use crate::upstream::body::RequestBody;
 use crate::upstream::{InFlightGuard, UpstreamSet};
 use crate::worker::Worker;
 
-/// How often a held request tries again, unless the table changes before. No event tells when a program begins to listen.
+/// How often a waiting request retries, unless the table changes sooner. No event signals that an application has
+/// started listening.
 const HOLD_RETRY: Duration = Duration::from_millis(100);
 
-/// The service of a route that gets a request.
+/// Which of a route's services receives a request.
 #[derive(Clone, Copy)]
 pub(super) enum Recipient {
-    /// The one that answers. `preferred` is the upstream that a sticky cookie names.
+    /// The service that handles the request. `preferred` is the upstream named by a sticky cookie.
     Service {
         preferred: Option<u64>,
     },
     AuthService,
 }
 
-/// A request on its way to a replica, with everything that another try needs.
+/// A request being sent to a replica, with all the state that a retry needs.
 pub(super) struct Outbound<'a> {
     routed: &'a Routed<'a>,
-    /// The route in the present table, once the first choice has failed.
+    /// The route from the current table, once the first choice has failed.
     reloaded: Option<Arc<LiveRoute>>,
     recipient: Recipient,
     path: PathAndQuery,
     upload: Option<Arc<Upload>>,
-    /// Copy of the request's head, to send it again after it was written; `None` for a request that must not be sent twice.
+    /// A copy of the request head, for a retry after it was written. `None` if the request must not be sent twice.
     repeatable: Option<(Method, HeaderMap)>,
-    /// There from the first try at an h2c replica on.
+    /// Set from the first attempt on an h2c replica onward.
     rewind: Option<Rewind>,
     /// Replicas that failed.
     tried: Vec<SocketAddr>,
     tries: u32,
-    /// Use new connections only: an idle one turned out to be closed, and others may be closed as well.
+    /// Whether to use only new connections. An idle connection turned out to be closed, and others may be closed too.
     fresh_only: bool,
-    /// The end of its wait for a starting replica, and its place among the held requests.
+    /// The deadline of the wait for a starting replica, and the request's slot among the waiting requests.
     held: Option<(Instant, ClientGuard)>,
 }
 
@@ -79,7 +81,7 @@ impl<'a> Outbound<'a> {
         }
     }
 
-    /// Sends the request; after a failure that allows it, sends the request again, usually to another replica.
+    /// Sends the request. After a retryable failure, resends it, usually to another replica.
     pub(super) async fn send(mut self, mut request: Request<RequestBody>) -> Result<Answer, Refusal> {
         let Routed { client, origin, .. } = self.routed;
         let worker = &client.worker;
@@ -96,7 +98,7 @@ impl<'a> Outbound<'a> {
             if matches!(self.recipient, Recipient::Service { .. }) {
                 self.routed.last_upstream.store(target.upstream().id, Relaxed);
             }
-            // HTTP/2 has no upgrades. Most servers with h2c take them over HTTP/1.1 on the same port.
+            // HTTP/2 has no upgrades. Most h2c servers accept them over HTTP/1.1 on the same port.
             let tries_upgrade =
                 target.upstream().key.protocol == UpstreamProtocol::H2c && request.headers().contains_key(UPGRADE);
             let protocol = if tries_upgrade { UpstreamProtocol::Http1 } else { target.upstream().key.protocol };
@@ -151,7 +153,8 @@ impl<'a> Outbound<'a> {
         preferred.or_else(|| upstreams.choose(worker.random(), now_ms, &self.tried))
     }
 
-    /// Takes the replicas of the present table. The request has passed the checks of its own route only, so it never moves to another.
+    /// Reloads the replicas from the current table. The request passed only the checks of its own route, so it never
+    /// switches to another route.
     fn reload(&mut self) -> Result<(), Refusal> {
         let (route, _path) = self.routed.destination.route(&self.routed.client.worker.shared.table.load())?;
         if route.state.name != self.routed.route.state.name {
@@ -165,7 +168,7 @@ impl<'a> Outbound<'a> {
         self.upstreams().is_some_and(|set| set.expects_replica(self.routed.client.worker.shared.clock.now_ms()))
     }
 
-    /// Waits for a replica as long as one is starting. The request's body stays unread meanwhile.
+    /// Waits for a replica as long as one is starting. The request body remains unread in the meantime.
     async fn hold(&mut self) -> Result<InFlightGuard, Refusal> {
         let shared = &self.routed.client.worker.shared;
         let refusal = if self.tried.is_empty() && self.tries == 0 { Refusal::NoReplica } else { Refusal::Upstream };
@@ -200,7 +203,8 @@ impl<'a> Outbound<'a> {
         let path = &self.path;
         match protocol {
             UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 | UpstreamProtocol::Https => {
-                // Most requests already have the right target. A request that was tried over HTTP/2 before has lost its Host field.
+                // Most requests already have the right target. A request that was previously tried over HTTP/2 has lost
+                // its Host header.
                 if request.uri().authority().is_some() || request.uri().path_and_query() != Some(path) {
                     *request.uri_mut() = Uri::from(path.clone());
                     request.headers_mut().insert(HOST, host.clone());
@@ -217,7 +221,8 @@ impl<'a> Outbound<'a> {
                 parts.path_and_query = Some(path.clone());
                 *request.uri_mut() = Uri::from_parts(parts).map_err(|_| Refusal::BadHost)?;
                 *request.version_mut() = Version::HTTP_2;
-                // A call that streams in both directions may be silent for long. Pings tell whether its client is still there.
+                // A bidirectional streaming call may be idle for a long time. Pings detect whether its client is still
+                // alive.
                 if let Some(upload) = &self.upload
                     && self.routed.client.activity.is_multiplexed()
                     && !request.headers().contains_key(CONTENT_LENGTH)
@@ -232,7 +237,7 @@ impl<'a> Outbound<'a> {
         Ok(())
     }
 
-    /// Counts a failed try; returns the request if it may be sent again.
+    /// Records a failed attempt, and returns the request if it may be retried.
     fn after_failure(
         &mut self,
         worker: &Worker,
@@ -274,7 +279,7 @@ impl<'a> Outbound<'a> {
             (None, Some((method, headers))) => rebuild(method.clone(), headers.clone()),
             (None, None) => return Err(refusal),
         };
-        // Each replica is tried once, and after that `hold` sets the limit.
+        // Each replica is tried once. After that, `wait_for_replica` enforces the limit.
         if is_too_early {
             return Ok(request);
         }

@@ -1,4 +1,4 @@
-//! Builds the answers that the ingress gives itself: one line of text each, with `Server: jaco`.
+//! Builds the responses that the ingress generates itself. Each has a one-line text body and `Server: jaco`.
 
 use std::time::Duration;
 
@@ -8,44 +8,44 @@ use http::{Response, StatusCode};
 
 use crate::proxy::response_body::ResponseBody;
 
-/// Why a request got no answer from a replica.
+/// Why a request received no response from a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Host missing, doubled or malformed.
+    /// The Host header is missing, duplicated or malformed.
     BadHost,
-    /// The path leads above the root.
+    /// The path traverses above the root.
     BadPath,
     /// A transfer coding other than `chunked`.
     TransferCoding,
-    /// CONNECT: this is no forward proxy.
+    /// CONNECT is not supported, because the ingress is not a forward proxy.
     Connect,
-    /// The request's body broke off or is malformed.
+    /// The request body ended early or is malformed.
     BadBody,
-    /// Body over the limit.
+    /// The body exceeds the size limit.
     BodyTooLarge,
-    /// The client's requests in flight hold too much memory.
+    /// The client's in-flight requests use too much memory.
     ClientMemory,
     /// The client's address is not in `allow`.
     Forbidden,
-    /// The client has to wait this long.
+    /// The client must wait this long.
     RateLimited(Duration),
-    /// User or password are missing or wrong.
+    /// The user name or password is missing or wrong.
     Unauthorized,
-    /// The check of the client cannot be made now.
+    /// The client cannot be authenticated at the moment.
     AuthUnavailable,
-    /// The host ends TLS itself, so it needs a connection of its own.
+    /// The host terminates TLS itself, so it requires a separate connection.
     Misdirected,
     /// No route for this host and path.
     NoRoute,
     /// The route's service has no usable replica.
     NoReplica,
-    /// The daemon takes no request for the dashboard now.
+    /// The daemon cannot accept a dashboard request at the moment.
     DashboardBusy,
-    /// The result of a health check: other nodes should get the requests.
+    /// The health check is failing, so other nodes should receive the requests.
     Unhealthy,
-    /// No replica could be reached, or its answer broke off.
+    /// No replica was reachable, or its response was interrupted.
     Upstream,
-    /// No answer in time.
+    /// The replica did not respond in time.
     UpstreamTimeout,
 }
 
@@ -124,7 +124,7 @@ pub(super) fn redirect(status: StatusCode, url: String) -> Result<Response<Respo
     Ok(response)
 }
 
-/// The answer to a client above its connection limit; its connection is then closed.
+/// The response to a client that exceeds its connection limit. The connection is then closed.
 pub(crate) const TOO_MANY_CONNECTIONS: &[u8] =
     b"HTTP/1.1 429 Too Many Requests\r\nServer: jaco\r\nConnection: close\r\n\
       Content-Type: text/plain; charset=utf-8\r\nContent-Length: 62\r\n\r\n\

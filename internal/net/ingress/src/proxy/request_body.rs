@@ -1,4 +1,4 @@
-//! Streams the body of a request from the client to an upstream, without ever holding all of it.
+//! Streams a request body from the client to an upstream, without ever buffering all of it.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
@@ -16,14 +16,14 @@ use crate::routes::live_route::RouteState;
 use crate::upstream::body::{RequestBody, UploadError};
 use crate::upstream::executor::OWN_END;
 
-/// A request's body as its client sends it.
+/// A request body as received from the client.
 pub(crate) enum ClientBody {
     Http1(Incoming),
     Http2(Http2Body),
 }
 
 impl ClientBody {
-    /// `None` for a request without a body.
+    /// Returns `None` for a request without a body.
     pub(crate) fn of_http1(incoming: Incoming) -> Option<Self> {
         (!incoming.is_end_stream()).then_some(ClientBody::Http1(incoming))
     }
@@ -50,16 +50,16 @@ impl ClientBody {
     }
 }
 
-/// The progress of a request's body: whether reading it failed, and the task that sends it.
+/// The progress of a request body: whether reading it failed, and the task that sends it.
 #[derive(Default)]
 pub(crate) struct Upload {
     failure: AtomicU8,
-    /// It belongs to a call that streams in both directions, so the client may be silent for any length of time.
+    /// Whether the body belongs to a bidirectional streaming call, in which the client may be idle indefinitely.
     is_streaming_call: AtomicBool,
-    /// Ends the task that sends the body, when it is sent over HTTP/2.
+    /// Cancels the task that sends the body, if it is sent over HTTP/2.
     task: Mutex<Option<CancellationToken>>,
     exchange: Weak<Exchange>,
-    /// The route that counts its bytes, and their limit.
+    /// The route that counts the body's bytes, and the size limit.
     route: OnceLock<(Arc<RouteState>, Option<u64>)>,
 }
 
@@ -67,7 +67,7 @@ impl Upload {
     const BROKEN: u8 = 1;
     const TOO_LARGE: u8 = 2;
 
-    /// Call it before the body is read.
+    /// Sets the route and the size limit. Call this before the body is read.
     pub(crate) fn set_route(&self, route: &Arc<RouteState>, limit: Option<u64>) {
         self.route.get_or_init(|| (Arc::clone(route), limit));
     }
@@ -80,12 +80,14 @@ impl Upload {
         self.task.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that the current task sends the body. Over HTTP/1 there is no such task: there the upload ends with its connection.
+    /// Records that the current task sends the body. HTTP/1 has no such task, because the upload ends with its
+    /// connection.
     pub(super) fn note_task(&self) {
         let _is_http1 = OWN_END.try_with(|end| *self.task() = Some(end.clone()));
     }
 
-    /// Reserves more memory, until the request ends at the latest. Returns false if its client has no room.
+    /// Reserves more memory, at most until the request ends. Returns false if the client's memory limit does not allow
+    /// it.
     pub(super) fn reserve(&self, bytes: usize) -> bool {
         self.exchange.upgrade().is_none_or(|exchange| exchange.reserve_more(bytes))
     }
@@ -105,8 +107,8 @@ impl Upload {
     }
 }
 
-/// Ends an upload when it is dropped, together with the answer. Otherwise an upstream that takes no more of the body would keep the
-/// upload's memory occupied for ever.
+/// Cancels an upload when dropped, which happens together with the response. Otherwise an upstream that stops reading
+/// the body would hold the upload's memory forever.
 pub(crate) struct EndsUpload(pub(crate) Arc<Upload>);
 
 impl Drop for EndsUpload {
@@ -120,7 +122,7 @@ impl Drop for EndsUpload {
 struct Streamed {
     incoming: ClientBody,
     received_bytes: u64,
-    /// A body in chunks does not tell by itself that it was read to its end.
+    /// A chunked body does not itself indicate that it was read to the end.
     has_ended: bool,
     exchange: Arc<Exchange>,
     upload: Arc<Upload>,
@@ -159,7 +161,7 @@ impl Body for Streamed {
 
 impl Streamed {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
-        // This is called only after the connection to the replica has taken the piece before.
+        // This is called only after the upstream connection has accepted the previous chunk.
         self.exchange.body_offered(false);
         let is_streaming_call = self.upload.is_streaming_call.load(Relaxed);
         if is_streaming_call {

@@ -1,4 +1,4 @@
-//! Streams an answer's body to the client; at its end, counts the request and frees the upstream connection.
+//! Streams a response body to the client. When the body ends, records the request and releases the upstream connection.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,20 +20,20 @@ use crate::upstream::http2_pool::Http2Connection;
 use crate::upstream::{Http1Connection, InFlightGuard};
 use crate::worker::Worker;
 
-/// A connection to an upstream while one request uses it.
+/// An upstream connection that a request is using.
 pub(crate) struct BorrowedConnection {
     pub(crate) worker: Arc<Worker>,
     pub(crate) target: InFlightGuard,
     /// `None` for HTTP/2, whose connections are shared.
     pub(crate) connection: Option<Http1Connection>,
-    /// Only for HTTP/2: its place on a connection, and its right to a wide window.
+    /// HTTP/2 only: the stream's slot on a connection, and its permit for a wide window.
     pub(crate) _stream: Option<Box<(Http2Connection, Option<OwnedSemaphorePermit>)>>,
     /// `None` for a request without a body.
     pub(crate) _upload: Option<EndsUpload>,
 }
 
 impl BorrowedConnection {
-    /// Gives the connection back for the next request. Dropping this instead closes an HTTP/1 connection.
+    /// Returns the connection to the pool. Dropping it instead closes an HTTP/1 connection.
     pub(crate) fn give_back(self) {
         if let Some(connection) = self.connection {
             let bound = self.worker.shared.limits.upstream_idle;
@@ -42,11 +42,11 @@ impl BorrowedConnection {
     }
 }
 
-/// An answer's body on its way to the client.
+/// A response body that is being sent to the client.
 pub(crate) struct ResponseBody {
     source: Source,
     pub(super) encoder: Option<Box<Encoder>>,
-    /// Dropped with the body, which counts the request.
+    /// Dropped with the body, which records the request.
     tally: Option<Tally>,
 }
 
@@ -56,13 +56,13 @@ enum Source {
     Dashboard { pieces: Pieces, exchange: Arc<Exchange>, _place: ClientGuard },
 }
 
-/// Why an answer's body ended early.
+/// Why a response body ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AnswerError {
-    /// The upstream's side broke off.
+    /// The upstream aborted the response.
     #[error("the upstream's answer broke off")]
     Upstream(#[from] hyper::Error),
-    /// The daemon's side broke off.
+    /// The daemon aborted the response.
     #[error("the dashboard's answer broke off")]
     Dashboard,
     /// The encoder failed.
@@ -93,7 +93,7 @@ impl ResponseBody {
         ResponseBody { source: Source::Dashboard { pieces, exchange, _place: place }, encoder: None, tally: None }
     }
 
-    /// Counts the request when this body ends.
+    /// Records the request when this body ends.
     pub(crate) fn with_tally(mut self, tally: Tally) -> Self {
         self.tally = Some(tally);
         self
@@ -123,7 +123,7 @@ impl ResponseBody {
         if let (Some(encoder), Some(data)) = (&mut self.encoder, frame.as_mut().and_then(Frame::data_mut)) {
             *data = encoder.encode(data)?;
         } else if let Some(encoder) = self.encoder.take() {
-            // The data has ended. Trailers are dropped, but an answer that announces any is not compressed.
+            // The data has ended. Trailers are dropped, but a response that announces trailers is never compressed.
             self.source = Source::Text(None);
             return Poll::Ready(Ok(Some(Frame::data(encoder.finish()?.into()))));
         }

@@ -1,7 +1,7 @@
-//! Keeps the beginning of a body that goes to an h2c replica, so that the request can be sent again.
+//! Buffers the start of a request body for an h2c replica, so that the request can be retried.
 //!
-//! Servers renew their connections, nginx after 1,000 requests. They then name the requests that they have not processed, and those may
-//! be repeated whatever their method (RFC 9113, 8.7).
+//! Servers recycle their connections; nginx does so after 1,000 requests. They then report which requests they did not
+//! process, and those may be retried regardless of their method (RFC 9113, 8.7).
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,10 +14,10 @@ use http_body::{Body, Frame, SizeHint};
 use crate::proxy::request_body::Upload;
 use crate::upstream::body::{RequestBody, UploadError};
 
-/// Bytes that are kept: what the first window of a stream lets through, and what waits behind it.
+/// Maximum bytes to buffer: what the initial stream window admits, plus what is queued behind it.
 const KEPT_BYTES: usize = 256 * 1024;
 
-/// The means to make a request again. Dropping it frees the kept bytes.
+/// The state needed to replay a request. Dropping it frees the buffered bytes.
 pub(super) struct Rewind {
     method: Method,
     headers: HeaderMap,
@@ -25,17 +25,17 @@ pub(super) struct Rewind {
     body: Option<(Arc<Mutex<Tape>>, Arc<Upload>)>,
 }
 
-/// A body, shared by the tries of its request.
+/// A request body that all attempts share.
 struct Tape {
     rest: RequestBody,
-    /// What the present try has taken; `None` when that is no longer kept.
+    /// What the current attempt has read, or `None` once that is no longer recorded.
     taken: Option<Taken>,
-    /// What an earlier try has taken, and the present one has not.
+    /// What an earlier attempt has read, but the current attempt has not.
     again: Bytes,
     present_try: u32,
 }
 
-/// The copy of a body's beginning, which its client pays for while it exists.
+/// A copy of the start of a body. It counts toward the client's memory limit while it exists.
 struct Taken {
     bytes: Vec<u8>,
     reserved_bytes: usize,
@@ -43,7 +43,7 @@ struct Taken {
 }
 
 impl Taken {
-    /// Returns false if there is no room for the data.
+    /// Appends the data. Returns false if a limit would be exceeded.
     fn keep(&mut self, data: &[u8]) -> bool {
         let room = (self.bytes.len() + data.len()).next_power_of_two();
         if room > self.reserved_bytes {
@@ -64,7 +64,7 @@ impl Drop for Taken {
     }
 }
 
-/// The body of one try.
+/// The body of one attempt.
 struct Try {
     tape: Arc<Mutex<Tape>>,
     upload: Arc<Upload>,
@@ -76,7 +76,7 @@ fn lock(tape: &Mutex<Tape>) -> MutexGuard<'_, Tape> {
 }
 
 impl Rewind {
-    /// Gives the request a body that is recorded while it is sent.
+    /// Replaces the request body with one that is recorded while it is sent.
     pub(super) fn record(request: &mut Request<RequestBody>, upload: Option<&Arc<Upload>>) -> Self {
         let body = upload.map(|upload| {
             let rest = std::mem::replace(request.body_mut(), RequestBody::Empty);
@@ -89,7 +89,7 @@ impl Rewind {
         Rewind { method: request.method().clone(), headers: request.headers().clone(), body }
     }
 
-    /// The request from its beginning; `None` if more of its body was sent than is kept.
+    /// Returns the request, rewound to its start, or `None` if more of its body was sent than was buffered.
     pub(super) fn request(&self) -> Option<Request<RequestBody>> {
         let mut request = Request::new(RequestBody::Empty);
         *request.method_mut() = self.method.clone();
@@ -120,7 +120,8 @@ impl Try {
     }
 }
 
-/// A body that no try needs any more must go, as it counts as waiting for the replica for as long as it exists.
+/// A body that no attempt needs anymore must be dropped, because it counts as waiting for the replica as long as it
+/// exists.
 impl Drop for Try {
     fn drop(&mut self) {
         let mut tape = lock(&self.tape);
@@ -145,7 +146,7 @@ impl Body for Try {
         } else {
             Some(Ok(Frame::data(std::mem::take(&mut tape.again))))
         };
-        // Neither trailers nor an error can be had from the client a second time.
+        // Neither trailers nor an error can be read from the client a second time.
         let data = frame.as_ref().map(|frame| frame.as_ref().ok().and_then(Frame::data_ref));
         if let (Some(taken), Some(data)) = (&mut tape.taken, data)
             && !data.is_some_and(|data| taken.keep(data))

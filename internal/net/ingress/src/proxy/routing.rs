@@ -1,4 +1,4 @@
-//! Decides which route a request belongs to, and whether it is redirected. Pure.
+//! Decides which route a request matches, and whether it is redirected. Pure.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,13 +25,13 @@ pub(super) struct Routed<'a> {
     pub(super) origin: Origin,
     pub(super) destination: Destination,
     pub(super) route: &'a LiveRoute,
-    /// The id of the upstream of the route's service that was tried last; 0 before the first.
+    /// The ID of the last upstream that was tried for the route's service, or 0 before the first attempt.
     pub(super) last_upstream: std::sync::atomic::AtomicU64,
 }
 
-/// What a request asks for.
+/// The scheme, host and target of a request.
 pub(super) struct Destination {
-    /// The listener at which it arrived.
+    /// The listener on which the request arrived.
     pub(super) scheme: Scheme,
     pub(super) host: HeaderValue,
     pub(super) target: Target,
@@ -42,7 +42,8 @@ impl Destination {
         self.host.to_str().unwrap_or_default()
     }
 
-    /// The name for a TLS handshake with the container at `address`: the host, if that is a domain name.
+    /// Returns the server name for a TLS handshake with the container at `address`: the host if it is a domain name,
+    /// and otherwise the address.
     pub(super) fn server_name(&self, address: IpAddr) -> String {
         let name = self.host().split(':').next().unwrap_or_default();
         match Domain::new(&name.trim_end_matches('.').to_ascii_lowercase()) {
@@ -51,14 +52,15 @@ impl Destination {
         }
     }
 
-    /// Tokens are base64url. Any other character could lead out of the folder in a program that reads paths in its own way.
+    /// Returns the ACME challenge token. Tokens are base64url. Any other character could escape the directory in an
+    /// application that parses paths differently.
     fn challenge_token(&self) -> Option<&str> {
         let token = self.target.normal.path().strip_prefix(CHALLENGE_PATH)?;
         let is_base64url = token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if is_base64url { Some(token) } else { None }
     }
 
-    /// The answer, if this is an open challenge of the cluster.
+    /// Returns the challenge response, if this request is for one of the cluster's pending challenges.
     pub(super) fn key_authorization(&self, table: &LiveTable) -> Option<Bytes> {
         table.challenges.get(self.challenge_token()?).cloned()
     }
@@ -67,7 +69,7 @@ impl Destination {
         table.dashboard.as_ref().is_some_and(|domain| fold_host(self.host()).is_some_and(|host| host == *domain))
     }
 
-    /// The route, with the path and query that its replicas get.
+    /// Returns the route, and the path and query to send to its replicas.
     pub(super) fn route(&self, table: &LiveTable) -> Result<(Arc<LiveRoute>, PathAndQuery), Refusal> {
         let found = table.router.find_target(self.host(), &self.target);
         match (self.scheme, found) {
@@ -81,14 +83,16 @@ impl Destination {
                 Ok((fallback, path))
             }
             (Scheme::Https, _) => Err(match table.tls_target(Some(self.host())) {
-                // Browsers reuse a connection for every name in its certificate. After this answer they open a new one.
+                // Browsers reuse a connection for every name in its certificate. This response makes them open a new
+                // one.
                 TlsTarget::Passthrough(_) => Refusal::Misdirected,
                 TlsTarget::Certificate(_) | TlsTarget::NoCertificate => Refusal::NoRoute,
             }),
         }
     }
 
-    /// The target as it was sent, unless a program could then serve another path than the `matched` one, on which something was decided.
+    /// Returns the target as it was sent, unless an application could then serve a path other than the `matched` one
+    /// that routing and authorization used.
     fn passed_on<'a>(&'a self, table: &LiveTable, route: &LiveRoute, matched: &'a PathAndQuery) -> &'a PathAndQuery {
         let Some(sent) = &self.target.sent else { return matched };
         let was_judged = route.options.forward_auth.is_some() || self.challenge_token().is_some();
@@ -102,13 +106,14 @@ impl Destination {
         if table.router.may_pass_as_sent(self.host(), &self.target) { sent } else { matched }
     }
 
-    /// Whether a client that used this scheme is sent to HTTPS.
+    /// Returns whether a client that used this scheme is redirected to HTTPS.
     pub(super) fn needs_https(&self, route: &LiveRoute, used: Scheme) -> bool {
         route.tls == RouteTls::Passthrough
             || (route.https_only && used == Scheme::Http && self.challenge_token().is_none())
     }
 
-    /// The same URL with HTTPS. NAT may map port 443 to another, so the URL has `https_port` only if `Host` has a port other than 80.
+    /// Returns the same URL with HTTPS. NAT may map port 443 to another port, so the URL includes `https_port` only if
+    /// `Host` has a port other than 80.
     pub(super) fn https_url(&self, https_port: u16) -> String {
         let target = self.target.as_sent().as_str().trim_start_matches('*');
         match self.host().rsplit_once(':') {
@@ -119,14 +124,14 @@ impl Destination {
     }
 }
 
-/// Status and URL of a route's `redirect`.
+/// Returns the status and URL for a route's `redirect`.
 pub(super) fn redirect_of(redirect: &Redirect, path: &PathAndQuery) -> (StatusCode, String) {
     let status = StatusCode::from_u16(redirect.status).unwrap_or(StatusCode::PERMANENT_REDIRECT);
     let keeps_path = redirect.keep_path && path.as_str().starts_with('/');
     (status, if keeps_path { format!("{}{path}", redirect.to.trim_end_matches('/')) } else { redirect.to.clone() })
 }
 
-/// Path and query without their first `strip` bytes.
+/// Returns the path and query without their first `strip` bytes.
 fn without_prefix(whole: &PathAndQuery, strip: usize) -> Result<PathAndQuery, Refusal> {
     if strip == 0 {
         return Ok(whole.clone());

@@ -1,6 +1,7 @@
-//! Reads and sets the cookie that keeps a client with its replica. Pure.
+//! Reads and sets the sticky session cookie that pins a client to a replica. Pure.
 //!
-//! The name is a hash of the route and the value a hash of the container. So every node understands it, and it reveals no address.
+//! The cookie name is a hash of the route, and the value is a hash of the container. Every node can therefore interpret
+//! it, and it reveals no address.
 
 use http::header::{COOKIE, HeaderMap, SET_COOKIE};
 
@@ -11,7 +12,7 @@ fn name(route: &LiveRoute) -> String {
     format!("jaco_{:08x}", route.state.id >> 32)
 }
 
-/// The id of the upstream that the request asks for.
+/// Returns the upstream ID from the request's cookie.
 pub(super) fn read(route: &LiveRoute, headers: &HeaderMap) -> Option<u64> {
     let start = name(route) + "=";
     let mut cookies = headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));

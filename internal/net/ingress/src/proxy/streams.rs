@@ -1,6 +1,6 @@
-//! Serves the streams of an HTTP/2 connection, each with a timer of its own.
+//! Serves the streams of an HTTP/2 connection, each with its own timer.
 //!
-//! A stream that its client neglects must not end the others.
+//! A stream that the client stalls must not terminate the other streams.
 
 use std::error::Error;
 use std::future::{Future, poll_fn};
@@ -57,7 +57,7 @@ async fn unless_stalled(exchange: &Exchange, stream: impl Future<Output = Result
     .await
 }
 
-/// Gives the request up when the client does.
+/// Aborts the request if the client resets the stream.
 async fn unless_reset<F: Future + Unpin>(
     reply: &mut SendResponse<Piece>,
     mut answered: F,
@@ -84,12 +84,13 @@ async fn send(
     }
     poll_fn(|cx| poll_pass_on(&mut body, &mut stream, cx)).await?;
     drop(body);
-    // The last piece stays under the stream's timer. The library drops it when the stream or the connection ends.
+    // The stream timer still covers the last chunk. The library drops that chunk when the stream or connection closes.
     poll_fn(|cx| exchange.poll_taken(cx)).await;
     Ok(())
 }
 
-/// The library needs no limit for what it buffers: the body yields a piece only when the one before is sent.
+/// Forwards the body to the stream. The library needs no buffer limit, because the body yields a chunk only after the
+/// previous one is sent.
 fn poll_pass_on(
     body: &mut ResponseBody,
     stream: &mut SendStream<Piece>,
@@ -105,7 +106,7 @@ fn poll_pass_on(
                 return Poll::Ready(stream.send_trailers(trailers).map_err(|_ended| Reason::INTERNAL_ERROR));
             }
         };
-        // Clients take many empty frames for an attack.
+        // Clients treat a large number of empty frames as an attack.
         if piece.has_remaining() || is_last {
             stream.send_data(piece, is_last).map_err(|_ended| Reason::INTERNAL_ERROR)?;
         }
@@ -116,7 +117,7 @@ fn poll_pass_on(
     Poll::Ready(Err(Reason::CANCEL))
 }
 
-/// Adds the fields that a server owes, and removes those that HTTP/2 forbids (RFC 9113, 8.2.2).
+/// Adds the headers that a server must send, and removes those that HTTP/2 forbids (RFC 9113, 8.2.2).
 fn complete_head(head: &mut Parts, body: &ResponseBody) {
     for name in [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE] {
         head.headers.remove(name);
@@ -136,7 +137,8 @@ fn complete_head(head: &mut Parts, body: &ResponseBody) {
     }
 }
 
-/// The client learns why an h2c replica has reset its stream, as gRPC makes its status from that.
+/// Returns the reason with which an h2c replica reset its stream. The client needs it, because gRPC derives its status
+/// from it.
 fn reason_behind(error: &AnswerError) -> Reason {
     let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
     causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason()).unwrap_or(Reason::INTERNAL_ERROR)

@@ -1,4 +1,4 @@
-//! Counts and logs a request when its answer has ended.
+//! Records the metrics and the access log line of a request when its response ends.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,26 +7,26 @@ use crate::access_log::Line;
 use crate::client::ClientConnection;
 use crate::routes::live_route::LiveRoute;
 
-/// Counts a request when this is dropped.
+/// Records a request when dropped.
 pub(crate) struct Tally {
     client: Arc<ClientConnection>,
-    /// Microseconds of the ingress' clock.
+    /// The start time, in microseconds of the ingress clock.
     pub(super) began: u64,
     line: Option<Box<Line>>,
     route: Option<Arc<LiveRoute>>,
     pub(crate) status: u16,
-    /// Bytes of the answer's body.
+    /// Response body bytes.
     pub(crate) sent: u64,
 }
 
 impl Tally {
     pub(crate) fn begin(client: &Arc<ClientConnection>, line: Option<Box<Line>>) -> Self {
         let began = client.activity.request_begins();
-        // 499 is the usual code for a client that left before there was an answer.
+        // 499 is the conventional status for a client that disconnected before the response.
         Tally { client: Arc::clone(client), began, line, route: None, status: 499, sent: 0 }
     }
 
-    /// Counts the request for this route, too. A connection counts for the route of its first request.
+    /// Also counts the request for this route. A connection is counted for the route of its first request.
     pub(crate) fn set_route(&mut self, route: Arc<LiveRoute>) -> &LiveRoute {
         if let Some(counters) = route.state.counters.get(self.client.worker.index) {
             counters.in_flight.fetch_add(1, Relaxed);

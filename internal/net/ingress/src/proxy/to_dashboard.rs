@@ -1,4 +1,4 @@
-//! Answers a request for the dashboard's domain.
+//! Handles a request for the dashboard domain.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use crate::dashboard::DashboardRequest;
 use crate::listen::Scheme;
 use crate::upstream::body::RequestBody;
 
-/// The daemon takes less, and names its limit.
+/// The daemon enforces a lower limit, and reports it in its error.
 const BODY_BYTES: usize = 16 * 1024;
 const BODY_TIME: Duration = Duration::from_secs(10);
 
@@ -31,7 +31,7 @@ pub(super) async fn answer(
     request: Request<RequestBody>,
 ) -> Result<Response<ResponseBody>, Refusal> {
     let shared = &exchange.client.worker.shared;
-    // Also while it has no certificate: nothing of the dashboard travels in clear.
+    // Redirect even if there is no certificate yet, because dashboard traffic must never be sent in plaintext.
     if origin.scheme != Scheme::Https {
         return reply::redirect(StatusCode::PERMANENT_REDIRECT, destination.https_url(shared.https_port));
     }

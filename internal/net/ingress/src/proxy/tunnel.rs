@@ -1,4 +1,4 @@
-//! Joins a client's connection with a replica's after an upgrade, for example to WebSocket.
+//! Connects a client to a replica after a protocol upgrade, such as to WebSocket.
 
 use std::sync::Arc;
 
@@ -14,8 +14,8 @@ use crate::proxy::headers;
 use crate::proxy::response_body::ResponseBody;
 use crate::upstream::InFlightGuard;
 
-/// Passes on that the upstream agrees to switch, and joins the two connections once both have switched. The tunnel counts as in flight
-/// for its upstream, and as a connection of its client, until it ends.
+/// Forwards the upstream's 101 response, and joins the two connections once both have switched protocols. Until it
+/// closes, the tunnel counts as in flight for its upstream and as a connection of its client.
 pub(crate) fn switch(
     client: &Arc<ClientConnection>,
     client_side: OnUpgrade,

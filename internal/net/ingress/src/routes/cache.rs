@@ -1,6 +1,6 @@
-//! Keeps the last known table on disk, to be served from the start until the store has been read.
+//! Caches the last known routing table on disk, to be served from startup until the cluster state is loaded.
 //!
-//! Losing the file does no lasting harm: the first table from the store replaces it.
+//! Losing the file does no lasting harm, because the first table from the cluster state replaces it.
 
 use std::fs;
 use std::io;
@@ -17,10 +17,10 @@ use crate::routes::table::Table;
 #[cfg(test)]
 mod tests;
 
-/// Written into the file; a file with another number is ignored.
+/// Stored in the file. A file with a different version is ignored.
 const FORMAT_VERSION: u32 = 1;
 
-/// A larger file is not read: no route cache is that large.
+/// Larger files are not read, because no route cache is that large.
 const MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 #[derive(Serialize, Deserialize)]
@@ -31,10 +31,11 @@ struct CacheFile<T> {
     secrets: Option<SealedSecrets>,
 }
 
-/// The table's secrets, sealed for this node alone. So it serves HTTPS after a restart even while the cluster has no majority.
+/// The table's secrets, encrypted for this node only. They let it serve HTTPS after a restart, even if the cluster has
+/// no quorum.
 #[derive(Serialize, Deserialize)]
 struct SealedSecrets {
-    /// A random key, sealed with the node's own.
+    /// A random key, encrypted with the node's own key.
     key: String,
     value: SealedValue,
 }
@@ -57,16 +58,16 @@ impl SealedSecrets {
     }
 }
 
-/// Why a cache was not used or written. Never fatal.
+/// Why the cache could not be read or written. This is never fatal.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CacheError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("the route cache cannot be read or written")]
     Io(#[from] io::Error),
-    /// The file is damaged, or no route cache.
+    /// The file is corrupt or is not a route cache.
     #[error("the route cache is not readable as such")]
     Format(#[from] serde_json::Error),
-    /// Another version of the program wrote the file.
+    /// A different version of the daemon wrote the file.
     #[error("the route cache has format version {0}, this program reads {FORMAT_VERSION}")]
     Version(u32),
     /// The file is too large for a route cache.
@@ -74,14 +75,14 @@ pub(crate) enum CacheError {
     TooLarge(u64),
 }
 
-/// Reads the stored table; `None` when there is no file yet.
+/// Reads the cached table. Returns `None` if the file does not exist yet.
 pub(crate) fn load(path: &Path, node_key: Option<&SealSecretKey>) -> Result<Option<Table>, CacheError> {
     let Some(size) = if_present(fs::metadata(path))?.map(|metadata| metadata.len()) else { return Ok(None) };
     if size > MAX_BYTES {
         return Err(CacheError::TooLarge(size));
     }
     let text = fs::read(path)?;
-    // The version is read alone first: the table of another version may have another shape.
+    // Read only the version first, because another version's table may have a different structure.
     let version = serde_json::from_slice::<CacheFile<serde::de::IgnoredAny>>(&text)?.version;
     if version != FORMAT_VERSION {
         return Err(CacheError::Version(version));
@@ -91,13 +92,13 @@ pub(crate) fn load(path: &Path, node_key: Option<&SealSecretKey>) -> Result<Opti
     Ok(Some(Table { secrets, ..file.table }))
 }
 
-/// Replaces the stored table as a whole. Only the owner can read the file.
+/// Replaces the cached table atomically. Only the owner can read the file.
 pub(crate) fn store(path: &Path, node_key: Option<&SealSecretKey>, table: &Table) -> Result<(), CacheError> {
     if let Some(folder) = path.parent() {
         create_private_directory(folder)?;
     }
     let secrets = node_key.and_then(|key| SealedSecrets::seal(&table.secrets, key));
     let text = serde_json::to_vec(&CacheFile { version: FORMAT_VERSION, table, secrets })?;
-    // Without this a power cut after the rename could leave an empty file; the rename itself may be lost without harm.
+    // Without this, a power failure after the rename could leave an empty file. Losing the rename itself is harmless.
     Ok(write_atomic(path, &text, 0o600, Durability::Data)?)
 }

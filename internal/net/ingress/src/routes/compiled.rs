@@ -1,4 +1,4 @@
-//! Compiles a [`Table`] for use: indexes its hosts, and reuses the upstreams that are already known.
+//! Compiles a [`Table`] for lookups: indexes its hosts, and reuses the known upstreams.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
@@ -12,41 +12,41 @@ use crate::routes::router::Router;
 use crate::routes::table::{Backend, RouteRule, Table};
 use crate::upstream::{Upstream, UpstreamKey, UpstreamSet};
 
-/// What compiling needs besides the table.
+/// The inputs for compiling, other than the table.
 pub(crate) struct Setup<'a> {
     pub(crate) workers: usize,
     pub(crate) tickets: &'a Arc<SessionTickets>,
-    /// The end of a hold that begins now, in milliseconds of the ingress' clock.
+    /// The deadline of a wait for a replica that starts now, in milliseconds of the ingress clock.
     pub(crate) hold_until_ms: u64,
 }
 
-/// The compiled table, which every request and connection looks up.
+/// The compiled table, which every request and connection consults.
 #[derive(Default)]
 pub(crate) struct LiveTable {
-    /// False before the first table, and while [`Table::is_cut_off`].
+    /// False before the first table, and while [`Table::is_cut_off`] is set.
     pub(crate) can_serve: bool,
     pub(crate) router: Router<Arc<LiveRoute>>,
-    /// How a TLS connection is served, for every domain with a route.
+    /// How TLS connections are handled, for every domain with a route.
     pub(crate) server_names: Router<TlsTarget>,
     /// The domain of the dashboard.
     pub(crate) dashboard: Option<String>,
-    /// The service that publishes port 80. It gets the plain requests that no route matches.
+    /// The service that publishes port 80. It receives the plain HTTP requests that match no route.
     pub(crate) http_fallback: Option<Arc<LiveRoute>>,
-    /// The service that publishes port 443. It gets the connections for names without a route.
+    /// The service that publishes port 443. It receives the connections for server names without a route.
     pub(crate) https_fallback: Option<Arc<LiveRoute>>,
-    /// The answers to open HTTP-01 challenges, by token.
+    /// The responses to pending HTTP-01 challenges, by token.
     pub(crate) challenges: HashMap<String, Bytes>,
     pub(crate) ports: BTreeMap<(Protocol, u16), Arc<UpstreamSet>>,
 }
 
-/// Where a TLS connection ends.
+/// Where a TLS connection is terminated.
 #[derive(Clone)]
 pub(crate) enum TlsTarget {
-    /// Here, with the domain's certificate.
+    /// In the ingress, with the domain's certificate.
     Certificate(WebAcceptor),
-    /// Here, with a certificate that no client accepts.
+    /// In the ingress, with a certificate that no client accepts.
     NoCertificate,
-    /// At a replica of this route.
+    /// In a replica of this route.
     Passthrough(Arc<LiveRoute>),
 }
 
@@ -57,27 +57,27 @@ impl LiveTable {
     }
 }
 
-/// Keeps everything that outlives a change of the table: the load, health and connections of upstreams, and the counters of routes.
+/// Holds the state that outlives a table update: the load, health and connections of upstreams, and the route counters.
 #[derive(Default)]
 pub(crate) struct Registry {
     /// Every upstream that some table or request still uses.
     upstreams: HashMap<UpstreamKey, Weak<Upstream>>,
-    /// Containers that the table in force names.
+    /// Containers that the active table lists.
     named: HashSet<String>,
-    /// Containers that the table in force names, but that were withdrawn.
+    /// Containers that the active table lists, but that were withdrawn.
     withdrawn: HashSet<String>,
-    /// The routes in force, by name.
+    /// The active routes, by name.
     pub(crate) routes: BTreeMap<String, Arc<RouteState>>,
     /// The upstreams of these routes.
     sets: BTreeMap<String, Arc<UpstreamSet>>,
-    /// The certificates in force, by their chains.
+    /// The active certificates, by chain.
     acceptors: HashMap<String, WebAcceptor>,
-    /// [`UpstreamSet::starting_until_ms`] of the services in force.
+    /// [`UpstreamSet::starting_until_ms`] for the active services.
     starting: HashMap<(DeploymentName, ServiceName), u64>,
 }
 
 impl Registry {
-    /// Compiles a table. A withdrawal ends when the table no longer names its container.
+    /// Compiles a table. A withdrawal ends once the table no longer lists its container.
     pub(crate) fn compile(&mut self, table: &Table, setup: &Setup<'_>) -> LiveTable {
         let sets = self.compile_backends(table, setup);
         self.load_certificates(table, setup.tickets);
@@ -127,7 +127,8 @@ impl Registry {
         live
     }
 
-    /// Treats the replicas in the table that is compiled next as just started: for a while, a request that reaches none of them waits.
+    /// Treats the replicas in the next compiled table as just started, so that for a while, a request that reaches none
+    /// of them waits.
     pub(crate) fn count_as_starting(&mut self, next: &Table) {
         let services = next.backends.iter().map(|backend| (backend.deployment.clone(), backend.service.clone()));
         self.starting.extend(services.map(|service| (service, u64::MAX)));
@@ -163,7 +164,7 @@ impl Registry {
             set.starting_until_ms = match (backend.endpoints.is_empty(), backend.is_starting) {
                 (true, true) => u64::MAX,
                 (true, false) => 0,
-                // A container without a health check counts as running before its program listens.
+                // A container without a health check counts as running before its application is listening.
                 (false, _) => was_starting.get(&service).map_or(0, |until| setup.hold_until_ms.min(*until)),
             };
             self.starting.insert(service, set.starting_until_ms);
@@ -172,7 +173,7 @@ impl Registry {
         table.backends.iter().map(compile).collect()
     }
 
-    /// Parses only new certificates, as checking an RSA key takes milliseconds.
+    /// Loads the table's certificates. Only new ones are parsed, because checking an RSA key takes milliseconds.
     fn load_certificates(&mut self, table: &Table, tickets: &Arc<SessionTickets>) {
         tickets.set_secrets(&table.secrets.tickets);
         let before = std::mem::take(&mut self.acceptors);
@@ -187,7 +188,8 @@ impl Registry {
 
     fn upstream(&mut self, key: UpstreamKey, workers: usize) -> Arc<Upstream> {
         let withdrawn = self.withdrawn.contains(&key.container);
-        // An upstream that is left over from an ended withdrawal stays withdrawn; its container gets a new upstream.
+        // An upstream left over from a finished withdrawal stays withdrawn, and its container is assigned a new
+        // upstream.
         if let Some(known) = self.upstreams.get(&key).and_then(Weak::upgrade)
             && known.is_withdrawn() == withdrawn
         {
@@ -199,8 +201,8 @@ impl Registry {
         fresh
     }
 
-    /// Withdraws every upstream of a container, and returns those still in use. If the table in force no longer names the container, a
-    /// later table may bring it back: the container was restarted by then.
+    /// Withdraws every upstream of a container, and returns those that are still in use. If the active table no longer
+    /// lists the container, a later table may restore it, because the container has been restarted by then.
     pub(crate) fn withdraw(&mut self, container: &str) -> Vec<Arc<Upstream>> {
         if self.named.contains(container) {
             self.withdrawn.insert(container.to_owned());
@@ -212,7 +214,7 @@ impl Registry {
         of_container
     }
 
-    /// Whether the table in force names this container.
+    /// Returns whether the active table lists this container.
     pub(crate) fn names(&self, container: &str) -> bool {
         self.named.contains(container)
     }
@@ -238,7 +240,7 @@ impl Registry {
             .collect()
     }
 
-    /// All upstreams that are still in use.
+    /// Returns all upstreams that are still in use.
     pub(crate) fn all(&self) -> Vec<Arc<Upstream>> {
         self.upstreams.values().filter_map(Weak::upgrade).collect()
     }

@@ -1,4 +1,4 @@
-//! Defines a route in the form in which requests use it.
+//! Defines the compiled form of a route, which requests use.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -21,18 +21,18 @@ pub(crate) struct LiveRoute {
     pub(crate) tls: RouteTls,
     pub(crate) https_only: bool,
     pub(crate) options: RouteOptions,
-    /// Its secrets could not be opened, so it must not be served.
+    /// Whether the route's secrets could not be decrypted, in which case it must not be served.
     pub(crate) lacks_secrets: bool,
     pub(crate) upstreams: Arc<UpstreamSet>,
     /// The replicas for `forward_auth`.
     pub(crate) auth_upstreams: Option<Arc<UpstreamSet>>,
     pub(crate) request_headers: HeaderEdits,
     pub(crate) response_headers: HeaderEdits,
-    /// The fields of a request that its options set or remove. The application trusts them.
+    /// The request headers that the route options set or remove. The application trusts them.
     pub(crate) controlled_fields: Vec<HeaderName>,
 }
 
-/// The part of a route that outlives a change of the table.
+/// The part of a route that outlives a table update.
 pub(crate) struct RouteState {
     /// Domain and path.
     pub(crate) name: String,
@@ -40,9 +40,10 @@ pub(crate) struct RouteState {
     pub(crate) id: u64,
     /// One for each worker.
     pub(crate) counters: Box<[RouteCounters]>,
-    /// For each user of `basic_auth`: a digest of the last right password and its hash, so that bcrypt runs only once.
+    /// For each `basic_auth` user, a digest of the last correct password and its hash, so that bcrypt runs only once.
     pub(crate) logins: Mutex<HashMap<String, [u8; 32]>>,
-    /// Held while a password of this route waits for its check, so that a flood on one route delays the others by one check at most.
+    /// Held while a password check for this route is queued, so that a flood on one route delays the others by at most
+    /// one check.
     pub(crate) password_queue: tokio::sync::Mutex<()>,
     pub(crate) failures: Throttle,
 }
@@ -62,7 +63,8 @@ impl RouteState {
 }
 
 impl LiveRoute {
-    /// `sets` has the upstreams of the table's backends. `None` if the rule names a backend that is not there.
+    /// Compiles a rule. `sets` holds the upstreams of the table's backends. Returns `None` if the rule refers to a
+    /// missing backend.
     pub(crate) fn new(
         rule: &RouteRule,
         table: &Table,
@@ -95,7 +97,7 @@ impl LiveRoute {
     }
 }
 
-/// Parsed [`HeaderChanges`]. A name without a value is removed.
+/// Parsed [`HeaderChanges`]. A header without a value is removed.
 pub(crate) struct HeaderEdits(Vec<(HeaderName, Option<HeaderValue>)>);
 
 impl HeaderEdits {

@@ -1,7 +1,7 @@
-//! Brings paths into the one form in which they are compared with routes. Pure.
+//! Normalizes paths before they are matched against routes. Pure.
 //!
-//! Many programs take different spellings of a path for the same path. If the ingress compared paths as they are written, `//admin`
-//! would bypass the route that protects `/admin`, and still reach a program that serves it as `/admin`.
+//! Many applications treat different spellings of a path as the same path. If the ingress compared paths literally,
+//! `//admin` would bypass the route that protects `/admin`, and still reach an application that serves it as `/admin`.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -12,17 +12,17 @@ use http::uri::PathAndQuery;
 #[cfg(test)]
 mod tests;
 
-/// The path leads above the root, as `/a/../..` does, hides a `..` behind `%2F`, or is longer than 64 KiB with its escapes.
+/// The path traverses above the root (as in `/a/../..`), hides a `..` behind `%2F`, or exceeds 64 KiB when escaped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BadPath;
 
-/// The target of a request: its path in normal form, and its query as it was sent.
+/// A request target: the normalized path, and the query as it was sent.
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) normal: PathAndQuery,
-    /// The target as it was sent; `None` if that is the normal form.
+    /// The target as it was sent, or `None` if it was already normalized.
     pub(crate) sent: Option<PathAndQuery>,
-    /// The target as a program reads it that takes `%2F` for a slash; `None` when the path has no `%2F`.
+    /// The target as seen by an application that treats `%2F` as a slash, or `None` if the path contains no `%2F`.
     pub(crate) slashes_decoded: Option<PathAndQuery>,
 }
 
@@ -31,7 +31,8 @@ impl Target {
         let path = normalize(uri.path())?;
         let slashes_decoded = if path.contains("%2F") {
             let decoded = path.replace("%2F", "/");
-            // The two readings would name different folders, so no route and no authentication could judge both.
+            // The two interpretations would refer to different directories, so no route or authorization check could
+            // cover both.
             if decoded.split('/').any(|segment| segment == "..") {
                 return Err(BadPath);
             }
@@ -40,12 +41,12 @@ impl Target {
             None
         };
         let normal = match (&path, uri.path_and_query()) {
-            // The usual case, without a copy. It excludes an absolute target that has a query but no path.
+            // The common case, which needs no copy. It excludes an absolute target that has a query but no path.
             (Cow::Borrowed(_), Some(as_sent)) if !as_sent.as_str().starts_with('?') => as_sent.clone(),
             _ => with_query(&path, uri.query())?,
         };
         let sent = match path {
-            // The normal form may have lost a segment that hides `..` behind `%2F`.
+            // Normalization may have removed a segment that hides `..` behind `%2F`.
             Cow::Owned(path) if path != uri.path() && !hides_parent(uri.path()) => {
                 Some(with_query(uri.path(), uri.query())?)
             }
@@ -54,7 +55,7 @@ impl Target {
         Ok(Target { normal, sent, slashes_decoded })
     }
 
-    /// The target as it was sent.
+    /// Returns the target as it was sent.
     pub(crate) fn as_sent(&self) -> &PathAndQuery {
         self.sent.as_ref().unwrap_or(&self.normal)
     }
@@ -65,8 +66,8 @@ fn hides_parent(path: &str) -> bool {
     unescaped.contains("%2F") && unescaped.replace("%2F", "/").split('/').any(|segment| segment == "..")
 }
 
-/// Whether all programs agree on the folder in which this path begins. They differ on dot segments, on `\`, on a stray `%` and on
-/// bytes beyond ASCII, and some read a leading `//` as the start of a host.
+/// Returns whether all applications agree on the directory in which this path starts. They differ on dot segments, `\`,
+/// a stray `%` and non-ASCII bytes, and some interpret a leading `//` as the start of a host.
 pub(crate) fn has_one_reading(path: &str) -> bool {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     !path.starts_with("//")
@@ -83,13 +84,13 @@ fn with_query(path: &str, query: Option<&str>) -> Result<PathAndQuery, BadPath> 
     whole.map_err(|_| BadPath)
 }
 
-/// The normal form of a path:
+/// Normalizes a path:
 ///
-/// - escapes of unreserved characters are decoded, the others get upper-case digits; so `%2f` stays an escape;
-/// - characters that may not stand in a path are escaped, among them `\` and a `%` without two digits;
-/// - `//` is one slash, and `.` and `..` are resolved (RFC 3986, 5.2.4).
+/// - Escapes of unreserved characters are decoded, and other escapes use uppercase digits, so `%2f` remains an escape.
+/// - Characters that are not allowed in a path are escaped, including `\` and a `%` without two digits.
+/// - `//` becomes one slash, and `.` and `..` are resolved (RFC 3986, 5.2.4).
 pub(crate) fn normalize(path: &str) -> Result<Cow<'_, str>, BadPath> {
-    // `OPTIONS *` asks about the server, not about a path.
+    // `OPTIONS *` refers to the server, not to a path.
     if path == "*" || is_normal(path) {
         return Ok(Cow::Borrowed(path));
     }
@@ -105,20 +106,20 @@ pub(crate) fn normalize(path: &str) -> Result<Cow<'_, str>, BadPath> {
             }
         }
     }
-    // A path that ends in a slash or a dot segment names a folder.
+    // A path that ends in a slash or a dot segment refers to a directory.
     if unescaped.rsplit('/').next().is_none_or(|last| matches!(last, "" | "." | "..")) {
         normal.push('/');
     }
     Ok(Cow::Owned(normal))
 }
 
-/// The normal form of a route's prefix. `%2F` in it stands for a slash, as a target with `%2F` is compared in both forms.
+/// Normalizes a route prefix. `%2F` in a prefix means a slash, because a target with `%2F` is matched in both forms.
 pub(crate) fn normalize_prefix(prefix: &str) -> Cow<'_, str> {
     let normal = normalize(prefix).unwrap_or(Cow::Borrowed(prefix));
     if normal.contains("%2F") { Cow::Owned(normal.replace("%2F", "/")) } else { normal }
 }
 
-/// Whether a path is in normal form already. Nearly all are, and checking is cheaper than copying.
+/// Returns whether a path is already normalized. Nearly all paths are, and checking is cheaper than copying.
 fn is_normal(path: &str) -> bool {
     let Some(relative) = path.strip_prefix('/') else { return false };
     let mut segments = relative.split('/');
@@ -128,7 +129,7 @@ fn is_normal(path: &str) -> bool {
         && relative.bytes().all(is_plain)
 }
 
-/// Brings escapes into their normal form.
+/// Normalizes the percent-encoding.
 fn unescape(path: &str) -> String {
     let mut unescaped = String::with_capacity(path.len());
     let mut rest = path.as_bytes();
@@ -151,17 +152,17 @@ fn unescape(path: &str) -> String {
     unescaped
 }
 
-/// The value of a hexadecimal digit.
+/// Returns the value of a hexadecimal digit.
 fn value_of(digit: u8) -> u8 {
     if digit.is_ascii_digit() { digit - b'0' } else { digit.to_ascii_lowercase() - b'a' + 10 }
 }
 
-/// Characters that mean the same with and without an escape (RFC 3986, 2.3).
+/// Returns whether the character means the same with and without escaping (RFC 3986, 2.3).
 fn is_unreserved(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~')
 }
 
-/// Characters that may stand in a path without an escape (RFC 3986, 3.3).
+/// Returns whether the character may appear unescaped in a path (RFC 3986, 3.3).
 fn is_plain(byte: u8) -> bool {
     is_unreserved(byte)
         || matches!(

@@ -1,6 +1,7 @@
-//! Builds the routing [`Table`] from a view of the store. Pure.
+//! Builds the routing [`Table`] from a view of the cluster state. Pure.
 //!
-//! Every change in the cluster leads to a new table on every node. So only the sections of changed deployments are rendered anew.
+//! Every change in the cluster produces a new table on every node, so only the sections of changed deployments are
+//! rendered again.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +17,12 @@ use super::table::{Backend, PortRule, RouteRule, Table};
 #[cfg(test)]
 mod tests;
 
-/// Builds the table of the node `own`.
+/// Builds the table for the node `own`.
 pub fn render(view: &View, own: NodeId) -> Table {
     Renderer::default().render(view, own)
 }
 
-/// The sections of the last table, with the inputs from which they were made.
+/// Caches the sections of the last table, with the inputs that they were rendered from.
 #[derive(Default)]
 pub(crate) struct Renderer {
     pub(crate) echoes: Echoes,
@@ -31,7 +32,7 @@ pub(crate) struct Renderer {
 }
 
 impl Renderer {
-    /// Without echoes it gives the same table as [`render`].
+    /// Builds the table. Without ping results, it equals the result of [`render`].
     pub(crate) fn render(&mut self, view: &View, own: NodeId) -> Table {
         let nodes = Nodes::read(view, own, &self.echoes);
         self.drop_outdated(view, &nodes);
@@ -40,7 +41,7 @@ impl Renderer {
             let fresh = || section(view, &nodes, deployment, &entrances);
             append(&mut table, self.sections.entry(deployment.clone()).or_insert_with(fresh));
         }
-        // Deployments may share a domain, and its last rule decides how its TLS ends.
+        // Deployments may share a domain, and the domain's last rule decides how TLS is terminated.
         table.routes.sort_by(|one, other| (&one.domain, &one.path).cmp(&(&other.domain, &other.path)));
         table.is_cut_off = is_cut_off(view, own, &table, &self.echoes);
         self.view = view.clone();
@@ -62,11 +63,12 @@ impl Renderer {
     }
 }
 
-/// A node is cut off if no other answers it and it has none of the replicas, or if the leader has found that most nodes do better. So
-/// neither a lost quorum, nor a fault of the whole mesh, nor a broken service takes all nodes out of service.
+/// Returns whether this node is partitioned: either no other node responds to it and it runs none of the replicas, or
+/// the leader has found that most nodes are healthier. A lost quorum, a mesh-wide failure or a broken service therefore
+/// never takes all nodes out of service.
 fn is_cut_off(view: &View, own: NodeId, table: &Table, echoes: &Echoes) -> bool {
     let status = view.get::<NodeStatus>(&own.to_string());
-    // The replicas that have stayed with their data may be the only ones that work.
+    // The replicas that stayed with their data may be the only ones that work.
     let serves_alone = || {
         let is_here = |backend: &Backend| backend.endpoints.iter().any(|endpoint| endpoint.remote.is_none());
         let is_in_use = |copy: &VolumeCopy| copy.is_written && !copy.is_superseded() && !copy.is_external();
@@ -78,10 +80,10 @@ fn is_cut_off(view: &View, own: NodeId, table: &Table, echoes: &Echoes) -> bool 
     let misses = echoes.values().filter(|has_answered| !**has_answered).count();
     let mut endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints).peekable();
     let has_only_remote = endpoints.peek().is_some() && endpoints.all(|endpoint| endpoint.remote.is_some());
-    // A node whose mesh device fails probes nobody.
+    // A node whose mesh interface has failed sends no pings.
     let has = |detail: &str| status.is_some_and(|status| status.details.contains_key(detail));
     let misses_peers = has(MESH_DETAIL) || misses > 0;
-    // Repeated echoes get through a lossy link.
+    // Repeated pings get through a lossy link.
     (is_evicted && (misses_peers || has(PACKET_LOSS_DETAIL)))
         || (misses_peers && misses == echoes.len() && has_only_remote)
 }

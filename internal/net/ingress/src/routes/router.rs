@@ -10,9 +10,9 @@ use crate::routes::path::{self, Target};
 #[cfg(test)]
 mod tests;
 
-/// Rules by exact host or else by wildcard, and for each host by path prefix.
+/// Matches rules by exact host, or otherwise by wildcard, and within each host by path prefix.
 ///
-/// A prefix matches whole segments: `/api` matches `/api/x`, not `/apix`.
+/// A prefix matches complete segments: `/api` matches `/api/x`, but not `/apix`.
 #[derive(Debug)]
 pub struct Router<T> {
     hosts: HashMap<Box<str>, Host<T>>,
@@ -22,7 +22,7 @@ pub struct Router<T> {
 struct Host<T> {
     catch_all: Option<Rule<T>>,
     prefixes: HashMap<Box<str>, Rule<T>>,
-    /// Length in bytes of the longest prefix; bounds the work a long path can cause.
+    /// Length in bytes of the longest prefix. It bounds the work that a long path can cause.
     longest: usize,
 }
 
@@ -32,12 +32,12 @@ struct Rule<T> {
     value: T,
 }
 
-/// The rule that answers a request.
+/// The rule that matches a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Found<'a, T> {
     /// The value that was inserted with the rule.
     pub value: &'a T,
-    /// Bytes to cut off the front of the path; 0 unless the rule strips its prefix.
+    /// Number of bytes to strip from the start of the path. 0 unless the rule strips its prefix.
     pub strip: usize,
 }
 
@@ -48,8 +48,8 @@ impl<T> Default for Router<T> {
 }
 
 impl<T> Router<T> {
-    /// Adds a rule. `path` is a prefix like `/api`, in any form; empty (or only slashes) is the host's catch-all. A rule for the same
-    /// host and path is replaced.
+    /// Adds a rule, replacing any rule for the same host and path. `path` is a prefix such as `/api`, and need not be
+    /// normalized. An empty path, or one with only slashes, is the host's catch-all.
     pub fn insert(&mut self, domain: &str, path: &str, strip: bool, value: T) {
         let host = fold_host(domain).unwrap_or(Cow::Borrowed(domain)).into_owned().into_boxed_str();
         let host =
@@ -66,8 +66,9 @@ impl<T> Router<T> {
 
     /// Finds the rule for a target, and the form of the target that the rule matches.
     ///
-    /// Some programs read `%2F` as a slash, so `/admin%2Fx` must not bypass the rule for `/admin`. If the target belongs to another rule
-    /// when it is read that way, that rule applies, and the target is passed on with slashes. Otherwise `%2F` stays.
+    /// Some applications treat `%2F` as a slash, so `/admin%2Fx` must not bypass the rule for `/admin`. If the target
+    /// matches a different rule when interpreted that way, that rule applies, and the target is forwarded with slashes.
+    /// Otherwise `%2F` is preserved.
     pub(crate) fn find_target<'t>(&self, host: &str, target: &'t Target) -> Option<(Found<'_, T>, &'t PathAndQuery)> {
         let literal = self.find(host, target.normal.path());
         if let Some(decoded) = &target.slashes_decoded
@@ -79,8 +80,8 @@ impl<T> Router<T> {
         literal.map(|found| (found, &target.normal))
     }
 
-    /// Finds the rule of this host with the longest prefix of `path`, else the host's catch-all. `host` may be written as in a `Host`
-    /// header: in any case, with or without a port or a trailing dot. `path` must be in normal form.
+    /// Finds the host's rule with the longest prefix of `path`, or otherwise its catch-all. `host` may be written as in
+    /// a `Host` header: in any letter case, and with an optional port or trailing dot. `path` must be normalized.
     pub fn find(&self, host: &str, path: &str) -> Option<Found<'_, T>> {
         let host = self.host(host)?;
         host.longest_prefix(path)
@@ -88,7 +89,8 @@ impl<T> Router<T> {
             .or_else(|| host.catch_all.as_ref().map(|rule| Found { value: &rule.value, strip: 0 }))
     }
 
-    /// Whether no program can take the target, as it was sent, for one of another rule than that of its normal form.
+    /// Returns whether the target can be forwarded as it was sent, because no application could interpret it as
+    /// matching a different rule than its normalized form.
     pub(crate) fn may_pass_as_sent(&self, host: &str, target: &Target) -> bool {
         let Some(host) = self.host(host) else { return true };
         let has_one_rule = host.prefixes.is_empty();
@@ -139,8 +141,8 @@ impl<T> Host<T> {
     }
 }
 
-/// Brings the value of a `Host` header into the form in which hosts are compared: without port and trailing dot, in lower case. `None`
-/// if the host is empty, or if its last colon is not followed by a port.
+/// Normalizes a `Host` header value for comparison: lowercase, without port or trailing dot. Returns `None` if the host
+/// is empty, or if its last colon is not followed by a port.
 pub(crate) fn fold_host(host: &str) -> Option<Cow<'_, str>> {
     let host = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,

@@ -1,4 +1,4 @@
-//! Opens the sealed values that the routing table needs: private keys, ticket secrets, and the secrets of routes.
+//! Decrypts the values that the routing table needs: private keys, session ticket secrets, and route secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,28 +10,29 @@ use jaco_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Opens sealed values with the key of this node.
+/// Decrypts values with this node's key.
 pub trait Unseal: Send + Sync + std::fmt::Debug {
-    /// The data keys of which this node has copies.
+    /// Returns the data keys of which this node has copies.
     fn keyring(&self, view: &View) -> Keyring;
 
-    /// The routes of a deployment's active revision with their secrets; `None` when they cannot be opened.
+    /// Returns the routes of a deployment's active revision with their secrets, or `None` if they cannot be decrypted.
     fn routes(&self, view: &View, deployment: &DeploymentName) -> Option<Vec<RouteSpec>>;
 }
 
-/// The part of a [`Table`](crate::Table) that is never on disk in clear.
+/// The part of a [`Table`](crate::Table) that is never written to disk in plaintext.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableSecrets {
     /// The certificate of each domain that has one.
     pub certificates: BTreeMap<String, WebCertificate>,
-    /// The secrets of session tickets, the newest first.
+    /// The session ticket secrets, newest first.
     pub tickets: Vec<SecretText>,
-    /// The whole options of the routes that have secrets, by domain and path. Such a route answers 503 while it is missing here.
+    /// The complete options of routes that have secrets, by domain and path. Such a route responds with 503 while it is
+    /// missing here.
     pub route_options: BTreeMap<String, RouteOptions>,
 }
 
 impl TableSecrets {
-    /// Leaves out the values that cannot be opened, so that all other routes are served.
+    /// Decrypts the secrets. Values that cannot be decrypted are omitted, so that all other routes are still served.
     pub(crate) fn open(view: &View, unseal: &dyn Unseal) -> Self {
         let keyring = unseal.keyring(view);
         let routes = || view.list::<Route>();

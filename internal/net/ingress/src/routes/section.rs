@@ -15,11 +15,11 @@ use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, UpstreamProto
 #[cfg(test)]
 mod tests;
 
-/// Label of a service that wants its requests over HTTP/2 without TLS.
+/// The label with which a service requests HTTP/2 without TLS.
 pub const H2C_LABEL: &str = "jaco.io/h2c";
 
-/// The labels by which a service asks for a protocol; the first one that applies counts. The value is `"true"`, or container ports such
-/// as `"443,8443"`.
+/// The labels with which a service selects a protocol. The first matching label wins. The value is `"true"`, or a list
+/// of container ports such as `"443,8443"`.
 const PROTOCOL_LABELS: [(&str, UpstreamProtocol); 3] = [
     ("jaco.io/proxy-protocol", UpstreamProtocol::ProxyV2),
     ("jaco.io/https", UpstreamProtocol::Https),
@@ -28,16 +28,17 @@ const PROTOCOL_LABELS: [(&str, UpstreamProtocol); 3] = [
 
 type ServiceKey<'a> = (&'a DeploymentName, &'a ServiceName);
 
-/// A container that may get traffic.
+/// A container that may receive traffic.
 struct Candidate {
     container: String,
-    /// Its address in the network of its default route. Answers from its other addresses would not find their way to another node.
+    /// Its address on the network of its default route. Responses from its other addresses would not be routed back to
+    /// another node.
     address: IpAddr,
-    /// Its node, if that is not this one.
+    /// Its node, if it is remote.
     remote: Option<NodeId>,
     /// Whether its node is [`Reachability::Suspect`].
     is_suspect: bool,
-    /// Whether it is a new container that has not passed its trial.
+    /// Whether it is a new container that has not passed health verification.
     is_on_trial: bool,
     /// The revision that it runs.
     revision: u64,
@@ -48,15 +49,16 @@ struct Candidate {
 struct Destination<'a> {
     key: ServiceKey<'a>,
     port: u16,
-    /// The revisions whose containers listen on another port, each with that port.
+    /// The revisions whose containers listen on a different port, mapped to that port.
     other_ports: BTreeMap<u64, u16>,
 }
 
-/// Who gets the requests of a route, or the connections of a published port.
+/// The services that receive a route's requests or a published port's connections.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Recipients<'a> {
     destination: Destination<'a>,
-    /// The service that had them in the baseline, as long as it shares them with the destination.
+    /// The service that received the traffic in the last stable revision, while it still shares the traffic with the
+    /// destination.
     predecessor: Option<Destination<'a>>,
 }
 
@@ -66,12 +68,12 @@ impl<'a> From<Destination<'a>> for Recipients<'a> {
     }
 }
 
-/// What decides whether this node can reach the containers of another.
+/// The state that determines whether this node can reach the containers on other nodes.
 #[derive(PartialEq, Eq)]
 pub(super) struct Nodes {
     own: NodeId,
     in_mesh: BTreeSet<NodeId>,
-    /// Those that are not simply reachable.
+    /// The nodes that are not fully reachable.
     troubled: BTreeMap<NodeId, Reachability>,
 }
 
@@ -103,7 +105,7 @@ pub(super) struct Entrances<'a> {
     pub(super) ports: Vec<&'a PortRoute>,
 }
 
-/// The rules of one deployment. They refer to its own backends by position.
+/// The rules of one deployment. They refer to the section's own backends by index.
 #[derive(Default)]
 pub(super) struct Section {
     pub(super) routes: Vec<RouteRule>,
@@ -111,9 +113,10 @@ pub(super) struct Section {
     pub(super) backends: Vec<Backend>,
 }
 
-/// The upstreams of a service are its [serving](ReplicaObserved::serving) containers, on this node and on those that the mesh reaches.
+/// Builds a deployment's section. A service's upstreams are its [serving](ReplicaObserved::serving) containers, on this
+/// node and on the nodes that are reachable through the mesh.
 ///
-/// [`Renderer`](super::renderer::Renderer) keeps the result, and so must know every kind of record that is read here.
+/// [`Renderer`](super::renderer::Renderer) caches the result, so it must track every kind of record that is read here.
 pub(super) fn section<'a>(
     view: &'a View,
     nodes: &Nodes,
@@ -193,7 +196,8 @@ fn candidates<'a>(
         if trouble == Some(Reachability::Lost) || is_beyond_mesh {
             continue;
         }
-        // A container on trial shares the requests with its predecessor, which takes over those that it refuses.
+        // A container in health verification shares the requests with its predecessor, which takes over the connections
+        // that it refuses.
         let is_second = observed.trial == Some(TrialState::Open)
             && observed.outgoing.is_some()
             && observed.generation == desired.generation;
@@ -218,11 +222,12 @@ fn candidates<'a>(
     found
 }
 
-/// The recipients of a route or a published port that leads to `key` and `port` in the active revision. `target_in` finds its service
-/// and port in another revision.
+/// Returns the recipients of a route or published port that forwards to `key` and `port` in the active revision.
+/// `target_in` finds its service and port in another revision.
 ///
-/// A service that hands a route or a published port to another keeps it until that one runs. Then both share it until a container of the
-/// successor has passed its trial, so that the predecessor takes over the requests which the successor refuses.
+/// A service that hands a route or published port over to another service keeps it until the successor is running. Both
+/// then share it until a container of the successor passes health verification, so that the predecessor takes over the
+/// requests that the successor refuses.
 fn recipients<'a>(
     view: &'a View,
     candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,
@@ -252,7 +257,7 @@ fn recipients<'a>(
     Recipients { destination: destination(service, port), predecessor: is_unproven.then(|| destination(old, old_port)) }
 }
 
-/// Whether the service scales to zero, and its first replica does not fail.
+/// Returns whether the service scales to zero and its first replica has not failed.
 fn may_sleep(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
     view.active_spec(deployment)
         .and_then(|spec| spec.services.get(service)?.autoscaling())
@@ -263,7 +268,8 @@ fn may_sleep(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
             .is_none_or(|first| first.state != ReplicaState::Failed)
 }
 
-/// Containers on unreachable nodes are used only when there are no others. They may still answer: perhaps only their daemon is away.
+/// Returns a backend's endpoints. Containers on unreachable nodes are used only if there are no others. They may still
+/// respond, because perhaps only their daemon is down.
 fn endpoints<'a>(
     view: &View,
     candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,
@@ -290,7 +296,8 @@ fn endpoints<'a>(
     found.into_iter().map(endpoint).collect()
 }
 
-/// The services with a container that is being created or started. A replica that is pulled, waits or has failed does not count.
+/// Returns the services with a container that is being created or started. A replica that is pulling its image, is
+/// waiting, or has failed does not count.
 fn starting_services<'a>(view: &'a View, nodes: &Nodes, deployment: &'a DeploymentName) -> BTreeSet<ServiceKey<'a>> {
     let is_starting = |replica: &&ReplicaObserved| {
         matches!(replica.state, ReplicaState::Pending | ReplicaState::Updating)
@@ -303,7 +310,8 @@ fn starting_services<'a>(view: &'a View, nodes: &Nodes, deployment: &'a Deployme
     replicas.filter(is_starting).map(|replica| (&replica.deployment, &replica.service)).collect()
 }
 
-/// A domain is redirected once it has a certificate, but not for one that no CA will renew.
+/// Returns whether the route redirects to HTTPS. A domain is redirected once it has a certificate, unless no CA will
+/// renew that certificate.
 fn is_https_only(view: &View, route: &Route) -> bool {
     let is_renewed =
         route.tls == RouteTls::Internal || view.get::<AcmeSettings>(CLUSTER_KEY).is_some_and(|acme| acme.enabled);
@@ -312,7 +320,7 @@ fn is_https_only(view: &View, route: &Route) -> bool {
     route.tls.needs_certificate() && ((is_issued && is_renewed) || view.custom_certificate(&route.domain).is_some())
 }
 
-/// `None` if the revision is not stored, or lacks the service.
+/// Returns the protocol for a container port, or `None` if the revision is not stored or lacks the service.
 fn protocol_of(revision: Option<&DeploymentSpec>, service: &ServiceName, port: u16) -> Option<UpstreamProtocol> {
     let labels = &revision?.services.get(service)?.container.labels;
     let names_port = |ports: &String| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port));

@@ -1,6 +1,6 @@
 //! Defines the routing table as plain data: routes, published ports, and the replicas behind them.
 //!
-//! The cache file holds the table in this form.
+//! The cache file stores the table in this form.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,31 +18,32 @@ pub struct Table {
     pub routes: Vec<RouteRule>,
     /// Published ports.
     pub ports: Vec<PortRule>,
-    /// The services behind the routes and ports, which refer to them by position.
+    /// The services behind the routes and ports, which refer to them by index.
     pub backends: Vec<Backend>,
-    /// Nodes that are down. Connections to their containers are ended, because a dead machine closes none.
+    /// Nodes that are down. Connections to their containers are closed, because a dead machine never closes them
+    /// itself.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down_nodes: Vec<NodeId>,
-    /// The nodes that the leader has given up, each with its containers that have no successor. Connections to their other containers are
-    /// ended, as such a node may never stop them. The cache lacks it.
+    /// The nodes that the leader has abandoned, each with its containers that have no replacement. Connections to their
+    /// other containers are closed, because such a node may never stop them. Not cached.
     #[serde(skip)]
     pub abandoned: BTreeMap<NodeId, BTreeSet<String>>,
-    /// Whether a load balancer should prefer other nodes, because this one does not reach the replicas. The cache lacks it.
+    /// Whether this node cannot reach the replicas, so that a load balancer should prefer other nodes. Not cached.
     #[serde(skip)]
     pub is_cut_off: bool,
-    /// The answers to open HTTP-01 challenges.
+    /// The responses to pending HTTP-01 challenges.
     #[serde(default)]
     pub key_authorizations: Vec<String>,
-    /// The domain of the dashboard, which the daemon answers itself. It comes before every route.
+    /// The dashboard domain, which the daemon serves itself. It takes precedence over all routes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dashboard: Option<String>,
-    /// Keys and passwords. The cache has them sealed.
+    /// Keys and passwords. The cache stores them encrypted.
     #[serde(skip)]
     pub secrets: TableSecrets,
 }
 
 impl Table {
-    /// This table with the gateway of sandboxes as the endpoint of their backends.
+    /// Returns this table with the sandbox gateway as the endpoint of all sandbox backends.
     pub(crate) fn with_gateway(&self, gateway: Option<SocketAddr>) -> Cow<'_, Table> {
         let Some(address) = gateway else { return Cow::Borrowed(self) };
         if !self.backends.iter().any(|backend| backend.is_gateway) {
@@ -61,19 +62,19 @@ impl Table {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RouteRule {
-    /// Host, lower case.
+    /// The host, in lowercase.
     pub domain: String,
     /// Prefix without a trailing slash, empty for the catch-all.
     pub path: String,
     /// Whether the prefix is removed before forwarding.
     pub strip_path: bool,
-    /// Position in [`Table::backends`].
+    /// Index into [`Table::backends`].
     pub backend: usize,
     /// TLS mode.
     pub tls: RouteTls,
-    /// Whether plain requests are redirected to HTTPS.
+    /// Whether plain HTTP requests are redirected to HTTPS.
     pub https_only: bool,
-    /// Its options, without their secrets.
+    /// The route options, without their secrets.
     pub options: RouteOptions,
     /// The backend of `forward_auth`.
     pub auth_backend: Option<usize>,
@@ -82,15 +83,15 @@ pub struct RouteRule {
 /// One published port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PortRule {
-    /// Transport.
+    /// Transport protocol.
     pub protocol: Protocol,
     /// Port to listen on.
     pub host_port: u16,
-    /// Position in [`Table::backends`].
+    /// Index into [`Table::backends`].
     pub backend: usize,
 }
 
-/// One container port of one service, and the replicas that answer on it now.
+/// One container port of one service, and the replicas that currently serve it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
     /// Deployment.
@@ -101,45 +102,48 @@ pub struct Backend {
     pub port: u16,
     /// The protocol that its replicas expect.
     pub protocol: UpstreamProtocol,
-    /// Usable replicas, in the order of their ids.
+    /// Usable replicas, ordered by ID.
     pub endpoints: Vec<Endpoint>,
-    /// Whether there is no usable replica, but one is starting right now.
+    /// Whether there is no usable replica, but one is starting.
     #[serde(default)]
     pub is_starting: bool,
     /// Whether the service scales to zero, and a request wakes it.
     #[serde(default)]
     pub may_sleep: bool,
-    /// Whether it stands for sandboxes. Its one endpoint is then the gateway of this daemon, whose address is not cached.
+    /// Whether this backend represents sandboxes. Its only endpoint is then this daemon's gateway, whose address is not
+    /// cached.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_gateway: bool,
 }
 
-/// How the ingress speaks to an upstream.
+/// The protocol that the ingress uses to connect to an upstream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpstreamProtocol {
     /// HTTP/1.1 with keep-alive.
     #[default]
     Http1,
-    /// HTTP/2 without TLS, by prior knowledge.
+    /// HTTP/2 without TLS, with prior knowledge.
     H2c,
-    /// Each connection begins with a header of the PROXY protocol, version 2. It carries one request of HTTP/1.1, or passed-on bytes.
+    /// Each connection starts with a PROXY protocol version 2 header. It carries one HTTP/1.1 request, or raw forwarded
+    /// bytes.
     ProxyV2,
-    /// HTTP/1.1 with keep-alive, inside TLS.
+    /// HTTP/1.1 with keep-alive, over TLS.
     Https,
 }
 
-/// The address at which one container answers.
+/// The address at which one container listens.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Endpoint {
     /// Address and container port.
     pub address: SocketAddr,
-    /// Engine id of the container; it tells a new container from an old one at the same address.
+    /// The Docker container ID, which distinguishes a new container from an old one at the same address.
     pub container: String,
-    /// The container's node, if that is not this one.
+    /// The container's node, if it is remote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote: Option<NodeId>,
-    /// Its protocol, if that is not the backend's: it runs a revision with other labels.
+    /// The container's protocol, if it differs from the backend's because the container runs a revision with different
+    /// labels.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<UpstreamProtocol>,
 }

@@ -1,4 +1,4 @@
-//! Updates the routing table when the store changes, and keeps a copy of it on disk.
+//! Updates the routing table when the cluster state changes, and caches it on disk.
 
 use std::io;
 use std::sync::Arc;
@@ -16,18 +16,19 @@ use crate::routes::renderer::Renderer;
 use crate::routes::secrets::TableSecrets;
 use crate::routes::table::Table;
 
-/// Longest pause between two copies on disk while changes keep coming. Only the next start reads them.
+/// Maximum interval between cache writes while changes keep arriving. The cache is read only at the next startup.
 const CACHE_PAUSE: Duration = Duration::from_secs(1);
 
 impl Ingress {
-    /// Updates the table whenever the store changes, until `stop` is cancelled or the store stops. A change is in force within 200 ms.
-    /// The last table is on disk when this returns.
+    /// Updates the table whenever the cluster state changes, until `stop` is canceled or the store stops. A change
+    /// takes effect within 200 ms. The last table is on disk when this returns.
     ///
-    /// A store without a cluster record has not been filled yet, so the cached table stays until there is one. After a restart, start
-    /// this loop only when the store has caught up with its earlier state: an older view would bring old routes back.
+    /// A store without a cluster record has not been populated yet, so the cached table stays active until that record
+    /// exists. After a restart, start this loop only once the store has caught up with its previous state, because an
+    /// older view would restore old routes.
     pub async fn route_loop(&self, store: Arc<dyn Store>, own: NodeId, stop: CancellationToken) {
         let (tables, to_cache) = watch::channel(Arc::default());
-        // A slow disk must not hold up the next table.
+        // A slow disk must not delay the next table.
         tokio::join!(stop.run_until_cancelled(self.follow(&*store, own, tables)), self.keep_cache(to_cache, &stop));
     }
 
@@ -55,7 +56,7 @@ impl Ingress {
         }
     }
 
-    /// Puts the table of a view in force, and returns it if it is new.
+    /// Activates the table for a view, and returns it if it has changed.
     fn take_view(&self, view: &View, own: NodeId, renderer: &mut Renderer) -> Option<Table> {
         view.cluster()?;
         let secrets = self.unseal.as_deref().map(|unseal| TableSecrets::open(view, unseal)).unwrap_or_default();

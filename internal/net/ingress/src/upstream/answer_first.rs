@@ -1,7 +1,7 @@
-//! Lets the answer of an upstream be read though the upstream takes no more of the request.
+//! Allows an upstream's response to be read even if the upstream has stopped reading the request.
 //!
-//! A program that refuses an upload answers and closes at once. The next write then fails, and the HTTP library would give up without
-//! looking at the answer, which has arrived by then.
+//! An application that rejects an upload responds and closes the connection immediately. The next write then fails, and
+//! the HTTP library would abort without reading the response that has already arrived.
 
 use std::io;
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A stream on which a failed write is reported only after everything was read.
+/// A stream that reports a write error only after it has been read to the end.
 pub(super) struct AnswerFirst<S> {
     stream: S,
     write_failed: bool,
@@ -23,7 +23,7 @@ impl<S: Unpin> AnswerFirst<S> {
 
     fn write<T>(&mut self, write: impl FnOnce(Pin<&mut S>) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         match ready!(write(Pin::new(&mut self.stream))) {
-            // The end of reading wakes the task: it is the same task that writes.
+            // Reaching the end of the stream wakes this task, because the same task reads and writes.
             Err(_) if !self.is_read => {
                 self.write_failed = true;
                 Poll::Pending

@@ -1,4 +1,4 @@
-//! Defines the body that connections to upstreams send.
+//! Defines the request body that is sent to upstreams.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -6,28 +6,29 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
-/// A request's body on its way to an upstream.
+/// A request body that is being sent to an upstream.
 pub(crate) enum RequestBody {
     Empty,
     Streamed(Pin<Box<dyn Body<Data = Bytes, Error = UploadError> + Send + Sync>>),
 }
 
-/// Why a request's body ended early.
+/// Why a request body ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
-    /// The client's side broke off.
+    /// The client aborted the body.
     #[error("the client's body broke off")]
     Client(#[source] h2::Error),
-    /// Its request is being sent again.
+    /// The request is being retried.
     #[error("a later try has taken over the client's body")]
     Superseded,
-    /// More than the limit.
+    /// The body exceeds the size limit.
     #[error("the client's body is over the limit")]
     TooLarge,
 }
 
 impl UploadError {
-    /// hyper passes the reason on to an h2c replica. It is not the client's own, as `NO_ERROR` would make the part look like the whole body.
+    /// Returns the error for an aborted body. hyper forwards the reason to an h2c replica. The client's own reason is
+    /// not used, because `NO_ERROR` would make a partial body look complete.
     pub(crate) fn of_client() -> Self {
         UploadError::Client(h2::Reason::CANCEL.into())
     }

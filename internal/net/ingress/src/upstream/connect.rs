@@ -23,25 +23,26 @@ use crate::routes::table::UpstreamProtocol;
 use crate::upstream::{Http1Connection, Upstream};
 use crate::worker::Worker;
 
-/// Bytes that an upstream may send over one HTTP/2 connection before clients take them. Many clients share the connection, and with a
-/// small window the slow ones would hold up the others. Each answer is limited by the window of its own stream.
+/// Bytes that an upstream may send on one HTTP/2 connection before clients read them. Many clients share the
+/// connection, and with a small window, slow clients would block the others. Each response is limited by its own stream
+/// window.
 const HTTP2_WINDOW: u32 = (1 << 31) - 1;
 
-/// Why there is no connection.
+/// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
-    /// Refused, unreachable, …
+    /// The connection was refused, the host is unreachable, or a similar error occurred.
     #[error("cannot connect")]
     Io(#[from] io::Error),
-    /// The upstream's host did not answer in time.
+    /// The upstream host did not respond in time.
     #[error("no connection in time")]
     Timeout(#[from] tokio::time::error::Elapsed),
-    /// Connected, but it does not speak HTTP.
+    /// The upstream accepted the connection, but does not speak HTTP.
     #[error("the connection could not be set up")]
     Handshake(#[from] hyper::Error),
 }
 
-/// Connects, and names the client's `addresses` to an upstream that wants the PROXY protocol.
+/// Connects to an upstream, and sends the client's `addresses` if the upstream expects the PROXY protocol.
 pub(crate) async fn tcp(
     limits: &Limits,
     upstream: &Upstream,
@@ -55,7 +56,7 @@ pub(crate) async fn tcp(
     Ok(stream)
 }
 
-/// With a `server_name`, the connection has TLS.
+/// Opens an HTTP/1 connection, over TLS if `server_name` is set.
 pub(crate) async fn http1(
     worker: &Arc<Worker>,
     upstream: &Upstream,
@@ -103,7 +104,7 @@ pub(crate) async fn http2(
     let executor = TrackedExecutor(worker.upstreams.clone());
     let (sender, connection) = http2::Builder::new(executor)
         .timer(TokioTimer::new())
-        // Until the upstream has named its limit.
+        // Applies until the upstream announces its own limit.
         .initial_max_send_streams(1)
         .initial_stream_window_size(u32::try_from(stream_window).unwrap_or(HTTP2_WINDOW))
         .initial_connection_window_size(HTTP2_WINDOW)

@@ -1,15 +1,16 @@
-//! Runs the tasks of HTTP/2 connections to upstreams, so that each can be ended.
+//! Runs the tasks of upstream HTTP/2 connections so that each can be canceled.
 
 use hyper::rt::Executor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 tokio::task_local! {
-    /// Ends the current task. The HTTP/2 library sends each upload in a task of its own, and offers no other way to end it.
+    /// Cancels the current task. The HTTP/2 library sends each upload in its own task, and offers no other way to
+    /// cancel it.
     pub(crate) static OWN_END: CancellationToken;
 }
 
-/// Runs the tasks that the HTTP/2 library starts as tasks of the worker.
+/// Runs the tasks that the HTTP/2 library spawns as tasks of the worker.
 #[derive(Clone)]
 pub(crate) struct TrackedExecutor(pub(crate) TaskTracker);
 

@@ -1,6 +1,6 @@
-//! Shares HTTP/2 connections to one upstream among requests, as far as the upstream allows streams on each.
+//! Shares the HTTP/2 connections to one upstream among requests, up to the upstream's stream limit per connection.
 //!
-//! Beyond that the HTTP library would let a request wait until a stream ends, which event streams never do.
+//! Beyond that limit, the HTTP library would queue a request until a stream ends, which an event stream never does.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -12,24 +12,24 @@ use super::body::RequestBody;
 use super::executor::TrackedExecutor;
 use super::lock;
 
-/// The part of a connection that its task runs. Only this part knows the upstream's limit of streams.
+/// The part of a connection that its task drives. Only this part knows the upstream's stream limit.
 pub(super) type Driver = Mutex<http2::Connection<TokioIo<TcpStream>, RequestBody, TrackedExecutor>>;
 
-/// How much of each answer an upstream may send before the client takes it. It is fixed for a whole connection.
+/// How much of each response an upstream may send before the client reads it. This is fixed per connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Window {
-    /// One piece; enough on the same node.
+    /// One chunk, which is enough on the same node.
     Narrow,
-    /// Enough for a distant node.
+    /// Enough for a remote node.
     Wide,
 }
 
-/// A connection. Each request holds a clone for as long as it has its stream.
+/// An HTTP/2 connection. Each request holds a clone for the lifetime of its stream.
 #[derive(Clone)]
 pub(crate) struct Http2Connection {
     pub(crate) sender: http2::SendRequest<RequestBody>,
     window: Window,
-    /// Its strong count counts the clones.
+    /// Its strong count is the number of clones.
     driver: Arc<Weak<Driver>>,
 }
 
@@ -38,7 +38,7 @@ impl Http2Connection {
         Http2Connection { sender, window, driver: Arc::new(Arc::downgrade(driver)) }
     }
 
-    /// The clones besides that of the pool.
+    /// Returns the number of clones, excluding the pool's own.
     fn streams(&self) -> usize {
         Arc::strong_count(&self.driver) - 1
     }
@@ -48,18 +48,18 @@ impl Http2Connection {
     }
 }
 
-/// The connections of one worker to one upstream.
+/// One worker's connections to one upstream.
 #[derive(Default)]
 pub(super) struct Http2Pool(Vec<Http2Connection>);
 
 impl Http2Pool {
-    /// The oldest connection with room, so that those of a burst become idle.
+    /// Returns the oldest connection with free capacity, so that connections opened during a burst become idle.
     pub(super) fn with_room(&mut self, window: Window) -> Option<Http2Connection> {
         self.0.retain(|connection| !connection.sender.is_closed());
         self.0.iter().find(|connection| connection.window == window && connection.has_room()).cloned()
     }
 
-    /// Beyond `bound`, a connection serves only the request that opened it.
+    /// Adds a connection to the pool. Beyond `bound` connections, it serves only the request that opened it.
     pub(super) fn add(&mut self, connection: &Http2Connection, bound: usize) {
         if self.0.len() < bound {
             self.0.push(connection.clone());

@@ -1,4 +1,4 @@
-//! Passes the bytes of a TCP connection on to a replica, for published ports and `tls: passthrough`.
+//! Relays a TCP connection to a replica, for published ports and `tls: passthrough`.
 
 use std::io;
 use std::pin::Pin;
@@ -14,10 +14,10 @@ use crate::proxy_protocol::Addresses;
 use crate::shared::Shared;
 use crate::stats::RouteCounters;
 
-/// Bytes held per connection and direction.
+/// Buffer size per connection and direction.
 const BUFFER_BYTES: usize = 32 * 1024;
 
-/// Joins the client with the first replica that can be reached, until the connection ends.
+/// Connects the client to the first reachable replica, and relays until the connection closes.
 pub(crate) async fn relay(
     shared: &Shared,
     set: &UpstreamSet,
@@ -43,8 +43,8 @@ pub(crate) async fn relay(
     Err(io::Error::other("no replica can be reached"))
 }
 
-/// Copies in both directions until both have ended, or until both have been silent for too long. When one side closes its direction,
-/// the close is passed on, and the other direction goes on.
+/// Copies in both directions until both are closed, or until both have been idle too long. A half-close is propagated,
+/// and the other direction stays open.
 async fn join(
     shared: &Shared,
     client: impl AsyncRead + AsyncWrite + Unpin,

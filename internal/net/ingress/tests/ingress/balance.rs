@@ -1,4 +1,4 @@
-//! Tests which replica gets a request, and what happens when a replica fails or is withdrawn.
+//! Tests which replica receives a request, and what happens when a replica fails or is withdrawn.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -25,7 +25,8 @@ async fn requests_spread_over_the_replicas() {
         assert_eq!(client.get("/").await.status, 200);
     }
     let counts = replicas.each_ref().map(Replica::count);
-    // Requests come one at a time, so all replicas are idle and each choice is random. 40 is 7 standard deviations below the mean of 100.
+    // Requests arrive one at a time, so all replicas are idle and each choice is random. 40 is 7 standard deviations
+    // below the mean of 100.
     assert!(counts.iter().all(|count| *count > 40), "{counts:?}");
 }
 
@@ -82,7 +83,7 @@ async fn the_last_replica_is_never_left_out() {
     assert_eq!(fetch(address, get("/")).await.text(), "back");
 }
 
-/// A server that reads each request, and closes the connection without an answer.
+/// Starts a server that reads each request and closes the connection without responding.
 async fn silent(tasks: &mut JoinSet<()>) -> (std::net::SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -234,7 +235,7 @@ async fn no_request_fails_while_the_table_changes() {
     assert_eq!(ingress.stats().finished.requests, [0, served, 0, 0, 0]);
 }
 
-/// A replica that answers with one chunk, and sends the rest when the test lets it finish.
+/// Starts a replica that responds with one chunk, and sends the rest when the test lets it finish.
 async fn held_open() -> (Replica, watch::Sender<bool>) {
     let (finish, may_finish) = watch::channel(false);
     let replica = Replica::start(move |_: Request<Incoming>| {
@@ -272,14 +273,14 @@ async fn a_withdrawn_container_gets_nothing_new_and_finishes_what_it_has() {
     }
     assert_eq!(leaving.count(), before);
     assert!(tokio::time::timeout(Duration::from_millis(50), &mut withdrawn).await.is_err(), "it did not wait");
-    // The container stays withdrawn while new tables still name it.
+    // The container stays withdrawn while new tables still list it.
     ingress.apply(&table(&[leaving.address]));
     assert_eq!(fetch(address, get("/")).await.status, 503);
     finish.send(true).unwrap();
     assert_eq!(Reply::read(open).await.text(), "begin end");
     assert_eq!(withdrawn.await, WithdrawalResult::Idle);
 
-    // After a table without the container, the next table that names it brings it back.
+    // After a table without the container, the next table that lists it restores it.
     ingress.apply(&table(&[]));
     ingress.apply(&table(&[leaving.address]));
     assert_eq!(fetch(address, get("/")).await.status, 200);
@@ -303,7 +304,7 @@ async fn a_container_of_this_node_serves_until_the_table_names_its_successor() {
     assert_eq!(Reply::read(open).await.text(), "begin end");
     assert_eq!(withdrawn.await, WithdrawalResult::Idle);
 
-    // Without a leader the table stays as it is.
+    // Without a leader, the table does not change.
     assert_eq!(ingress.withdraw_own(&container(successor.address), PATIENCE).await, WithdrawalResult::Idle);
     assert_eq!(fetch(address, get("/")).await.status, 503);
 }
@@ -335,14 +336,14 @@ async fn a_withdrawal_ends_at_its_deadline_or_when_given_up() {
     assert_eq!(ingress.withdraw("unknown", PATIENCE).await, WithdrawalResult::Idle);
 }
 
-/// Many programs wait for their connections to end before they stop: idle ones must not hold them up.
+/// Many applications wait for their connections to close before they exit, so idle connections must not delay them.
 #[tokio::test]
 async fn a_withdrawal_closes_the_idle_connections_to_its_container() {
     for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::H2c] {
         let replica = Replica::named().await;
         let mut table = table(&[replica.address]);
         table.backends[0].protocol = protocol;
-        // Longer than this test, so that the connections are not closed for their age.
+        // Longer than this test, so that the connections are not closed by the idle timeout.
         let limits = Limits { upstream_idle_timeout: PATIENCE * 3, ..Limits::default() };
         let (ingress, address) = start_with(&table, limits);
         assert_eq!(fetch(address, get("/")).await.status, 200);

@@ -1,4 +1,4 @@
-//! Tests how a single request is routed, forwarded and answered.
+//! Tests how a single request is routed and forwarded, and how its response is returned.
 
 use bytes::Bytes;
 use http::header::{HeaderMap, HeaderValue};
@@ -85,7 +85,7 @@ async fn the_only_route_of_a_domain_gets_every_path_as_it_was_sent() {
     assert!(client.get("/..%2F..%2Fx/../etc").await.text().starts_with("GET /etc HTTP"));
 }
 
-/// Programs take all these paths for `/admin/secret`, so the route for `/admin` must match them too.
+/// Applications treat all these paths as `/admin/secret`, so the route for `/admin` must match them too.
 #[tokio::test]
 async fn no_spelling_of_a_path_bypasses_a_protecting_route() {
     let (open, guard) = (Replica::describing().await, Replica::named().await);
@@ -114,7 +114,7 @@ async fn no_spelling_of_a_path_bypasses_a_protecting_route() {
     let request = Request::get("http://a.example/x/..//admin/secret").body(empty()).unwrap();
     assert_eq!(Reply::read(http2.send_request(request).await.unwrap()).await.text(), guard.address.to_string());
     assert_eq!(open.count(), 0);
-    // `OPTIONS *` asks about the server, not about a path.
+    // `OPTIONS *` refers to the server, not to a path.
     let answer = raw(address, b"OPTIONS * HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n").await;
     assert!(answer.contains("OPTIONS * HTTP/1.1\n"), "{answer}");
 }
@@ -179,8 +179,8 @@ async fn malformed_requests_are_refused() {
     assert_eq!(replica.count(), 0);
 }
 
-/// A body with two framings is used to smuggle a second request past the proxy. Only one framing may reach the upstream, and the
-/// connection must end after the request.
+/// A body with two framings can smuggle a second request past the proxy. Only one framing may reach the upstream, and
+/// the connection must close after the request.
 #[tokio::test]
 async fn a_request_with_two_framings_is_forwarded_with_one_and_its_connection_ends() {
     let replica = Replica::describing().await;
@@ -210,7 +210,7 @@ async fn http_1_0_is_served() {
 #[tokio::test]
 async fn chunks_pass_both_ways_before_their_body_ends() {
     let replica = Replica::start(|request: Request<Incoming>| async move {
-        // An echo that begins to answer before the request has ended.
+        // An echo server that starts responding before the request has ended.
         let (sender, body) = fed_body();
         let mut incoming = request.into_body();
         let mut pump = JoinSet::new();
@@ -384,7 +384,7 @@ async fn websockets_pass_and_other_switches_do_not() {
     .await;
     let (ingress, address) = start(&table(&[replica.address]));
     let mut stream = TcpStream::connect(address).await.unwrap();
-    // The first frame follows the request at once.
+    // The first frame immediately follows the request.
     stream
         .write_all(
             b"GET /chat HTTP/1.1\r\nHost: a.example\r\nConnection: keep-alive, Upgrade\r\n\
@@ -517,8 +517,8 @@ async fn an_unreadable_answer_is_502() {
     assert_eq!((reply.status, &reply.headers["server"]), (502, &HeaderValue::from_static("jaco")));
 }
 
-/// A length beside a transfer coding is void. If it were passed on, the client could cut the answer short, or take the rest of it for the
-/// next answer.
+/// With a transfer coding, `Content-Length` is invalid. If it were forwarded, the client could truncate the response,
+/// or mistake the rest of it for the next response.
 #[tokio::test]
 async fn an_answer_with_two_framings_is_passed_on_with_one() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -1,4 +1,4 @@
-//! Tests the limits for HTTP/2 clients: unread answers, cancellations and silence.
+//! Tests the limits for HTTP/2 clients: unread responses, cancellations and inactivity.
 
 use std::sync::atomic::Ordering;
 
@@ -36,7 +36,7 @@ async fn http2_clients_that_read_slowly_hold_little_memory() {
         assert_eq!(reply.text(), format!("/{number}"));
         most = most.max(ingress.stats().waiting_bytes);
     }
-    // Each answer holds one piece, however much more there is.
+    // Each response holds one chunk, regardless of its total size.
     assert!(most > 0 && most <= (streams * limits.piece_bytes) as u64, "{most} bytes wait for {streams} answers");
     drop(slow);
     jaco_testkit::eventually("nothing is held any more", async || ingress.stats().waiting_bytes == 0).await;
@@ -45,7 +45,7 @@ async fn http2_clients_that_read_slowly_hold_little_memory() {
 #[tokio::test]
 async fn a_client_whose_requests_hold_too_much_is_refused_and_others_are_not() {
     let replica = replica().await;
-    // Room for about ten of the requests below.
+    // Enough memory for about ten of the requests below.
     let limits = Limits { memory_per_client: 700 * 1024, ..Limits::default() };
     let (ingress, address) = start_with(&table(&[replica.address]), limits);
     let mut slow = Vec::new();
@@ -79,7 +79,7 @@ async fn an_answer_that_is_not_taken_ends_alone() {
     let limits = Limits { stall_timeout: SHORT, upstream_idle: 0, ..Limits::default() };
     let (ingress, address) = start_with(&table(&[replica.address]), limits);
     let mut tasks = JoinSet::new();
-    // First the client takes a part of the piece, then nothing of it.
+    // First the client reads part of the chunk, then none of it.
     for window in [10_000, 0] {
         let mut client = client(address, window, &mut tasks).await;
         let neglected = client.send_request(request_for("/big")).await.unwrap();
@@ -87,7 +87,7 @@ async fn an_answer_that_is_not_taken_ends_alone() {
         jaco_testkit::eventually("it is given up", async || ingress.stats().waiting_bytes == 0).await;
         jaco_testkit::eventually("its replica is free", async || replica.connections.load(Ordering::SeqCst) == 0).await;
         assert!(neglected.into_body().collect().await.is_err());
-        // The connection still works; an answer without a body needs no window.
+        // The connection still works, because a response without a body needs no window.
         let mut head = request_for("/small");
         *head.method_mut() = http::Method::HEAD;
         assert_eq!(client.send_request(head).await.unwrap().status(), 200);
@@ -101,7 +101,7 @@ async fn a_client_that_answers_no_ping_is_dropped_and_a_silent_one_that_does_is_
     let (_ingress, address) = start_with(&table(&[replica.address]), limits);
     let mut tasks = JoinSet::new();
     let mut silent = http2(address, &mut tasks).await;
-    // Twice, so that the silent client has had more than one ping.
+    // Run twice, so that the idle client receives more than one ping.
     for _ in 0..2 {
         let mut deaf = SlowReader::connect(address).await;
         let ended = tokio::time::timeout(PATIENCE, deaf.window_update(1)).await;

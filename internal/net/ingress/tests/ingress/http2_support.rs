@@ -1,4 +1,4 @@
-//! Provides the clients and the replica of the tests of HTTP/2.
+//! Provides the clients and the replica for the HTTP/2 tests.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::support::*;
 
 pub(crate) const SHORT: Duration = Duration::from_millis(300);
 
-/// Answers `/big` with 4 MiB, everything else with its path.
+/// Starts a replica that responds to `/big` with 4 MiB, and to everything else with the path.
 pub(crate) async fn replica() -> Replica {
     let big = Bytes::from(vec![b'x'; 4 * 1024 * 1024]);
     Replica::start(move |request: Request<Incoming>| {
@@ -25,7 +25,7 @@ pub(crate) async fn replica() -> Replica {
     .await
 }
 
-/// A client that allows the ingress to send without limit, but reads only when the test asks for it.
+/// A client that lets the ingress send without limit, but reads only when the test tells it to.
 pub(crate) struct SlowReader(pub TcpStream);
 
 impl SlowReader {
@@ -38,7 +38,7 @@ impl SlowReader {
 
     pub(crate) async fn connect(address: std::net::SocketAddr) -> Self {
         let socket = TcpSocket::new_v4().unwrap();
-        // Small, so that the kernel takes hardly anything that the client does not read.
+        // Small, so that the kernel buffers hardly anything that the client does not read.
         socket.set_recv_buffer_size(4096).unwrap();
         let mut stream = socket.connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
@@ -59,7 +59,7 @@ impl SlowReader {
         [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
     }
 
-    /// Asks for a path on the stream of this number.
+    /// Requests a path on the stream with this number.
     pub(crate) async fn get(&mut self, path: &str, number: u32) {
         // End of stream, end of headers.
         self.request("GET", path, number, 0x5).await;
@@ -73,7 +73,7 @@ impl SlowReader {
         let fields = [(":method", method), (":scheme", "http"), (":path", path), (":authority", "a.example")];
         let mut block = Vec::new();
         for text in fields.iter().flat_map(|(name, value)| [name, value]) {
-            // A name begins a literal field that is in no table (RFC 7541, 6.2.2).
+            // A name starts a literal header field that is not indexed (RFC 7541, 6.2.2).
             if text.starts_with(':') {
                 block.push(0);
             }
@@ -83,12 +83,12 @@ impl SlowReader {
         Self::frame(Self::HEADERS, flags, 2 * number + 1, &block)
     }
 
-    /// Begins an upload on the stream of this number.
+    /// Starts an upload on the stream with this number.
     pub(crate) async fn post(&mut self, path: &str, number: u32) {
         self.request("POST", path, number, 0x4).await;
     }
 
-    /// Reads until the window of this stream grows; returns by how much. `None`: the connection has ended.
+    /// Reads until this stream's window grows, and returns the increment, or `None` if the connection closed.
     pub(crate) async fn window_update(&mut self, stream: u32) -> Option<usize> {
         loop {
             let mut head = [0; 9];
@@ -116,7 +116,7 @@ impl SlowReader {
     }
 }
 
-/// A client with this window for each answer. The window of its connection is larger.
+/// Connects a client with this window for each response. Its connection window is larger.
 pub(crate) async fn client(
     address: std::net::SocketAddr,
     window: u32,

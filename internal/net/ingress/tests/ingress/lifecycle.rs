@@ -1,4 +1,4 @@
-//! Tests start, stop and restart of the ingress, and how it follows the store.
+//! Tests startup, shutdown and restart of the ingress, and how it follows the cluster state.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ async fn a_stop_finishes_what_is_in_flight_and_closes_what_is_idle() {
     assert!(TcpStream::connect(address).await.is_err(), "the socket is still open");
 }
 
-/// The first GOAWAY still allows every stream, so that a request that is on its way is not lost. The second follows a ping.
+/// The first GOAWAY still allows all streams, so that a request in transit is not lost. The second follows a ping.
 #[tokio::test]
 async fn a_stop_sends_an_http2_client_a_goaway_in_two_phases() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -118,7 +118,7 @@ async fn every_inherited_socket_is_served_by_any_number_of_workers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_on_the_same_sockets_refuses_no_connection() {
     let replica = Replica::named().await;
-    // As in a real restart, the next process begins with the routes of the previous one.
+    // As in a real restart, the next process starts with the routes of the previous one.
     let folder = tempfile::tempdir().unwrap();
     let cache_file = folder.path().join("routes.json");
     let cached = serde_json::json!({ "version": 1, "table": table(&[replica.address]) });
@@ -132,7 +132,7 @@ async fn a_restart_on_the_same_sockets_refuses_no_connection() {
         clients.spawn(async move {
             let mut kept: Option<Client> = None;
             while !done.load(Ordering::SeqCst) {
-                // Half of the clients keep their connection until an answer has `Connection: close`.
+                // Half of the clients keep their connection until a response has `Connection: close`.
                 let mut client = match kept.take() {
                     Some(client) => client,
                     None => Client::connect(address).await,
@@ -182,7 +182,7 @@ async fn a_start_serves_the_last_known_routes_at_once() {
     let ingress = with_cache();
     let address = ingress.addresses()[0];
     assert_eq!(fetch(address, get("/")).await.status, 200);
-    // A store without a cluster does not replace the cached routes; the first view with a cluster does.
+    // A store without a cluster does not replace the cached routes, but the first view with a cluster does.
     let blank: Arc<dyn Store> = empty_store().store;
     follow(&ingress, &blank, async { assert_eq!(fetch(address, get("/")).await.status, 200) }).await;
     let without_routes = self::store();
@@ -252,14 +252,14 @@ fn store() -> Arc<dyn Store> {
 fn put_route(store: &Arc<dyn Store>, domain: &str) {
     let mut transaction = Transaction::new("test");
     transaction.put(route(domain, "d", "s", 80));
-    // The local store answers at once.
+    // The local store responds immediately.
     let mut proposed = store.propose(transaction);
     let waker = std::task::Waker::noop();
     let polled = proposed.as_mut().poll(&mut std::task::Context::from_waker(waker));
     assert!(matches!(polled, std::task::Poll::Ready(Ok(_))));
 }
 
-/// Runs the route loop until `test` has ended.
+/// Runs the route loop until `test` completes.
 async fn follow(ingress: &Ingress, store: &Arc<dyn Store>, test: impl Future<Output = ()>) {
     let stop = CancellationToken::new();
     let stopper = stop.clone();

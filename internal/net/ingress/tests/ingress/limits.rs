@@ -16,7 +16,7 @@ use crate::support::*;
 
 const SHORT: Duration = Duration::from_millis(300);
 
-/// Reads until the ingress closes the connection; returns how long that took.
+/// Reads until the ingress closes the connection, and returns how long that took.
 async fn closed_after(stream: &mut TcpStream) -> Duration {
     let start = Instant::now();
     let mut answer = Vec::new();
@@ -36,7 +36,7 @@ async fn a_client_that_never_finishes_its_head_is_closed() {
         let mut drip = JoinSet::new();
         let silent = start.is_empty();
         drip.spawn(async move {
-            // One byte now and then must not count as progress.
+            // An occasional byte must not count as progress.
             while !silent && writing.write_all(b"x").await.is_ok() {
                 tokio::time::sleep(SHORT / 10).await;
             }
@@ -202,7 +202,7 @@ async fn heads_over_the_limits_are_431() {
     };
     assert!(raw(address, large(15 * 1024).as_bytes()).await.starts_with("HTTP/1.1 200"));
     assert!(raw(address, large(17 * 1024).as_bytes()).await.starts_with("HTTP/1.1 431"));
-    // The replica has a limit of its own, and gets four fields more than the client sent.
+    // The replica has its own limit, and receives four more headers than the client sent.
     assert!(raw(address, many(90).as_bytes()).await.starts_with("HTTP/1.1 200"));
     assert!(raw(address, many(99).as_bytes()).await.starts_with("HTTP/1.1 431"));
     assert_eq!(replica.count(), 2);

@@ -1,6 +1,6 @@
 //! Tests the ingress on real loopback sockets, with replicas inside the test process.
 
-// Helpers outside of test functions fail a test in the same way as test functions do.
+// Helpers outside test functions fail a test in the same way as test functions do.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod balance;

@@ -16,7 +16,7 @@ use crate::support::*;
 mod restart;
 mod shares;
 
-/// A TCP server that greets with its port, reads to the end, and answers with the number of bytes.
+/// Starts a TCP server that greets with its port, reads to the end, and responds with the number of bytes.
 async fn counting(tasks: &mut JoinSet<()>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -135,7 +135,7 @@ async fn an_unreachable_replica_is_passed_over() {
     for _ in 0..6 {
         assert_eq!(greeting(&mut connect(port).await).await, good.port());
     }
-    // Without any replica a connection ends at once.
+    // Without any replica, a connection closes immediately.
     ingress.apply(&port_table(Protocol::Tcp, port, &[]));
     let mut answer = Vec::new();
     let _end = tokio::time::timeout(PATIENCE, connect(port).await.read_to_end(&mut answer)).await.expect("left open");
@@ -190,7 +190,7 @@ async fn a_taken_port_is_reported_and_opened_when_it_is_free() {
     }
 }
 
-/// A UDP server that answers with its port and the length of the datagram; counts the addresses that have sent to it.
+/// Starts a UDP server that responds with its port and the datagram length, and counts the distinct sender addresses.
 async fn answering(tasks: &mut JoinSet<()>) -> (SocketAddr, Arc<AtomicUsize>) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let address = socket.local_addr().unwrap();
@@ -211,7 +211,7 @@ async fn answering(tasks: &mut JoinSet<()>) -> (SocketAddr, Arc<AtomicUsize>) {
     (address, senders)
 }
 
-/// Sends until there is an answer; returns the replica's port and the length it saw.
+/// Sends until a response arrives. Returns the replica's port and the length that it received.
 async fn ask(client: &UdpSocket, port: u16, datagram: &[u8]) -> (u16, usize) {
     let mut buffer = [0; 100];
     let mut length = 0;
@@ -267,7 +267,7 @@ async fn a_udp_flow_moves_when_its_replica_leaves() {
     assert_eq!(ingress.withdraw(&container(leaving), PATIENCE).await, WithdrawalResult::Idle);
     assert_eq!(ask(&client, port, b"x").await.0, staying.port());
     ingress.apply(&port_table(Protocol::Udp, port, &[leaving]));
-    // All tables so far have named the container, so it is still withdrawn. A table without it ends the withdrawal.
+    // All tables so far have listed the container, so it is still withdrawn. A table without it ends the withdrawal.
     ingress.apply(&port_table(Protocol::Udp, port, &[]));
     ingress.apply(&port_table(Protocol::Udp, port, &[leaving]));
     assert_eq!(ask(&client, port, b"x").await.0, leaving.port());

@@ -1,4 +1,4 @@
-//! Tests that a client does not notice when its idle HTTP/1 connection gives up its buffers.
+//! Tests that a client does not notice when its idle HTTP/1 connection is parked, which frees its buffers.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,13 +18,13 @@ pub(crate) fn resting_soon() -> Limits {
     Limits { rest_after: Duration::from_millis(20), ..Limits::default() }
 }
 
-/// A replica that answers with the path, and a line's end.
+/// Starts a replica that responds with the path and a newline.
 pub(crate) async fn naming_the_path() -> Replica {
     Replica::start(|request: Request<Incoming>| async move { Response::new(text(format!("{}\n", request.uri()))) })
         .await
 }
 
-/// Reads an answer of that replica, and checks that the connection is to stay.
+/// Reads a response from that replica, and checks that the connection stays open.
 pub(crate) async fn expect_answer(stream: &mut (impl AsyncRead + Unpin), path: &str) {
     let mut answer = String::new();
     while !answer.ends_with(&format!("\r\n\r\n{path}\n")) {

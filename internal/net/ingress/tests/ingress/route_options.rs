@@ -1,4 +1,4 @@
-//! Tests the options of routes, trusted proxies, held requests, and the access log.
+//! Tests route options, trusted proxies, requests that wait for a replica, and the access log.
 
 use std::io::Read;
 use std::net::SocketAddr;

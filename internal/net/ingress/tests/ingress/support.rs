@@ -32,18 +32,18 @@ use tokio::task::JoinSet;
 pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) type TestBody = UnsyncBoxBody<Bytes, BoxError>;
 
-/// Longest time any condition of a test may take.
+/// Timeout for any condition that a test waits for.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
 pub(crate) fn text(text: impl Into<Bytes>) -> TestBody {
     Full::new(text.into()).map_err(|never: Infallible| match never {}).boxed_unsync()
 }
 
-/// An HTTP server (1.1 and h2c) on a loopback port of its own. Dropping it closes everything.
+/// An HTTP server (HTTP/1.1 and h2c) on its own loopback port. Dropping it closes everything.
 pub(crate) struct Replica {
     pub(crate) address: SocketAddr,
     pub(crate) requests: Arc<AtomicUsize>,
-    /// Connections that are open.
+    /// Number of open connections.
     pub(crate) connections: Arc<AtomicUsize>,
     _tasks: JoinSet<()>,
 }
@@ -91,18 +91,19 @@ impl Replica {
         Replica { address, requests, connections, _tasks: tasks }
     }
 
-    /// Listens for the hundreds of connections that some tests open at once.
+    /// Creates a listener for the hundreds of connections that some tests open at once.
     fn listen(address: SocketAddr) -> TcpListener {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.unwrap();
         socket.set_reuseaddr(true).unwrap();
-        // By default each unread answer takes megabytes, until the kernel is short of memory and drops packets.
+        // By default, each unread response buffers megabytes, until the kernel runs low on memory and drops packets.
         socket.set_send_buffer_size(64 * 1024).unwrap();
         socket.bind(address).unwrap();
-        // Beyond the default of 128 the kernel ignores connections, and the ingress gives them up.
+        // Beyond the default backlog of 128, the kernel ignores connections, and the ingress times out.
         socket.listen(1024).unwrap()
     }
 
-    /// A replica that answers with the request it got: the request line, then one line per header, then the body.
+    /// Starts a replica that responds with the request that it received: the request line, one line per header, and the
+    /// body.
     pub(crate) async fn describing() -> Self {
         Self::start(|request: Request<Incoming>| async move {
             let (parts, body) = request.into_parts();
@@ -117,7 +118,7 @@ impl Replica {
         .await
     }
 
-    /// A replica that answers with its own address.
+    /// Starts a replica that responds with its own address.
     pub(crate) async fn named() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -154,7 +155,7 @@ pub(crate) fn route(path: &str, strip_path: bool, backend: usize) -> RouteRule {
     RouteRule { domain: "a.example".to_owned(), path: path.to_owned(), strip_path, backend, ..RouteRule::default() }
 }
 
-/// A table with the catch-all route of `a.example` to these replicas.
+/// Returns a table with a catch-all route from `a.example` to these replicas.
 pub(crate) fn table(endpoints: &[SocketAddr]) -> Table {
     Table {
         down_nodes: Vec::new(),
@@ -165,7 +166,7 @@ pub(crate) fn table(endpoints: &[SocketAddr]) -> Table {
     }
 }
 
-/// A table with one published port of these replicas.
+/// Returns a table with one published port for these replicas.
 pub(crate) fn port_table(protocol: Protocol, host_port: u16, endpoints: &[SocketAddr]) -> Table {
     Table {
         down_nodes: Vec::new(),
@@ -234,7 +235,7 @@ pub(crate) fn empty() -> TestBody {
     Empty::new().map_err(|never: Infallible| match never {}).boxed_unsync()
 }
 
-/// A whole answer.
+/// A fully read response.
 pub(crate) struct Reply {
     pub(crate) status: u16,
     pub(crate) headers: http::HeaderMap,
@@ -259,12 +260,12 @@ impl Reply {
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection.
 pub(crate) async fn fetch(address: SocketAddr, request: Request<TestBody>) -> Reply {
     Reply::read(Client::connect(address).await.send(request).await.unwrap()).await
 }
 
-/// Sends bytes as they are, and reads until the ingress closes the connection.
+/// Sends raw bytes, and reads until the ingress closes the connection.
 pub(crate) async fn raw(address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();
@@ -283,7 +284,7 @@ pub(crate) async fn http2(address: SocketAddr, tasks: &mut JoinSet<()>) -> http2
     sender
 }
 
-/// A body fed by the test, frame by frame.
+/// Returns a body that the test feeds frame by frame.
 pub(crate) fn fed_body() -> (mpsc::Sender<Frame<Bytes>>, TestBody) {
     let (sender, receiver) = mpsc::channel(1);
     (sender, Fed(receiver).boxed_unsync())
@@ -300,7 +301,7 @@ impl Body for Fed {
     }
 }
 
-/// Waits for a condition that nothing signals.
+/// Polls until a condition holds.
 pub(crate) async fn until(holds: impl Fn() -> bool) {
     let polled = async {
         while !holds() {

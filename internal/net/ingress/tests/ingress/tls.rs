@@ -1,4 +1,4 @@
-//! Tests HTTPS, with curl and OpenSSL as clients, and its limits.
+//! Tests HTTPS and its limits, with curl and OpenSSL as clients.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::rests;
 use crate::support::*;
 
-/// An authority for `example`, and a folder with its root.
+/// A CA for `example`, and a directory that contains its root certificate.
 struct Ca {
     root: WebCertificate,
     folder: tempfile::TempDir,
@@ -30,7 +30,7 @@ impl Ca {
         Ca { root, folder }
     }
 
-    /// A table that serves these domains by HTTPS.
+    /// Returns a table that serves these domains over HTTPS.
     fn table(&self, replica: &Replica, domains: &[&str]) -> Table {
         let mut table = Table { routes: Vec::new(), ..table(&[replica.address]) };
         table.secrets.tickets.push("secret".to_owned().into());
@@ -203,7 +203,7 @@ async fn only_tls_1_3_resumes_and_without_early_data() {
     assert!(old.contains("New, TLSv1.2") && !old.contains("session ticket"), "{old}");
 }
 
-/// The service is a second ingress, which ends TLS and reads the PROXY header.
+/// The service is a second ingress, which terminates TLS and reads the PROXY header.
 #[tokio::test]
 async fn passthrough_and_the_services_that_publish_80_and_443() {
     if !has_programs(&["curl"]) {
@@ -241,8 +241,8 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
         let answer = ca.curl(address, arguments).await;
         assert!(answer.contains(expected), "{arguments}: {answer}");
     }
-    // Only a trusted proxy may name the client. Header and request go in one write, because the ingress closes the
-    // connection as soon as it has refused the header, and a second write would fail.
+    // Only a trusted proxy may report the client address. The header and the request are sent in one write, because the
+    // ingress closes the connection as soon as it rejects the header, and a second write would fail.
     let proxied = b"PROXY TCP4 192.0.2.1 192.0.2.2 50000 80\r\n\
                     GET / HTTP/1.1\r\nHost: rest.example\r\nConnection: close\r\n\r\n";
     let trusted = raw(service_http, proxied).await;

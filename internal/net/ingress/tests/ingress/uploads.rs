@@ -1,4 +1,4 @@
-//! Tests uploads over HTTP/2: those that stall, are reset, or run ahead of their replica.
+//! Tests HTTP/2 uploads that stall, are reset, or run ahead of their replica.
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use crate::http2_support::*;
 use crate::support::*;
 
-/// Answers with the length of the request's body.
+/// Starts a replica that responds with the length of the request body.
 async fn reading_replica() -> Replica {
     Replica::start(async |request: Request<Incoming>| {
         let length = request.into_body().collect().await.map_or(0, |body| body.to_bytes().len());
@@ -64,7 +64,7 @@ async fn an_upload_that_is_reset_without_an_error_does_not_reach_its_replica_as_
 async fn error_of_a_reset_upload(protocol: UpstreamProtocol) -> hyper::Error {
     let (report, mut bodies) = tokio::sync::mpsc::unbounded_channel();
     let replica = Replica::start(move |request: Request<Incoming>| {
-        // The test reads the body, as a server may drop its handler at the reset.
+        // The test reads the body itself, because a server may drop its handler on a reset.
         report.send(request.into_body()).unwrap();
         std::future::pending::<Response<TestBody>>()
     })
@@ -111,7 +111,8 @@ async fn a_connection_survives_many_odd_uploads() {
     }
 }
 
-/// An address at which connections are neither accepted nor refused, with the sockets that keep its queue full.
+/// Returns an address at which connections are neither accepted nor refused, and the sockets that keep its backlog
+/// full.
 async fn full_listener() -> (std::net::SocketAddr, TcpListener, Vec<TcpStream>) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -126,15 +127,15 @@ async fn full_listener() -> (std::net::SocketAddr, TcpListener, Vec<TcpStream>) 
 
 const LARGE: usize = 8 * 1024;
 
-/// Sends small frames on stream 1, each followed by a large one on stream 3, whose replica reads it. Returns how many small frames the
-/// ingress took.
+/// Sends small frames on stream 1, each followed by a large frame on stream 3, which its replica reads. Returns how
+/// many small frames the ingress accepted.
 ///
-/// The large frames put each small one into another buffer of the HTTP/2 library.
+/// The large frames put each small frame into a separate buffer of the HTTP/2 library.
 async fn send_small_frames(client: &mut SlowReader, most: usize) -> usize {
     let frames =
         [SlowReader::frame(SlowReader::DATA, 0, 1, b"x"), SlowReader::frame(SlowReader::DATA, 0, 3, &[b'y'; LARGE])]
             .concat();
-    // The protocol's initial window, as this client acknowledges no settings.
+    // The protocol's initial window, because this client acknowledges no settings.
     let mut window = 65_535;
     for sent in 0..most {
         while window < LARGE {
@@ -179,7 +180,8 @@ async fn small_frames_that_no_replica_reads_hold_up_no_other_upload() {
     client.read_until(format!("{} bytes", FRAMES * LARGE + 1).as_bytes()).await;
 }
 
-/// Sends `most` bytes to `path`, until the client's side has stood still for a while. Returns how many were taken.
+/// Sends up to `max` bytes to `path`, until the client has been blocked for a while. Returns how many bytes were
+/// accepted.
 async fn upload(client: &mut http2::SendRequest<TestBody>, path: &str, most: usize, tasks: &mut JoinSet<()>) -> usize {
     let (feed, body) = fed_body();
     let answer = client.send_request(request("POST", &format!("http://a.example{path}"), body));
@@ -258,12 +260,13 @@ async fn without_room_in_the_pool_an_upload_is_read_only_as_fast_as_its_replica_
     let (_ingress, address) = start_with(&table, Limits { connect_timeout: PATIENCE, ..limits });
     let mut client = http2(address, &mut tasks).await;
     let body = Bytes::from(vec![0; 16 << 20]);
-    // What is still on its way after a refusal belongs to no upload, and must not keep the connection from being read.
+    // Data that is still in transit after a rejection belongs to no upload, and must not stop the connection from being
+    // read.
     for (host, expected) in [("unknown.example", 404), ("a.example", 200)] {
         let answer = client.send_request(request("POST", &format!("http://{host}/read"), text(body.clone())));
         assert_eq!(tokio::time::timeout(PATIENCE, answer).await.unwrap().unwrap().status(), expected);
     }
-    // Only the buffers of the two sockets take anything.
+    // Only the buffers of the two sockets accept any data.
     let sent = upload(&mut client, "/", 128 << 20, &mut tasks).await;
     assert!(sent < 64 << 20, "{sent}");
 }

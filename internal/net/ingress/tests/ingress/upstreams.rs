@@ -1,4 +1,4 @@
-//! Tests replicas that speak other protocols than plain HTTP/1.1, or that answer before they have read.
+//! Tests replicas that use protocols other than plain HTTP/1.1, or that respond before reading the request.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -45,7 +45,7 @@ fn speaking(protocol: UpstreamProtocol, address: SocketAddr) -> Table {
     table
 }
 
-/// Speaks only HTTP/2, allows two streams on a connection, and never ends its answers.
+/// Serves only HTTP/2, allows two streams per connection, and never ends its responses.
 fn two_streams(stream: TcpStream) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     fn endless(_: Request<Incoming>) -> Ready<Result<Response<TestBody>, Infallible>> {
         let (feed, body) = fed_body();
@@ -183,7 +183,8 @@ async fn echo_small_messages(size: usize, limits: Limits) {
     assert_eq!(tokio::time::timeout(PATIENCE, Reply::read(answer)).await.unwrap().body.len(), MESSAGES * size);
 }
 
-/// Answers one request on each connection with its body. Once the body of the next has begun, it says that it will not process that one.
+/// Starts a replica that echoes the body of one request per connection. Once the body of the next request has started,
+/// it reports that it will not process that request.
 async fn renewing_replica(tasks: &mut JoinSet<()>, by_goaway: bool) -> std::net::SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -296,7 +297,7 @@ async fn the_copy_for_a_further_try_costs_its_client_memory_until_the_answer_beg
         }
     })
     .await;
-    // Room for the upload with its copy, or without it for a small request too.
+    // Enough memory for the upload with its retry buffer, or for the upload without it plus a small request.
     let limits = Limits { memory_per_client: 500 * 1024, ..Limits::default() };
     let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, replica.address), limits);
     let (mut tasks, (feed, body), (_answer_feed, answer)) = (JoinSet::new(), fed_body(), fed_body());

@@ -8,11 +8,11 @@ fn key(client: &str, port: u16) -> FlowKey {
     (([192, 0, 2, 1], 53).into(), (client.parse::<IpAddr>().unwrap(), port).into())
 }
 
-/// A table in which the value of each flow is the port of its client.
+/// A table in which each flow's value is its client port.
 struct Flows(FlowTable<u16>);
 
 impl Flows {
-    /// Adds flows in this order, one each millisecond; returns those that ended.
+    /// Adds flows in this order, one per millisecond, and returns the evicted flows.
     fn add(&mut self, client: &str, ports: std::ops::Range<u16>) -> Vec<u16> {
         ports.filter_map(|port| self.0.add(key(client, port), u64::from(port), port)).collect()
     }
@@ -29,7 +29,7 @@ fn the_oldest_flow_makes_room_unless_it_is_proven_or_in_use() {
     flows.used("10.0.0.1", 1, 5, true);
     flows.used("10.0.0.1", 2, STEP_MS * 2, false);
     assert_eq!(flows.add("10.0.0.2", 5..8), [3, 4, 5]);
-    // Once all flows are proven, the flow that has been silent the longest ends.
+    // Once all flows are proven, the flow that has been idle the longest is evicted.
     flows.used("10.0.0.1", 2, STEP_MS * 2, true);
     flows.used("10.0.0.2", 6, 10, true);
     flows.used("10.0.0.2", 7, 11, true);

@@ -40,7 +40,7 @@ fn another_version_and_damage_are_told_apart() {
     assert!(matches!(load(&path, None), Err(CacheError::Format(_))));
 }
 
-/// The format's first fixture: a file written today must stay readable.
+/// The first fixture for this format. A file written by this version must remain readable.
 #[test]
 fn the_first_format_stays_readable() {
     let text = r#"{"version":1,"table":{"routes":[{"domain":"a.example","path":"/x","strip_path":true,"backend":0}],

@@ -23,7 +23,7 @@ fn paths_have_one_form() {
         ("/é", Ok("/%C3%A9")),
         ("/a\\..\\b", Ok("/a%5C..%5Cb")),
         ("/%2561dmin", Ok("/%2561dmin")),
-        // An escape must not come out of decoding another one.
+        // Decoding one escape must not produce another.
         ("/%%361dmin", Ok("/%2561dmin")),
         ("/100%", Ok("/100%25")),
         ("/%4", Ok("/%254")),

@@ -8,7 +8,7 @@ use jaco_types::{Domain, Endpoint, ForwardAuth, MeshPeer, NetworkName, NodeState
 use super::*;
 use crate::H2C_LABEL;
 
-/// A deployment with a route, a published port, and a replica on node 2.
+/// Adds a deployment with a route, a published port, and a replica on node 2.
 fn deploy(transaction: &mut Transaction, name: &str, host_port: u16) {
     let mut web = service("web:1", 1);
     web.container.labels.insert(H2C_LABEL.to_owned(), "true".to_owned());
@@ -24,7 +24,7 @@ fn deploy(transaction: &mut Transaction, name: &str, host_port: u16) {
     transaction.put(route).put(PortRoute { protocol: Protocol::Tcp, host_port, deployment, service, target: 82 });
 }
 
-/// A managed certificate for one deployment, and a custom one for the other.
+/// Adds a managed certificate for one deployment, and a custom certificate for the other.
 fn certify(transaction: &mut Transaction) {
     let issued = jaco_testkit::blank_certificate();
     let managed: ManagedCertificate = serde_json::from_str(r#"{"domain": "shop.test"}"#).unwrap();

@@ -64,7 +64,7 @@ fn without_a_catch_all_other_paths_are_not_found() {
     assert_eq!(found(&router, "a.example", "/apiandmore/api"), None);
 }
 
-/// `%2F` is a slash to some programs, and a part of a name to others: neither reading may bypass a route.
+/// Some applications treat `%2F` as a slash, and others as part of a name. Neither interpretation may bypass a route.
 #[test]
 fn an_escaped_slash_cannot_bypass_a_rule() {
     let router = router(&[
@@ -92,7 +92,7 @@ fn an_escaped_slash_cannot_bypass_a_rule() {
     }
 }
 
-/// The documented rule in its simplest form: the longest prefix of whole segments wins.
+/// The documented rule in its simplest form: the longest prefix of complete segments wins.
 fn naive(prefixes: &[String], path: &str) -> Option<usize> {
     prefixes
         .iter()

@@ -101,7 +101,7 @@ fn the_outgoing_container_serves_until_its_replacement_runs() {
     assert_eq!(containers(&outgoing(ReplicaState::Running)), ["c0g2"]);
 }
 
-/// The table while revision 2 hands the route from `web`, which listens on port 80, to `app`.
+/// Returns the table while revision 2 hands the route over from `web`, which listens on port 80, to `app`.
 fn renamed(state: ReplicaState, trial: Option<TrialState>, change: impl FnOnce(&mut Transaction)) -> Table {
     let Route { domain, path, service: web, tls, strip_path, options, .. } = route("");
     let mut before = shop();
@@ -134,7 +134,7 @@ fn a_service_that_hands_over_its_route_serves_until_its_successor_has_passed_its
     };
     let [old, new] = ["10.1.0.0:80", "10.1.0.7:8080"];
     assert_eq!(addresses(ReplicaState::Pending, Some(TrialState::Open)), [old]);
-    // A container runs before its program listens, and a moment before it crashes.
+    // A container is running before its application listens, and just before it crashes.
     assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Open)), [new, old]);
     assert_eq!(addresses(ReplicaState::Running, Some(TrialState::Failed)), [new, old]);
     assert_eq!(addresses(ReplicaState::Running, None), [new]);
@@ -261,7 +261,7 @@ fn containers_of_other_nodes_are_upstreams_while_the_mesh_reaches_them() {
     assert_eq!(with_states([NodeState::Down, NodeState::Down]), [1, 0]);
 }
 
-/// The table of node 1, with one replica on node 2 and perhaps one of its own.
+/// Returns the table of node 1, with one replica on node 2 and optionally a local one.
 fn table_with_echo(status: NodeStatus, has_answered: bool, with_near_replica: bool) -> Table {
     table_after(Transaction::new("test"), status, has_answered, with_near_replica)
 }

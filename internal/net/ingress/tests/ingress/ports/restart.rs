@@ -10,7 +10,7 @@ use jaco_ingress::{PortKeeper, PortRule, PortSocket, Table};
 
 use super::*;
 
-/// Keeps duplicates as a service manager does.
+/// Keeps duplicates, as a service manager does.
 #[derive(Debug, Default)]
 struct Keeper(Mutex<Kept>);
 
@@ -34,7 +34,7 @@ impl PortKeeper for Keeper {
 }
 
 impl Keeper {
-    /// The sockets for the next process; the keeper still holds them.
+    /// Returns the sockets for the next process. The keeper still holds them.
     fn inherited(&self) -> Vec<PortSocket> {
         let kept = self.0.lock().unwrap();
         let duplicates = kept.sockets.iter().map(|((protocol, _), socket)| {
@@ -56,7 +56,7 @@ impl Keeper {
     }
 }
 
-/// Starts an ingress, as a new process would, with the sockets of the keeper.
+/// Starts an ingress with the keeper's sockets, as a new process would.
 fn take_over(keeper: &Arc<Keeper>, cache_file: Option<PathBuf>) -> Ingress {
     Ingress::start(Options {
         http: Vec::new(),
@@ -68,7 +68,7 @@ fn take_over(keeper: &Arc<Keeper>, cache_file: Option<PathBuf>) -> Ingress {
     .unwrap()
 }
 
-/// As in a real restart, the next process begins with the table of the previous one.
+/// Writes the route cache, so that the next process starts with the previous table, as in a real restart.
 fn cached(folder: &Path, table: &Table) -> PathBuf {
     let file = folder.join("routes.json");
     std::fs::write(&file, serde_json::json!({ "version": 1, "table": table }).to_string()).unwrap();
@@ -116,7 +116,7 @@ async fn a_restart_refuses_no_connection_to_a_port() {
             served.load(Ordering::SeqCst) > before + 50
         })
         .await;
-        // No process accepts between the stop and the next start: connections wait.
+        // No process accepts connections between the stop and the next start, so they wait.
         current.stop(PATIENCE).await;
         let waiting = TcpStream::connect(("127.0.0.1", port)).await;
         current = take_over(&keeper, Some(cache_file.clone()));
@@ -143,7 +143,8 @@ async fn datagrams_wait_for_the_next_process() {
     ingress.apply(&table);
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     ask(&client, port, b"x").await;
-    // A new socket: late answers to `ask`, which may send a datagram twice, must not be taken for the answers below.
+    // Use a new socket. `ask` may send a datagram twice, and its late responses must not be mistaken for the responses
+    // below.
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     ingress.stop(PATIENCE).await;
     for length in 1..=3 {
@@ -174,7 +175,7 @@ async fn the_keeper_forgets_a_port_that_leaves_the_table_but_not_at_a_stop() {
     table.ports.push(PortRule { protocol: Protocol::Udp, host_port: leaving, backend: 0 });
     ingress.apply(&table);
     jaco_testkit::eventually("all are kept", async || keeper.inherited().len() == 3).await;
-    // A service manager may be slow to close its duplicates: they must not take connections.
+    // A service manager may be slow to close its duplicates. They must not queue connections.
     let slow = keeper.inherited();
     greeting(&mut connect(leaving).await).await;
     ingress.apply(&port_table(Protocol::Tcp, staying, &[replica]));
@@ -212,7 +213,7 @@ async fn an_inherited_port_that_the_store_does_not_name_is_closed() {
     let folder = tempfile::tempdir().unwrap();
     let ingress = take_over(&keeper, Some(cached(folder.path(), &table)));
     greeting(&mut connect(named).await).await;
-    // The cached table closes no port: the store may still name it.
+    // The cached table closes no port, because the cluster state may still list it.
     assert!(!is_refused(unnamed).await);
     assert_eq!(keeper.forgotten(), []);
     assert!(!ingress.apply(&table), "the store has the cached table");
@@ -246,7 +247,7 @@ async fn an_inherited_socket_that_cannot_serve_is_replaced() {
     let replica = counting(&mut replicas).await;
     let elsewhere = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    // A service manager that has missed the closing of a port still has such a socket.
+    // A service manager that missed the closing of a port still holds such a socket.
     let bound = socket2::SockRef::from(&dead);
     bound.shutdown(std::net::Shutdown::Both).unwrap();
     let ports = [elsewhere.local_addr().unwrap().port(), dead.local_addr().unwrap().port()];

@@ -1,4 +1,4 @@
-//! Tests that one client cannot use up the connections and flows of published ports.
+//! Tests that one client cannot exhaust the connections and flows of published ports.
 
 use tokio::net::TcpSocket;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const SHORT: Duration = Duration::from_millis(200);
 
-/// A connection from this loopback address.
+/// Connects from this loopback address.
 async fn connect_from(client: &str, port: u16) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(format!("{client}:0").parse().unwrap()).unwrap();
@@ -85,24 +85,24 @@ async fn a_tcp_connection_closes_when_nothing_has_moved_for_too_long() {
     assert!(answer.parse::<usize>().unwrap() > 1, "{answer}");
 }
 
-/// Counts the flows to a replica: each has one UDP socket of this host that is connected to it.
+/// Counts the flows to a replica. Each has one local UDP socket that is connected to the replica.
 fn flows_to(replica: SocketAddr) -> usize {
     let SocketAddr::V4(replica) = replica else { panic!("{replica} is no IPv4 address") };
     let remote = format!("{:08X}:{:04X}", u32::from_ne_bytes(replica.ip().octets()), replica.port());
-    // The kernel resumes each read at a line number, so lines repeat or are left out when other sockets come and go in between.
-    // A large buffer needs few reads, and a repeated line has the same local address.
+    // The kernel resumes each read at a line number, so lines are repeated or skipped when other sockets open and close
+    // in between. A large buffer needs few reads, and a repeated line has the same local address.
     let mut sockets = String::with_capacity(1 << 20);
     std::io::Read::read_to_string(&mut std::fs::File::open("/proc/net/udp").unwrap(), &mut sockets).unwrap();
     let flows = sockets.lines().filter(|line| line.split_whitespace().nth(2) == Some(&remote));
     std::collections::BTreeSet::from_iter(flows.map(|line| line.split_whitespace().nth(1))).len()
 }
 
-/// A UDP server that never answers.
+/// Binds a UDP server that never responds.
 async fn silent() -> UdpSocket {
     UdpSocket::bind("127.0.0.1:0").await.unwrap()
 }
 
-/// Sends one datagram from each of `count` ports of one address; each datagram contains its number.
+/// Sends one datagram from each of `count` ports of one address. Each datagram contains its number.
 async fn flood(from: &str, port: u16, count: u8) {
     for number in 0..count {
         let client = UdpSocket::bind((from, 0)).await.unwrap();
@@ -122,7 +122,7 @@ async fn forged_datagrams_take_no_flow_from_a_client_that_is_served() {
     table.backends.push(backend(&[answering]));
     ingress.apply(&table);
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    // The second datagram comes after an answer, which makes the flow a proven one.
+    // The second datagram follows a response, which makes the flow proven.
     for _ in 0..2 {
         ask(&client, ports[1], b"x").await;
     }
@@ -154,8 +154,8 @@ async fn one_client_cannot_take_every_udp_flow() {
     })
     .await;
     flood("127.0.0.1", port, 50).await;
-    // Each flow is served, and ends an older one. Datagrams are distinguished by their content, as a new flow may get the port of an ended
-    // flow.
+    // Each flow is served and evicts an older one. Datagrams are distinguished by their content, because a new flow may
+    // reuse the port of an evicted flow.
     let mut seen = std::collections::HashSet::new();
     while seen.len() < 50 {
         let mut datagram = [0; 1];
