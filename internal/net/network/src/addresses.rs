@@ -1,10 +1,12 @@
-//! Decides which addresses a node takes and frees, as transactions. Pure.
+//! Builds the transactions that allocate and free a node's address ranges. Pure.
 //!
-//! A node takes a block of the pool when its blocks are full, cuts its subnets from them, and frees a block with its last subnet.
+//! A node allocates a block from the pool when its blocks are full, divides its blocks into subnets, and frees a block
+//! together with its last subnet.
 //!
 //! Invariants:
-//! - a transaction that adds or removes a subnet checks and writes its block, so no two of them can use the same range;
-//! - a record of a node that has left the cluster holds no address.
+//! - a transaction that adds or removes a subnet checks and writes its block, so two such transactions cannot use the
+//!   same range;
+//! - the records of a node that has left the cluster reserve no addresses.
 
 #[cfg(test)]
 mod tests;
@@ -25,12 +27,12 @@ pub(crate) fn is_member(view: &View, node: NodeId) -> bool {
     view.get::<Node>(&node.to_string()).is_some()
 }
 
-/// The addresses of a cluster, as one node sees them.
+/// The cluster's address allocations, as seen by one node.
 pub(crate) struct Addresses<'a> {
     view: &'a View,
     cluster: &'a ClusterMeta,
     node: NodeId,
-    /// The parts of the pool and of the mesh's range that any host routes elsewhere.
+    /// The parts of the pool and of the mesh range that any host routes elsewhere.
     host_routes: BTreeSet<Ipv4Net>,
 }
 
@@ -44,7 +46,7 @@ impl<'a> Addresses<'a> {
         Addresses { view, cluster, node, host_routes }
     }
 
-    /// Records this node in the mesh; `None` when its record is up to date.
+    /// Registers this node in the mesh. Returns `None` if its record is up to date.
     pub(crate) fn join_mesh(
         &self,
         public_key: String,
@@ -70,8 +72,9 @@ impl<'a> Addresses<'a> {
         Ok(Some(transaction))
     }
 
-    /// Records the subnet that a network needs on this node; `None` when its record is up to date. A recorded range that may no longer
-    /// be used is replaced. A new range overlaps none in `avoid`.
+    /// Allocates the subnet that a network needs on this node. Returns `None` if its record is up to date.
+    ///
+    /// A recorded range that is no longer usable is replaced. A new range does not overlap any range in `avoid`.
     pub(crate) fn take(
         &self,
         scope: &Scope,
@@ -118,7 +121,7 @@ impl<'a> Addresses<'a> {
         Ok(Some(transaction))
     }
 
-    /// Frees the subnet of a network whose bridge is gone; `None` when there is none.
+    /// Frees the subnet of a network whose bridge was removed. Returns `None` if it has no subnet.
     pub(crate) fn free(&self, scope: &Scope) -> Option<Transaction> {
         let subnet = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node))?;
         let mut transaction = Transaction::new(Actor::Runtime);
@@ -131,7 +134,8 @@ impl<'a> Addresses<'a> {
         Some(transaction)
     }
 
-    /// The range that the compose file fixes, or else the known one while it may be used, or else a free one; `None` when the pool is full.
+    /// Returns the static range from the compose file, else the recorded range if it is still usable, else a free
+    /// range. Returns `None` if the pool is exhausted.
     fn choose_range(&self, spec: &NetworkSpec, known: Option<Ipv4Net>, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
         if let Some(fixed) = spec.fixed {
             return Some(fixed.subnet);
@@ -145,7 +149,8 @@ impl<'a> Addresses<'a> {
         self.first_free(avoid)
     }
 
-    /// In a full pool a recorded range stays despite its conflict. The firewall must still learn whether its network is internal.
+    /// Keeps a conflicting range because the pool is exhausted. The `internal` flag is still updated, because the
+    /// firewall needs it.
     fn keep_range(&self, known: &Subnet, spec: &NetworkSpec) -> Option<Transaction> {
         if known.internal == spec.internal {
             return None;
@@ -155,17 +160,19 @@ impl<'a> Addresses<'a> {
         Some(transaction)
     }
 
-    /// Nodes of an older version know no blocks, and make a range unique by a claim. Only a deployment can own one.
+    /// Reserves the range with a claim, for nodes of an older version that do not support blocks. Only a deployment can
+    /// own a claim.
     fn claim_range(&self, transaction: &mut Transaction, subnet: &Subnet) {
         let Some(owner) = subnet.scope.deployment.clone() else { return };
         let claim = Claim { kind: ClaimKind::Subnet, key: subnet.cidr.to_string(), owner, detail: String::new() };
         self.replace(transaction, claim);
     }
 
-    /// Deletes the claim of a subnet that the transaction goes on to replace.
+    /// Deletes the claim on a subnet that the transaction then replaces.
     ///
-    /// The leader of every release lets a node delete a claim only together with its subnet, and only if no other node has that range.
-    /// So the subnet is deleted too. Its replacement is written later, and watchers see the two writes as one change.
+    /// In every release, the leader allows a node to delete a claim only together with its subnet, and only if no other
+    /// node uses that range. The subnet is therefore deleted too. Its replacement is written later, and watchers see
+    /// both writes as one change.
     fn give_back_range(&self, transaction: &mut Transaction, subnet: &Subnet) {
         let claim = Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string());
         let is_claimed = self.view.get::<Claim>(&claim).is_some();
@@ -175,7 +182,7 @@ impl<'a> Addresses<'a> {
         }
     }
 
-    /// Frees the block of a subnet, unless another subnet is in it.
+    /// Frees the block that contains a subnet, unless it also contains another subnet.
     fn leave_block(&self, transaction: &mut Transaction, subnet: &Subnet) {
         let block = AddressBlock { cidr: AddressBlock::around(subnet.cidr), node: self.node };
         if self.owner_of(block.cidr) != Some(self.node) {
@@ -191,7 +198,7 @@ impl<'a> Addresses<'a> {
         }
     }
 
-    /// The lowest free subnet in a block of this node, or else in a block that it can take.
+    /// Returns the lowest free subnet in a block that this node owns, or else in a block that it can allocate.
     fn first_free(&self, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
         let used: BTreeSet<Ipv4Net> = self.subnets().map(|subnet| subnet.cidr).collect();
         let own = self.view.on_node::<AddressBlock>(self.node).map(|block| block.cidr);
@@ -200,8 +207,8 @@ impl<'a> Addresses<'a> {
         candidates.find(|cidr| !used.contains(cidr) && !overlaps_any(*cidr, avoid) && self.may_use(*cidr))
     }
 
-    /// The blocks that this node gets when the pool is dealt out to the nodes like cards. An apply makes all nodes take a block at
-    /// the same moment. If each tried the lowest, only one would succeed in each round.
+    /// Returns this node's share of the blocks when the pool is distributed round-robin. An apply makes all nodes
+    /// allocate a block at the same time. If they all tried the lowest block, only one would succeed per attempt.
     fn preferred_blocks(&self) -> Vec<Ipv4Net> {
         if !self.cluster.has_mesh() {
             return Vec::new();
@@ -211,10 +218,10 @@ impl<'a> Addresses<'a> {
         blocks.skip(nodes_before).step_by(self.view.count::<Node>().max(1)).collect()
     }
 
-    /// Whether a range of the pool is in a block that this node has or can take, and no host routes it elsewhere.
+    /// Whether a pool range is in a block that this node owns or can allocate, and no host routes it elsewhere.
     fn may_use(&self, cidr: Ipv4Net) -> bool {
         let block = AddressBlock::around(cidr);
-        // Before the mesh, the subnets of different nodes lay side by side.
+        // In a cluster that predates the mesh, one block can contain subnets of different nodes.
         let is_unshared = || !self.subnets().any(|subnet| subnet.node != self.node && block.contains(&subnet.cidr));
         let may_have_block = || self.owner_of(block).map_or_else(is_unshared, |owner| owner == self.node);
         !self.is_routed(cidr) && (!self.cluster.has_mesh() || may_have_block())
@@ -236,7 +243,7 @@ impl<'a> Addresses<'a> {
             .filter(|node| is_member(self.view, *node))
     }
 
-    /// Makes the transaction fail if the record with this key has changed since the view.
+    /// Makes the transaction fail if this record has changed since the view was taken.
     fn check<T: Stored>(&self, transaction: &mut Transaction, record: &T) {
         transaction.check_unchanged::<T>(record.key(), self.view.version::<T>(&record.key()));
     }
@@ -256,8 +263,8 @@ fn overlaps_any(cidr: Ipv4Net, ranges: &[Ipv4Net]) -> bool {
     ranges.iter().any(|range| overlap(*range, cidr))
 }
 
-/// Free addresses of a subnet for a container; of a large fixed subnet only some. They begin at a random place: clients may still hold an
-/// address that was freed before the daemon started.
+/// Returns free container addresses in a subnet; for a large static subnet, only some of them. The list starts at a
+/// random offset, because clients may still cache an address that was freed before the daemon started.
 pub(crate) fn free_addresses(subnet: &Subnet, range: Ipv4Net, used: &BTreeSet<Ipv4Addr>, random: u32) -> Vec<Ipv4Addr> {
     const ENOUGH: usize = 256;
     let first = u32::from(range.network());

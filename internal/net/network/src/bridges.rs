@@ -1,6 +1,7 @@
-//! Keeps the engine's networks on this node in line with the replicas that need them, and with their recorded subnets.
+//! Reconciles the Docker networks on this node with the replicas that need them and with their recorded subnets.
 //!
-//! This file makes networks. [`reconnect`] takes containers from a network to its replacement, and [`remove`] deletes what is not needed.
+//! This file creates networks. [`reconnect`] moves containers from a network to its replacement, and [`remove`] deletes
+//! unused networks.
 
 mod assign;
 mod history;
@@ -30,34 +31,37 @@ use crate::mesh::config::MTU;
 use crate::shared::Shared;
 pub(crate) use assign::Assignments;
 
-/// Attempts to record a subnet. In a pool that is nearly full, all nodes may want the same block at once.
+/// Maximum number of attempts to record a subnet. When the pool is nearly full, all nodes may compete for the same
+/// block.
 const ATTEMPTS: u32 = 32;
-/// Ranges that the engine may refuse for one network before the attempt fails.
+/// Maximum number of ranges that Docker may reject for one network before the attempt fails.
 const REFUSALS: usize = 8;
-/// How long an address or a `resolv.conf` stays reserved for a container that does not appear. No step of the runtime takes longer.
+/// How long an address or a `resolv.conf` stays reserved for a container that does not appear. No runtime step takes
+/// longer.
 const RESERVED_FOR: Duration = Duration::from_secs(200);
 
 pub(crate) struct Bridges {
     shared: Arc<Shared>,
     pub(crate) assignments: Assignments,
-    /// One change at a time for each network, by its engine name.
+    /// Serializes changes to each network, keyed by Docker network name.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
-    /// One new subnet at a time: those of different networks would compete for the same range.
+    /// Serializes subnet allocation, because different networks would compete for the same range.
     recording: tokio::sync::Mutex<()>,
-    /// The networks that were prepared for a one-off container, which no record names, and when.
+    /// The networks that were prepared for a one-off container, and when. No record refers to such a container.
     one_offs: Mutex<BTreeMap<String, tokio::time::Instant>>,
-    /// Beside a stand-in for the engine, every bridge of the machine would count as left behind.
+    /// False with a fake engine, where every bridge on the host would look orphaned.
     has_hosts_engine: bool,
 }
 
-/// The networks that the replicas of a node need; `None` while the spec of one is missing.
+/// Returns the networks that a node's replicas need, or `None` while the spec of any replica is missing.
 pub(crate) fn needed(view: &View, node: NodeId) -> Option<BTreeMap<Scope, NetworkSpec>> {
     let of_replicas: Option<Vec<_>> =
         view.on_node::<ReplicaDesired>(node).map(|replica| needed_by(view, replica)).collect();
     Some(of_replicas?.into_iter().flatten().collect())
 }
 
-/// The networks of a replica. Their settings are those of the active revision, because replicas of all revisions share one bridge.
+/// Returns a replica's networks. Their settings come from the active revision, because replicas of all revisions share
+/// one bridge.
 pub(crate) fn needed_by(view: &View, replica: &ReplicaDesired) -> Option<Vec<(Scope, NetworkSpec)>> {
     let (spec, service) = spec_of(view, replica)?;
     let networks = spec.networks_of(service).into_iter().map(|network| {
@@ -83,7 +87,7 @@ impl Bridges {
         }
     }
 
-    /// Leaves the bridges of the machine alone.
+    /// Creates an instance that never touches the host's bridges.
     #[cfg(test)]
     pub(crate) fn with_fake_engine(shared: Arc<Shared>) -> Self {
         Bridges { has_hosts_engine: false, ..Bridges::new(shared) }
@@ -111,7 +115,8 @@ impl Bridges {
         lock.lock_owned().await
     }
 
-    /// Compares all networks in both directions, and repairs one after the other. The store must have caught up.
+    /// Creates, repairs and removes networks one at a time until they match the cluster state. The store must have
+    /// caught up.
     pub(crate) async fn repair_all(&self, view: &View, cluster: &ClusterMeta) -> Result<(), NetworkError> {
         let node = self.shared.options.node;
         let Some(needed) = needed(view, node) else { return Ok(()) };
@@ -131,7 +136,7 @@ impl Bridges {
                         && matches!(addresses.take(scope, spec, &[]), Ok(None))
                 }
                 (Some(_), None) => false,
-                // The runtime asks for the network when it creates the first container.
+                // The runtime requests the network when it creates the first container.
                 (None, _) => true,
             };
             if !is_right || detached.contains_key(scope) {
@@ -148,9 +153,10 @@ impl Bridges {
         result.and(self.remove_left_bridges().await)
     }
 
-    /// Makes sure that a network has a subnet, exists with it, and has its containers. Needs no leader when the subnet is recorded.
+    /// Ensures that a network has a subnet, exists with that subnet, and has its containers connected. No leader is
+    /// needed if the subnet is already recorded.
     ///
-    /// `nftables` tells the engine's kind of firewall, if the caller has asked for it.
+    /// `nftables` is whether Docker uses its nftables backend, if the caller has queried that.
     pub(crate) async fn ensure(
         &self,
         cluster: &ClusterMeta,
@@ -197,7 +203,7 @@ impl Bridges {
         result
     }
 
-    /// The subnet of a network, which is recorded first if necessary.
+    /// Returns a network's subnet, allocating it first if necessary.
     async fn record(
         &self,
         cluster: &ClusterMeta,

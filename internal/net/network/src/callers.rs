@@ -1,6 +1,7 @@
-//! Finds the connections that other containers have open to one that is about to stop.
+//! Detects open connections from other containers to a container that is about to stop.
 //!
-//! nginx takes an upstream for dead after one cut connection, and answers 502 when that has happened to all of them.
+//! nginx marks an upstream as failed after one interrupted connection, and responds with 502 once all upstreams have
+//! failed.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -14,30 +15,31 @@ use serde::{Deserialize, Serialize};
 use crate::local::LocalContainer;
 use crate::tcp_sockets::{self, State, TcpSocket};
 
-/// The connections of a pool never end, so each of their services pays this in full. A longer request has the container's stop grace.
+/// Pooled connections never close, so their services always wait this long. A longer request still has the container's
+/// stop grace period.
 const LIMIT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 
-/// The addresses from which other containers call one.
+/// The source addresses from which other containers connect to a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Callers {
     subnets: Vec<Ipv4Net>,
-    /// Its own addresses, and the gateways from which the ingress calls.
+    /// The container's own addresses, and the gateways from which the ingress connects.
     except: Vec<Ipv4Addr>,
 }
 
-/// The engine's id of the container that gets a replica's traffic.
+/// Returns the ID of the container that receives a replica's traffic.
 fn serving<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<&'a str> {
     view.get::<ReplicaObserved>(replica.id.as_str())?.serving(replica)?.0
 }
 
-/// Whether the names of its service still lead to a container.
+/// Whether the DNS names of a container's service still resolve to it.
 pub(crate) fn is_named(view: &View, container: &str) -> bool {
     view.list::<ReplicaDesired>().any(|replica| serving(view, replica) == Some(container))
 }
 
 impl Callers {
-    /// `None` when no other container serves in its place: its callers would keep coming.
+    /// Returns `None` if no other container serves the same service, because its callers would keep connecting.
     pub(crate) fn of(view: &View, container: &LocalContainer) -> Option<Self> {
         let (spec, service) = container.spec(view)?;
         let mut siblings = view.replicas_of(&spec.name).filter(|replica| replica.service.as_str() == container.service);
@@ -53,7 +55,7 @@ impl Callers {
         if subnets.is_empty() { None } else { Some(Callers { subnets, except }) }
     }
 
-    /// Blocks until none has a connection into the network namespace of the calling thread, for [`LIMIT`] at most.
+    /// Blocks until no caller has a connection into the calling thread's network namespace, for at most [`LIMIT`].
     pub(crate) fn await_end(&self) -> io::Result<()> {
         let begun = Instant::now();
         loop {
@@ -61,7 +63,7 @@ impl Callers {
                 return Ok(());
             }
             #[allow(clippy::disallowed_methods)]
-            // The thread is its own, and no event tells of the end of a connection.
+            // This runs on a dedicated thread, and no event signals that a connection has closed.
             std::thread::sleep(POLL);
         }
     }

@@ -1,4 +1,4 @@
-//! Offers the network of this node to the runtime and to the daemon.
+//! Exposes this node's networking to the runtime and the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -24,43 +24,43 @@ use crate::redirector::Redirector;
 use crate::sandboxes::{self, SandboxNetwork};
 use crate::shared::{Options, Shared};
 
-/// Maximum number of nodes to which one check measures the speed, one after the other.
+/// Maximum number of nodes whose throughput one mesh check measures, one at a time.
 const SPEED_TESTS: usize = 32;
-/// Longest wait for this node's store to learn that a container is withdrawn. Without a leader it never does.
+/// How long to wait for this node's store to show that a container is withdrawn. Without a leader, it never does.
 const WITHDRAWAL_WAIT: Duration = Duration::from_secs(3);
 
-/// The network of this node.
+/// The networking subsystem of this node.
 pub struct Discovery {
     shared: Arc<Shared>,
     host: Arc<Host>,
     bridges: Arc<Bridges>,
     redirector: Arc<Redirector>,
-    /// One check of the mesh at a time, because each loads the links.
+    /// Serializes mesh checks, because each one puts load on the links.
     checking: Arc<tokio::sync::Mutex<()>>,
-    /// Held while the bridges of sandboxes change.
+    /// Held while sandbox bridges are created or removed.
     sandbox_bridges: tokio::sync::Mutex<()>,
 }
 
-/// The result of a check of the mesh.
+/// The result of a mesh check.
 #[derive(Debug, Clone)]
 pub struct MeshCheck {
-    /// `None` while there is no device.
+    /// The mesh implementation, or `None` while there is no device.
     pub device: Option<DeviceKind>,
-    /// The nodes that have answered.
+    /// The nodes that responded.
     pub answered: BTreeMap<NodeId, PeerCheck>,
 }
 
-/// The way through the mesh to one node.
+/// The measured mesh path to one node.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerCheck {
-    /// MTU and round trip.
+    /// The MTU and round-trip time.
     pub path: Path,
-    /// A lower bound of the speed, if it was measured.
+    /// A lower bound on the throughput, if it was measured.
     pub bits_per_second: Option<u64>,
 }
 
 impl Discovery {
-    /// The network for sandboxes with this egress. Its rules are in force when this returns.
+    /// Returns the network for sandboxes with this egress policy, after its firewall rules have been applied.
     pub async fn sandbox_network(&self, egress: &Egress) -> Result<SandboxNetwork, UserError> {
         let _alone = self.sandbox_bridges.lock().await;
         let network = sandboxes::ensure(&self.shared, &self.shared.options.store.view(), egress).await?;
@@ -68,13 +68,13 @@ impl Discovery {
         Ok(network)
     }
 
-    /// Removes the networks of sandboxes that have no container, but those of these egresses.
+    /// Removes the sandbox networks that have no containers, except those for the egress policies in `kept`.
     pub async fn remove_sandbox_networks(&self, kept: &BTreeSet<Egress>) -> Result<(), UserError> {
         let _alone = self.sandbox_bridges.lock().await;
         Ok(sandboxes::remove_unused(&self.shared, &self.shared.options.store.view(), kept).await?)
     }
 
-    /// Connects the parts; nothing runs before [`Discovery::spawn`].
+    /// Creates the components. Nothing runs until [`Discovery::spawn`] is called.
     pub fn new(options: Options) -> Self {
         let shared = Arc::new(Shared::new(options));
         let host = Arc::new(Host::new(Arc::clone(&shared)));
@@ -83,24 +83,25 @@ impl Discovery {
         Discovery { shared, host, bridges, redirector, checking: Arc::default(), sandbox_bridges: Default::default() }
     }
 
-    /// Starts the loops, under names that match [`crate::NETWORK_LOOPS`].
+    /// Starts the control loops, under names that match [`crate::NETWORK_LOOPS`].
     pub fn spawn(&self, supervisor: &Supervisor) {
         crate::loops::spawn(supervisor, &self.shared, &self.host, &self.bridges, &self.redirector);
     }
 
-    /// Returns when no name, kernel port or held address of this node leads to a container that is about to stop, on whichever node.
+    /// Stops routing traffic from this node to a container that is about to stop, wherever it runs. Returns once no DNS
+    /// name, kernel-forwarded port or cached address on this node points to it.
     pub async fn withdraw(&self, container: &str) {
         let store = &self.shared.options.store;
         let mut watcher = store.watch(WatchFrom::Now);
         let unnamed = async { while callers::is_named(&store.view(), container) && watcher.next().await.is_some() {} };
         let _elapsed = tokio::time::timeout(WITHDRAWAL_WAIT, unnamed).await;
-        // The loops report their failures.
+        // The control loops report any failures.
         if self.host.sync().await.is_ok() {
             drop(self.redirector.apply().await);
         }
     }
 
-    /// Gives the connections of other containers to a withdrawn container of this node a moment to end.
+    /// Waits briefly for other containers to close their connections to a withdrawn container on this node.
     pub async fn await_callers(&self, container: &str) {
         let view = self.shared.options.store.view();
         let found = self.shared.local.borrow().containers().find(|found| found.id == container).cloned();
@@ -114,12 +115,13 @@ impl Discovery {
         }
     }
 
-    /// Ends the resolver and a userspace mesh device, which outlast the loops so that requests in flight can finish. Blocks briefly.
+    /// Stops the resolver and the userspace mesh device, which outlive the control loops so that in-flight requests can
+    /// finish. Blocks briefly.
     pub fn close(&self) {
         self.host.close();
     }
 
-    /// Measures the way to every other node; if `quick`, without its speed.
+    /// Measures the mesh path to every other node. `quick` skips the throughput test.
     pub async fn check_mesh(&self, quick: bool) -> Result<MeshCheck, UserError> {
         let host = Arc::clone(&self.host);
         let turn = Arc::clone(&self.checking).lock_owned().await;
@@ -140,7 +142,8 @@ impl Discovery {
         Ok(checked.map_err(MeshError::Check)?)
     }
 
-    /// Tries an address from the network of a container on this node: a TCP port, or an echo without one.
+    /// Tests connectivity from the network namespace of a container on this node: connects to a TCP port, or pings if
+    /// there is no port.
     pub async fn try_connection(
         &self,
         container: String,

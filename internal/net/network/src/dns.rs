@@ -1,4 +1,5 @@
-//! Resolves names for the containers of this node: those of the cluster from a table, all others by forwarding.
+//! Resolves DNS names for this node's containers: cluster names from a table, and all others by forwarding to upstream
+//! servers.
 
 mod address_record;
 pub(crate) mod answer;

@@ -1,4 +1,4 @@
-//! Says why a part of this node's network cannot be set up, and gives each failure its code and details.
+//! Defines the errors of this node's network setup, and maps each to its error code and details.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,10 +12,10 @@ use tokio::time::error::Elapsed;
 
 use crate::firewall::FirewallError;
 
-/// Maximum number of host routes that an error names.
+/// Maximum number of host routes listed in an error.
 const NAMED_ROUTES: usize = 5;
 
-/// Why this node gets no addresses.
+/// Why this node cannot allocate addresses.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddressError {
     #[error("no address is left in mesh_cidr {0}; remove a node")]
@@ -36,7 +36,7 @@ fn routed_elsewhere(host_routes: &[Ipv4Net]) -> String {
     format!(", and hosts route a part of it elsewhere ({})", named.join(", "))
 }
 
-/// Why the containers of this node would not be isolated. No container starts then.
+/// Why this node's containers cannot be isolated. No container starts while this is the case.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IsolationError {
     #[error("the routes of the host cannot be read: {0}")]
@@ -52,7 +52,7 @@ pub(crate) enum IsolationError {
     BrokeOff(#[from] JoinError),
 }
 
-/// Why this node cannot join the mesh, or measure it.
+/// Why this node cannot join or check the mesh.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MeshError {
     #[error("the mesh key cannot be kept: {0}")]
@@ -63,7 +63,7 @@ pub(crate) enum MeshError {
     Check(#[source] io::Error),
 }
 
-/// Why a container does not get its bridges, its addresses or its `resolv.conf`.
+/// Why a container's bridges, addresses or `resolv.conf` cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BridgeError {
     #[error("its revision is not stored any more")]
@@ -82,7 +82,7 @@ pub(crate) enum BridgeError {
     LeftBridges(#[source] io::Error),
 }
 
-/// Why sandboxes get no network.
+/// Why a sandbox network cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
     #[error("this node belongs to no cluster")]
@@ -100,17 +100,17 @@ pub(crate) enum SandboxError {
     Engine(#[from] EngineError),
 }
 
-/// Why neither the daemon nor the network helper has carried out a request.
+/// Why neither the daemon nor the network helper could execute a request.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HelperError {
     #[error("{own}, and the network helper does not answer ({error}): systemctl start jaco-network.socket")]
     NoAnswer { own: io::Error, error: io::Error },
-    /// The reason as the helper has sent it.
+    /// The reason that the helper returned.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Why a pass has not set the routes or the redirects of every container.
+/// Why a pass could not set the routes or redirects of every container.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ContainerError {
     #[error(transparent)]
@@ -119,13 +119,14 @@ pub(crate) enum ContainerError {
     TimedOut(Elapsed),
 }
 
-/// Why a pass of a loop has failed, and is repeated soon. The texts go to the log, and some to the node's status.
+/// Why a control loop pass failed and will be retried soon. The messages are logged, and some also appear in the node
+/// status.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoopError {
-    /// An [`IsolationError`] with its code, which the log shows.
+    /// An [`IsolationError`] with its error code, which appears in the log.
     #[error(transparent)]
     Isolation(UserError),
-    /// The reason as the node's status has it.
+    /// The reason from the node status.
     #[error("{0}")]
     Mesh(String),
     #[error("the engine's rules may drop the traffic between nodes: {0}")]

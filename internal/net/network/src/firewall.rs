@@ -1,4 +1,4 @@
-//! Keeps the table `inet jaco` in the kernel as it is wanted, and notices when another program has changed it.
+//! Keeps the nftables table `inet jaco` in its desired state, and detects when another process modifies it.
 
 pub(crate) mod accept_rules;
 mod conntrack;
@@ -20,18 +20,19 @@ pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
 use table::{COUNTING_CHAINS, ElementChanges, Set, Table};
 
-/// How often the table is read before it counts as different. A listing can miss entries while any program changes its own table.
+/// How many times the table is read before it counts as different. A listing can miss entries while any process
+/// modifies its own table.
 const READINGS: usize = 3;
 
-/// Why the table is not in force.
+/// Why the table could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum FirewallError {
-    /// The kernel has refused it.
+    /// The kernel rejected the table.
     #[error(
         "the kernel does not take the table `inet jaco`: {0}; jacod needs nftables with nat and fib, and CAP_NET_ADMIN"
     )]
     Refused(#[from] io::Error),
-    /// The kernel has taken it, but lists something else.
+    /// The kernel accepted the table, but lists different contents.
     #[error(
         "the table `inet jaco` differs from what jacod has just written; stop the program that changes it (`nft monitor`)"
     )]
@@ -44,22 +45,22 @@ impl FirewallError {
     }
 }
 
-/// Attempts of containers to open a connection through the mesh or to ask the resolver, since the table was written.
+/// Counts of container connection attempts through the mesh, or of DNS queries, since the table was written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Attempts {
-    /// Those that our table has let pass.
+    /// The attempts that JACO's table accepted.
     pub(crate) allowed: u64,
-    /// Those that all other tables have let pass too.
+    /// The attempts that all other tables accepted too.
     pub(crate) forwarded: u64,
 }
 
-/// The firewall of the calling thread's network namespace. The table stays when this value is dropped.
+/// The firewall in the calling thread's network namespace. The table remains when this value is dropped.
 #[derive(Debug)]
 pub struct Firewall {
     socket: Socket,
-    /// The policy in force; `None` at the start and after a failure.
+    /// The applied policy; `None` initially and after a failure.
     applied: Option<Policy>,
-    /// False once the kernel has said that it lacks what the limits on the connections of sandboxes need.
+    /// False once the kernel has reported that it lacks the modules for sandbox connection limits.
     can_limit_connections: bool,
 }
 
@@ -69,7 +70,8 @@ impl Firewall {
         Ok(Firewall { socket: Socket::netfilter()?, applied: None, can_limit_connections: true })
     }
 
-    /// Puts a policy in force, in one transaction. When only bridges and subnets have changed, only their elements are written.
+    /// Applies a policy in one transaction. If only bridges and subnets have changed, only their set elements are
+    /// written.
     pub fn apply(&mut self, mut policy: Policy) -> Result<(), FirewallError> {
         policy.sandboxes.limits_connections &= self.can_limit_connections;
         if !policy.sandboxes.limits_connections {
@@ -78,7 +80,8 @@ impl Firewall {
         let mut without_limits = policy.clone();
         without_limits.sandboxes.limits_connections = false;
         let Err(error) = self.write(policy) else { return Ok(()) };
-        // On a kernel without these modules, a template of any deployer would else take the firewall from all deployments.
+        // Otherwise, on a kernel without these modules, any deployer's sandbox template would break the firewall for
+        // all deployments.
         self.write(without_limits)?;
         tracing::warn!(%error, "the connections of sandboxes are not limited; that needs the modules nft_connlimit and nft_limit");
         self.can_limit_connections = !error.is_lack_of_module();
@@ -99,7 +102,7 @@ impl Firewall {
         Ok(())
     }
 
-    /// Whether another program has changed the table. The next [`Firewall::apply`] then replaces it.
+    /// Whether another process has modified the table. If so, the next [`Firewall::apply`] replaces it.
     pub fn has_drifted(&mut self) -> bool {
         let has_drifted = self.applied.as_ref().is_some_and(|policy| !self.holds(&policy.table()));
         if has_drifted {
@@ -113,12 +116,12 @@ impl Firewall {
         if_present(self.commit(vec![message(libc::NFT_MSG_DELTABLE, 0, encode::table())])).map(drop)
     }
 
-    /// Whether firewalld filters on this host. It has a table of its own, in which our accept rules have no effect.
+    /// Whether firewalld is active on this host. It has its own table, where JACO's accept rules have no effect.
     pub(crate) fn has_firewalld(&self) -> bool {
         self.has_table("firewalld")
     }
 
-    /// Whether no daemon has written our table since the boot.
+    /// Whether no daemon has written JACO's table since the host booted.
     pub(crate) fn is_after_boot(&self) -> bool {
         !self.has_table(TABLE)
     }
@@ -127,8 +130,8 @@ impl Firewall {
         self.socket.call(&[message(libc::NFT_MSG_GETTABLE, 0, vec![text(encode::TABLE_NAME, name)])]).is_ok()
     }
 
-    /// The attempts from the mesh, those into it, and the queries. Reads the earlier chains first,
-    /// so that a packet on its way does not count as dropped.
+    /// Returns the counts for connections from the mesh, connections into the mesh, and DNS queries. Reads the earlier
+    /// chains first, so that a packet in transit does not count as dropped.
     pub(crate) fn attempts(&self) -> io::Result<Vec<Attempts>> {
         let [allowed, forwarded] = COUNTING_CHAINS.map(|(chains, _)| {
             let mut rules = Vec::new();
@@ -155,7 +158,7 @@ impl Firewall {
         if has_meters && self.commit(refill(table)).is_ok() && self.holds(table) {
             return Ok(());
         }
-        // The first message makes sure that the second has a table to delete.
+        // The first message ensures that the second has a table to delete.
         let mut messages = vec![
             message(libc::NFT_MSG_NEWTABLE, CREATE, vec![text(encode::TABLE_NAME, TABLE)]),
             message(libc::NFT_MSG_DELTABLE, 0, encode::table()),
@@ -175,7 +178,7 @@ impl Firewall {
         self.socket.call(&encode::transaction(messages)).map(drop)
     }
 
-    /// Whether the kernel has exactly this table: every chain, every rule in its order, and every element.
+    /// Whether the kernel has exactly this table: every chain, every rule in order, and every set element.
     fn holds(&self, table: &Table) -> bool {
         (0..READINGS).any(|_| {
             self.lists(libc::NFT_MSG_GETTABLE, [encode::table()].into_iter())
@@ -204,7 +207,8 @@ impl Firewall {
     }
 }
 
-/// The messages that replace the rules and sets of a table, but not its meters: with them a sandbox's open connections would be forgotten.
+/// Returns the messages that replace a table's rules and sets, but not its meters, which track the sandboxes' open
+/// connections.
 fn refill(table: &Table) -> Vec<Message> {
     let others = || table.sets.iter().filter(|set| !set.is_meter());
     let mut messages = vec![message(libc::NFT_MSG_DELRULE, 0, vec![text(encode::TABLE_NAME, TABLE)])];
@@ -227,12 +231,13 @@ fn new_rules(table: &Table) -> impl Iterator<Item = Message> {
     encode::rules(table).map(|rule| message(libc::NFT_MSG_NEWRULE, CREATE | APPEND, rule))
 }
 
-/// Whether a message of nftables is about our table.
+/// Whether an nftables message refers to JACO's table.
 pub(crate) fn is_about_our_table(body: Received<'_>) -> bool {
     body.after(encode::HEADER).get(encode::TABLE_NAME).text() == TABLE
 }
 
-/// Whether a message of nftables announces that a table, a chain or a rule was deleted that may have had one of the [`accept_rules`].
+/// Whether an nftables message reports the deletion of a table, chain or rule that may have included one of the
+/// [`accept_rules`].
 pub(crate) fn may_remove_accept_rule(kind: u16, body: Received<'_>) -> bool {
     let chain = body.after(encode::HEADER).get(encode::RULE_CHAIN).text();
     let is_table_deleted = kind == encode::kind(libc::NFT_MSG_DELTABLE);

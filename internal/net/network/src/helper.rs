@@ -1,7 +1,8 @@
-//! Does the two things for which the daemon's unit has no right: entering a container's network, and locking `iptables-legacy`.
+//! Performs the two operations that the daemon's systemd unit is not permitted to: entering a container's network
+//! namespace, and locking `iptables-legacy`.
 //!
-//! `jaco-network.service` runs [`serve`] as root. A request and its answer are one line of JSON each. A daemon that has the rights, or finds
-//! no helper, does the work itself.
+//! `jaco-network.service` runs [`serve`] as root. A request and its response are one line of JSON each. A daemon that
+//! has the permissions, or finds no helper, does the work itself.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -34,27 +35,27 @@ use crate::netlink::Socket;
 use crate::netlink::routes::{NextHop, Route};
 use crate::probe;
 
-/// Limits of one request, and the number of requests at a time.
+/// The timeout and size limit of one request, and the maximum number of concurrent requests.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
 const LINE_BYTES: u64 = 1 << 20;
 const AT_ONCE: usize = 128;
-/// Time limit of a connection that is tried for an operator.
+/// The timeout of a connection test that an operator requests.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// After this time without a response from the engine, the last known namespace of a container is used.
+/// If Docker does not respond within this time, the container's last known namespace is used.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Docker's default directory for network namespaces. Their names are random, so none is used twice.
+/// Docker's default directory for network namespaces. Their names are random, so none is reused.
 const ENGINE_NAMESPACES: &str = "/var/run/docker/netns";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
     EnsureAcceptRules,
     RemoveAcceptRules,
-    /// `Refused` if the chain is missing.
+    /// Checks for Docker's iptables chain. The outcome is `Refused` if the chain is missing.
     FindEngineChain,
     InContainer {
         cluster_id: String,
         container: String,
-        /// The path that the engine last gave. Containers outlive an engine that hangs, or that stops with `live-restore`.
+        /// The path that Docker last reported. Containers keep running when Docker hangs, or stops with `live-restore`.
         last_namespace: Option<PathBuf>,
         task: Task,
     },
@@ -67,42 +68,43 @@ impl Request {
     }
 }
 
-/// Work in the network namespace of a container.
+/// An operation in a container's network namespace.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Task {
     SetRoutes(ContainerRoutes),
     SetRules(ContainerRules),
-    /// Waits for the connections of other containers to end.
+    /// Waits for connections from other containers to close.
     Await(Callers),
-    /// Opens a TCP connection, or sends an echo when there is no port.
+    /// Opens a TCP connection, or sends a ping if there is no port.
     Try {
         address: Ipv4Addr,
         port: Option<u16>,
     },
 }
 
-/// For each network of a container: its gateway, and its subnets on other nodes. The first network has the default route.
+/// The gateway and the remote subnets of each of a container's networks. The first network has the default route.
 pub(crate) type ContainerRoutes = Vec<(Ipv4Addr, Vec<Ipv4Net>)>;
 
-/// The result of a request that was carried out.
+/// The result of an executed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The work is done, or the address has answered.
+    /// The operation succeeded, or the address responded.
     Done,
-    /// The address was reached, but no program listens on the port.
+    /// The address is reachable, but no process listens on the port.
     Refused,
-    /// The address has not answered.
+    /// The address did not respond.
     NoAnswer,
 }
 
-/// The daemon's side.
+/// The daemon's client for the network helper.
 pub(crate) struct Helper {
     pub(crate) socket: PathBuf,
     pub(crate) engine: Arc<dyn Engine>,
 }
 
 impl Helper {
-    /// The daemon tries first by itself: it may run as root, and without a helper.
+    /// Executes a request. The daemon tries it in-process first, because it may be running as root and without a
+    /// helper.
     pub(crate) async fn call(&self, request: Request) -> Result<Outcome, HelperError> {
         let own_error = match carry_out(self.engine.as_ref(), request.clone()).await {
             Ok(outcome) => return Ok(outcome),
@@ -119,7 +121,7 @@ impl Helper {
     }
 }
 
-/// Answers requests until none has come for the time `idle`. The socket's permissions decide who may ask.
+/// Serves requests until none has arrived for `idle`. The socket's permissions control who can connect.
 pub async fn serve(listener: UnixListener, engine: Arc<dyn Engine>, idle: Duration) -> io::Result<()> {
     let mut requests = JoinSet::new();
     loop {
@@ -159,7 +161,7 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
     };
     let Some(namespace) = namespace else {
         return match task {
-            // It has ended meanwhile, and its next start gets a new namespace.
+            // The container has stopped in the meantime, and gets a new namespace when it next starts.
             Task::SetRoutes(_) | Task::SetRules(_) | Task::Await(_) => Ok(Outcome::Done),
             Task::Try { .. } => Err(io::Error::other("no such container of this cluster runs")),
         };
@@ -173,15 +175,15 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
             Task::Try { address, port } => try_address(address, port),
         }
     };
-    // A thread of the pool must not stay in the namespace, so the work gets a thread that ends with it.
+    // A pool thread must not be left in the namespace, so the task runs on a thread that exits afterward.
     tokio::task::spawn_blocking(|| {
         std::thread::Builder::new().spawn(work)?.join().map_err(|_| io::Error::other("the work panicked"))?
     })
     .await?
 }
 
-/// The network namespace of a running container of this cluster. The engine names it, so a request cannot name any other.
-/// Only while the engine does not respond is `last` used, and only if it is a namespace of the engine.
+/// Opens the network namespace of a running container in this cluster. The path comes from Docker, so a request cannot
+/// select any other namespace. `last` is used only while Docker is unresponsive, and only if it is a Docker namespace.
 async fn namespace_of(
     inspection: impl Future<Output = Result<Option<Container>, EngineError>>,
     cluster_id: &str,
@@ -215,7 +217,8 @@ fn set_routes(networks: &ContainerRoutes) -> io::Result<()> {
     let via = |gateway: Ipv4Addr, to: Ipv4Net| Route { to, metric: 0, next: NextHop::Gateway(gateway) };
     let mut wanted: BTreeSet<Route> =
         networks.iter().flat_map(|(gateway, subnets)| subnets.iter().map(|to| via(*gateway, *to))).collect();
-    // The engine does not know which networks are internal, so its default route may be wrong. One that a VPN in the container has set stays.
+    // Docker does not know which networks are internal, so its default route may be wrong. A default route set by a VPN
+    // in the container is kept.
     let is_by_bridge = |route: &Route| networks.iter().any(|(gateway, _)| route.next == NextHop::Gateway(*gateway));
     if socket.routes()?.foreign.iter().filter(|route| route.to.prefix_len() == 0).all(is_by_bridge) {
         wanted.extend(networks.first().map(|(gateway, _)| via(*gateway, Ipv4Net::default())));

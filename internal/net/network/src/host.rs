@@ -1,4 +1,4 @@
-//! Puts the rendered network in force on this host: names, firewall, mesh and routes.
+//! Applies the rendered network configuration to this host: DNS, firewall, mesh and routes.
 
 #[cfg(test)]
 mod tests;
@@ -30,31 +30,33 @@ use crate::netlink::Socket;
 use crate::render::{Zones, render};
 use crate::shared::{Shared, replace};
 
-/// How long after a boot [`Policy::resets_unknown`] holds. No usual setting of conntrack forgets a connection sooner.
+/// How long [`Policy::resets_unknown`] stays enabled after a boot. No common conntrack setting expires a connection
+/// sooner.
 const AFTER_BOOT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Host {
     shared: Arc<Shared>,
     drivers: Mutex<Drivers>,
-    /// Each start and each stop of a container needs a pass, which renders the names in all networks of its deployment.
+    /// Every container start and stop needs a pass, which renders the DNS names in all networks of its deployment.
     passes: SharedPass,
-    /// Set when the table, or the links and routes, may have been changed. The next pass then reads them from the kernel.
+    /// Set when the table, or the links and routes, may have been modified. The next pass then reads them from the
+    /// kernel.
     pub(crate) check_table: AtomicBool,
     pub(crate) check_routes: AtomicBool,
-    /// Results of the last pass, for the other loops.
+    /// Results of the last pass, for the other control loops.
     pub(crate) names: watch::Sender<Arc<NameTable>>,
     pub(crate) peers: watch::Sender<Vec<Peer>>,
     pub(crate) container_routes: watch::Sender<BTreeMap<Run, ContainerRoutes>>,
-    /// How often the table was repaired after another program had changed it.
+    /// How many times the table was restored after another process modified it.
     pub(crate) repairs: watch::Sender<u64>,
 }
 
 struct Drivers {
     firewall: Option<Firewall>,
-    /// When this daemon found that the host had just booted.
+    /// When this daemon detected that the host had just booted.
     booted_at: Option<Instant>,
     mesh: Mesh,
-    /// The mesh in force; `None` when the next pass must compare it with the kernel.
+    /// The applied mesh configuration; `None` if the next pass must compare it with the kernel.
     applied: Option<WantedMesh>,
     resolver: Option<Resolver>,
     zones: Zones,
@@ -63,7 +65,7 @@ struct Drivers {
 
 #[derive(PartialEq)]
 struct WantedMesh {
-    /// `None`: no device.
+    /// `None` if there should be no device.
     config: Option<MeshConfig>,
     unreachable: Vec<Ipv4Net>,
 }
@@ -96,7 +98,7 @@ impl Host {
         self.drivers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Brings the host up to date with the store and the local facts as they are now. Fails when containers would not be isolated.
+    /// Syncs the host with the current cluster state and local state. Fails if containers would not be isolated.
     pub(crate) async fn sync(self: &Arc<Self>) -> Result<(), IsolationError> {
         let host = Arc::clone(self);
         self.passes.run(async { tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await? }).await
@@ -120,12 +122,13 @@ impl Host {
         let local = self.shared.local.borrow().clone();
         let world = render(&view, cluster, options.node, options.dns_port, &local, &mut drivers.zones);
         self.names.send_replace(Arc::new(world.names));
-        // The resolver's port also keeps a second daemon on this host from writing over the table and the routes of the first.
+        // Binding the resolver's port also prevents a second daemon on this host from overwriting the first one's table
+        // and routes.
         if let Err(error) = self.start_resolver(drivers) {
             return reported(Err(IsolationError::Resolver { port: options.dns_port, error }));
         }
         let isolated = reported(self.apply_firewall(drivers, world.policy).map_err(IsolationError::Firewall));
-        // Without the table, remote containers of any scope could reach this node's containers.
+        // Without the table, remote containers in any network could reach this node's containers.
         let config = if isolated.is_ok() { world.mesh } else { None };
         self.apply_mesh(drivers, WantedMesh { config, unreachable: world.unreachable });
         self.container_routes.send_if_modified(|routes| replace(routes, world.container_routes));
@@ -165,7 +168,8 @@ impl Host {
         }
         let resets_unknown = drivers.booted_at.is_some_and(|at| at.elapsed() < AFTER_BOOT);
         let has_drifted = self.check_table.swap(false, Ordering::Relaxed) && firewall.has_drifted();
-        // The second attempt covers a program that reloads all rules at this very moment, and a kernel without `nft_reject_inet`.
+        // The retry covers a process that is reloading all rules at this moment, and a kernel without
+        // `nft_reject_inet`.
         if firewall.apply(Policy { resets_unknown, ..policy.clone() }).is_err() {
             drivers.booted_at = None;
             firewall.apply(policy)?;
@@ -209,7 +213,7 @@ impl Host {
         self.drivers().firewall.as_ref()?.attempts().ok()
     }
 
-    /// Ends the resolver and a userspace device. Everything in the kernel stays.
+    /// Stops the resolver and the userspace device. All kernel state remains.
     pub(crate) fn close(&self) {
         let mut drivers = self.drivers();
         drivers.is_closed = true;
@@ -219,7 +223,7 @@ impl Host {
     }
 }
 
-/// Removes the mesh, the routes and the rules from this host. Containers that are left are not isolated afterwards.
+/// Removes the mesh, routes and firewall rules from this host. Any remaining containers are no longer isolated.
 pub async fn remove_from_host(engine: Arc<dyn Engine>, helper_socket: PathBuf) -> io::Result<()> {
     let socket = Socket::routing()?;
     socket.delete_link(MESH)?;

@@ -1,4 +1,4 @@
-//! Names our network interfaces, and finds the routes of the host that lead elsewhere.
+//! Defines the names of JACO's network interfaces, and finds the host's routes to other networks.
 
 use std::io;
 
@@ -10,20 +10,20 @@ use crate::netlink::routes::{NextHop, Route};
 
 /// The mesh device.
 pub(crate) const MESH: &str = "jaco0";
-/// The beginning of the name of every bridge.
+/// The name prefix of every bridge.
 pub(crate) const BRIDGE_PREFIX: &str = "jaco-";
-/// That of the bridges of sandboxes. The name of any other goes on with hexadecimal digits.
+/// The name prefix of sandbox bridges. The names of other bridges continue with hexadecimal digits.
 pub(crate) const SANDBOX_PREFIX: &str = "jaco-s";
-/// The beginning of both.
+/// The prefix that the mesh device and the bridges have in common.
 pub(crate) const OUR_PREFIX: &str = "jaco";
 
-/// The bridge of the sandboxes whose egress has this [key](jaco_types::Egress::key).
+/// Returns the name of the bridge for sandboxes whose egress policy has this [key](jaco_types::Egress::key).
 pub(crate) fn sandbox_bridge(key: [u8; 4]) -> String {
     format!("{SANDBOX_PREFIX}{:08x}", u32::from_be_bytes(key))
 }
 
-/// The ranges that this host routes to other networks than ours, as far as a cluster could want them: private ranges, and those that
-/// overlap the cluster's. The latter come first, because the list has a limit.
+/// Returns the ranges that this host routes to non-JACO networks and that a cluster could conflict with: private
+/// ranges, and ranges that overlap the cluster's. The latter come first, because the list is truncated.
 pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
     let socket = Socket::routing()?;
     let is_of_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(OUR_PREFIX));
@@ -31,11 +31,11 @@ pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
         |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
     let routes = socket.routes()?;
     let of_main = routes.foreign.into_iter().filter(|route| !is_of_bridge(route)).map(|route| route.to);
-    // Our own routes in Tailscale's table win over a wider one.
+    // JACO's own routes in Tailscale's table take precedence over a wider route.
     let is_wider =
         |range: &Ipv4Net| [cluster.ipam_pool, cluster.mesh_cidr].iter().any(|own| range != own && range.contains(own));
     let all = of_main.chain(routes.of_tailscale.into_iter().filter(|range| !is_wider(range)));
-    // Many VPNs write their default route as two halves.
+    // Many VPNs install their default route as two /1 routes.
     let is_relevant = |range: &Ipv4Net| range.prefix_len() > 1 && (range.network().is_private() || collides(range));
     let mut found = Vec::from_iter(all.filter(is_relevant));
     found.sort_by_key(|range| (!collides(range), range.prefix_len(), *range));

@@ -1,17 +1,19 @@
-//! Gives the containers of this node their networks: addresses, bridges, the mesh to other nodes, isolation and names.
+//! Provides container networking on this node: IP addresses, bridges, the mesh to other nodes, isolation and DNS.
 //!
-//! A scope is one network of one deployment, or one external network. It has a bridge and a subnet on each node that needs it.
+//! A `Scope` identifies a network: either one network of one deployment, or an external network. A network has a bridge
+//! and a subnet on each node that needs it.
 //!
-//! `addresses` decides which ranges the node takes, and `render` derives from the store what the node must have. Both are pure. `host`
-//! puts the result in force through the drivers `firewall`, `mesh` and `dns`; `bridges` does the same with the engine, and `redirector`
-//! inside the containers. `loops` runs them. The top of `mesh.rs` explains the mesh as a whole.
+//! `addresses` decides which ranges the node allocates, and `render` derives the node's desired configuration from the
+//! cluster state. Both are pure. `host` applies the result through the `firewall`, `mesh` and `dns` drivers; `bridges`
+//! applies it through Docker, and `redirector` inside the containers. `loops` has the control loops that run them. The
+//! header of `mesh.rs` gives an overview of the mesh.
 //!
 //! Invariants:
-//! - a subnet is recorded before its bridge is made, and freed after the bridge is removed;
-//! - a container starts only after the firewall is in force and contains the container's subnet;
+//! - a subnet is recorded before its bridge is created, and freed after the bridge is removed;
+//! - a container starts only after the firewall is applied and includes the container's subnet;
 //! - a packet for another node leaves encrypted or not at all;
-//! - firewall, routes and bridges stay when the daemon stops;
-//! - firewall, mesh and names never wait for the engine or for a leader.
+//! - the firewall, routes and bridges remain when the daemon stops;
+//! - the firewall, the mesh and DNS never wait for Docker or for a leader.
 
 mod addresses;
 mod bridges;

@@ -1,4 +1,4 @@
-//! Holds what this node knows beside the store, and finds the specs of its containers. Pure.
+//! Holds the node-local state that is not in the cluster state, and looks up the specs of this node's containers. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,22 +10,22 @@ use jaco_types::{
     DeploymentRevision, DeploymentSpec, Echoes, NodeId, ReplicaDesired, ServiceSpec, UnavailablePorts, label,
 };
 
-/// The facts about this node that are not in the store.
+/// The state of this node that is not in the store.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Local {
-    /// The cluster's containers; `None` until the engine has listed them.
+    /// The cluster's containers on this node; `None` until Docker has listed them.
     pub(crate) containers: Option<Vec<LocalContainer>>,
-    /// The runs whose routes were set, or could not be set.
+    /// The runs for which setting routes was attempted, successfully or not.
     pub(crate) routes_attempted: BTreeSet<Run>,
     /// See [`crate::host_routes`].
     pub(crate) host_routes: Vec<Ipv4Net>,
-    /// The measured MTU of the way to each node.
+    /// The measured path MTU to each node.
     pub(crate) mtus: BTreeMap<NodeId, u16>,
-    /// Which nodes answer through the mesh.
+    /// Which nodes respond over the mesh.
     pub(crate) echoes: Echoes,
-    /// Published ports that another program has.
+    /// Published ports that another process is using.
     pub(crate) unavailable_ports: UnavailablePorts,
-    /// The subnets of the bridges of sandboxes.
+    /// The subnets of the sandbox bridges.
     pub(crate) sandbox_subnets: BTreeSet<Ipv4Net>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Run {
     pub(crate) namespace: String,
 }
 
-/// A container of this node, as far as the network is concerned.
+/// The network-related properties of a container on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LocalContainer {
     pub(crate) id: String,
@@ -52,9 +52,9 @@ pub(crate) struct LocalContainer {
     pub(crate) deployment: String,
     pub(crate) service: String,
     pub(crate) spec_hash: String,
-    /// `None` while it is down.
+    /// `None` while it is not running.
     pub(crate) run: Option<Run>,
-    /// Its addresses, by the engine's names of its networks.
+    /// Its addresses, by Docker network name.
     pub(crate) addresses: BTreeMap<String, Option<Ipv4Addr>>,
     pub(crate) resolv_conf: Option<String>,
 }
@@ -84,7 +84,7 @@ impl From<&Container> for LocalContainer {
 }
 
 impl LocalContainer {
-    /// The spec that the container was made from, while the store has it.
+    /// Returns the spec that the container was created from, if the store still has it.
     pub(crate) fn spec<'a>(&self, view: &'a View) -> Option<(&'a DeploymentSpec, &'a ServiceSpec)> {
         let desired =
             view.get::<ReplicaDesired>(&self.replica).filter(|desired| desired.deployment.as_str() == self.deployment);
@@ -106,7 +106,7 @@ pub(crate) fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {
     }
 }
 
-/// The spec of a desired replica.
+/// Returns the spec of a desired replica.
 pub(crate) fn spec_of<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<(&'a DeploymentSpec, &'a ServiceSpec)> {
     let revision =
         view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&replica.deployment, replica.revision))?;

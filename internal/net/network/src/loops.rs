@@ -1,7 +1,7 @@
-//! Starts the loops of the network, and says what wakes each.
+//! Starts the network control loops, and defines the events that wake each one.
 //!
-//! The main loop compares and repairs firewall, mesh and names. Work that waits for another party has a loop of its own, so that a slow
-//! engine, a missing leader or a silent node never holds up the main loop.
+//! The main loop reconciles the firewall, the mesh and DNS. Work that waits for another component has its own loop, so
+//! that a slow Docker daemon, a missing leader or an unresponsive node never blocks the main loop.
 
 mod accept_rules;
 mod bridges;
@@ -37,16 +37,16 @@ use crate::netlink::links::{announced_as_down, announced_link};
 use crate::redirector::Redirector;
 use crate::shared::Shared;
 
-/// The names of all loops, as a pattern for the order of a stop.
+/// A pattern that matches the names of all network loops, used for the shutdown order.
 pub const NETWORK_LOOPS: &str = "network*";
 
-/// Everything is compared this often, in case an event was missed.
+/// The interval of a full reconciliation, in case an event was missed.
 const TICK: Duration = Duration::from_secs(30);
-/// Pauses after failures. The main loop retries at least once a second.
+/// Backoff after failures. The main loop retries at least once per second.
 const QUICK: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 const SLOW: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 
-/// The parts that every loop has.
+/// The components that all loops share.
 #[derive(Clone)]
 struct Parts {
     shared: Arc<Shared>,
@@ -63,7 +63,7 @@ impl LoopBody for MainPass {
 
     async fn run(&mut self, _context: &TaskContext) -> Result<(), LoopError> {
         let replicas = self.parts.shared.options.store.view().count::<ReplicaDesired>();
-        // Another program may have removed the isolation.
+        // Skip the pacing delay if another process may have removed the isolation rules.
         if !self.parts.host.check_table.load(Ordering::Relaxed) {
             self.pace.turn(replicas).await;
         }
@@ -146,7 +146,7 @@ impl Parts {
         supervisor.spawn_woken_loop(spec, body, move |wake| waker(parts.clone(), wake));
     }
 
-    /// A problem of the mesh counts as a failure too, so that the pass is repeated soon.
+    /// Returns the result of a pass. A mesh problem also counts as a failure, so that the pass is retried soon.
     fn conclude(&self, synced: Result<(), IsolationError>) -> Result<(), LoopError> {
         synced?;
         let status = self.shared.status.borrow();
@@ -197,7 +197,8 @@ impl Parts {
     }
 }
 
-/// Wakes once at the beginning too, for a change between the loop's first pass and the subscription.
+/// Wakes the loop on each change. Also wakes it once initially, to cover a change between the loop's first pass and the
+/// subscription.
 async fn on_change<T>(mut value: watch::Receiver<T>, wake: &Wake) {
     value.mark_changed();
     while value.changed().await.is_ok() {

@@ -1,78 +1,85 @@
-//! Keeps the mesh: the WireGuard tunnels between all nodes, which end in the device `jaco0`, and the routes into it.
+//! Manages the mesh: the WireGuard tunnels between all nodes, which terminate in the `jaco0` interface, and the routes
+//! into it.
 //!
-//! Packets between containers on different nodes travel through it, and so do those from an ingress to another node's replicas, and
-//! the connections to another node's sandboxes. Raft and the API do not,
-//! so a broken mesh never keeps the cluster from deciding or from reporting. Each node has a tunnel to each peer;
-//! no node relays for another.
+//! The mesh carries traffic between containers on different nodes, from an ingress to another node's replicas, and to
+//! another node's sandboxes. Raft and the API do not use it, so a broken mesh never prevents the cluster from making
+//! decisions or reporting its status. Each node has a tunnel to each peer; no node relays traffic for another.
 //!
 //! ```text
 //!   container -> bridge -> firewall -> jaco0 ====== UDP ======> jaco0 -> firewall -> bridge -> container
-//!                                      encrypts for the peer    drops a source that
-//!                                      with the destination     the sender does not own
+//!                                      encrypts for the peer    drops sources that
+//!                                      owning the destination   the sender does not own
 //! ```
 //!
-//! WireGuard proves from which *node* a packet comes. Which *scopes* may talk is the firewall's decision, on both nodes.
+//! WireGuard authenticates the *node* that a packet comes from. The firewalls on both nodes decide which *networks* may
+//! communicate.
 //!
-//! # How a node gets into the mesh
+//! # How a node joins the mesh
 //!
-//! Nodes exchange nothing but records. Each writes its own, and derives its whole configuration from its own copy of the store.
+//! Nodes exchange nothing but records. Each node writes its own, and derives its entire configuration from its copy of
+//! the cluster state.
 //!
-//! 1. *Outside.* The node makes a key and keeps it in a file. It takes the lowest free address of `mesh_cidr`, and writes both the
-//!    address and the public key into its `MeshPeer` record. That needs a leader.
+//! 1. *Outside.* The node generates a key and stores it in a file. It allocates the lowest free address in `mesh_cidr`,
+//!    and writes the address and the public key to its `MeshPeer` record. This requires a leader.
 //! 2. *Alone.* While no other node has such a record, there is no device and no open port.
-//! 3. *Connected.* Every other member with a record is a peer. Its *ranges* are its mesh address, its blocks of the pool, and the fixed
-//!    subnets that it serves. Each range is a route into the device, and is accepted as a source from this peer only. A further
-//!    network in a block that the peer has already changes nothing here.
-//! 4. *Measured.* Echoes find the largest packet that reaches each peer, which becomes the MTU of its routes. A peer that the leader
-//!    hears, but that answers no echo for 6 s, is reported as a problem. It stays a peer, since the way may open at any moment.
-//! 5. *Removed.* The records of a removed node are deleted with it, and so every other node drops its key and its routes.
+//! 3. *Connected.* Every other member with a record is a peer. A peer's *ranges* (WireGuard's allowed IPs) are its mesh
+//!    address, its pool blocks, and the static subnets that it serves. Each range is routed into the device, and is
+//!    accepted as a source only from this peer. A new network in a block that the peer already owns changes nothing
+//!    here.
+//! 4. *Measured.* Pings find the largest packet that reaches each peer, which becomes the MTU of its routes. A peer
+//!    that is in contact with the leader but responds to no ping for 6 s is reported as a problem. It remains a peer,
+//!    because the path may recover at any time.
+//! 5. *Removed.* A removed node's records are deleted with it, so every other node drops its key and its routes.
 //!
-//! The device is the kernel's where the kernel has WireGuard, and elsewhere a tun device that a thread of this process serves. Both
-//! speak the same protocol, so a cluster can mix them. Both follow a peer whose packets come from another address than the recorded
-//! one, as behind a NAT.
+//! The device is a kernel WireGuard interface if the kernel supports it, and otherwise a tun device served by a thread
+//! in this process. Both speak the same protocol, so a cluster can mix them. Both support roaming: they follow a peer
+//! whose packets come from an address other than the recorded one, such as behind NAT.
 //!
 //! # Invariants
 //!
-//! - A packet for another node leaves encrypted or not at all. Behind the routes into the device lie `unreachable` routes for all
-//!   ranges of the cluster, which are set also when the device fails. Without them the packet would follow the default route in clear.
-//!   The exception is a range that the host routes elsewhere, see below.
-//! - The device is set up only while the firewall is in force, and is deleted when the table cannot be written. Otherwise containers of
-//!   any scope on another node could reach those of this node.
-//! - A range belongs to one peer: a block is taken by a transaction that fails if another node was faster. With two owners, a node
-//!   could send in the name of another's containers.
-//! - The host keeps its own networks. Where it routes a part of the pool elsewhere, or the range of a fixed subnet, the ranges within
-//!   that part are not routed into the device. Otherwise the node would lose a part of its LAN.
-//! - The private key stays in its file on the node. The store and its backups have only the public half.
-//! - Setting up waits for neither the leader nor the engine. So a node that starts without a majority still reaches its peers.
-//!   But jacod first checks the node's disk: a node that was put back must catch up, and one with a new address needs an answer.
-//! - Known peers keep their tunnels when the configuration changes. Otherwise every join would interrupt all traffic for a handshake.
-//!   Only a tun device begins anew, when the first peer with an IPv6 address comes or the last one goes.
+//! - A packet for another node leaves encrypted or not at all. The routes into the device are backed by `unreachable`
+//!   routes for all cluster ranges, which are installed even if the device fails. Without them, the packet would follow
+//!   the default route in plaintext. The exception is a range that the host routes elsewhere; see below.
+//! - The device is set up only while the firewall is applied, and is deleted if the table cannot be written. Otherwise,
+//!   containers in any network on another node could reach this node's containers.
+//! - A range belongs to one peer: a block is allocated by a transaction that fails if another node was faster. With two
+//!   owners, a node could spoof another node's containers.
+//! - The host's own networks take precedence. If the host routes part of the pool, or the range of a static subnet,
+//!   elsewhere, the ranges within that part are not routed into the device. Otherwise, the node would lose access to
+//!   part of its LAN.
+//! - The private key stays in its file on the node. The cluster state and its backups contain only the public key.
+//! - Setup waits for neither the leader nor Docker, so a node that starts without a quorum still reaches its peers.
+//!   However, jacod runs its startup check first: a node restored from a snapshot must catch up, and a node with a new
+//!   address needs a response from another node.
+//! - Existing peers keep their tunnels when the configuration changes. Otherwise, every join would interrupt all
+//!   traffic for a handshake. Only a tun device is restarted, when the first peer with an IPv6 address is added or the
+//!   last one is removed.
 //!
-//! # When something ends
+//! # Failure handling
 //!
-//! No progress is stored: a pass compares the device and the routes with what is wanted, and writes the difference. A pass that has
-//! failed is repeated within a second.
+//! No progress is stored: each pass compares the device and the routes with the desired state, and writes the
+//! difference. A failed pass is retried within a second.
 //!
-//! | what happens | what follows |
+//! | Event | Result |
 //! |---|---|
-//! | the daemon stops or crashes, with the kernel's device | traffic goes on; the next daemon adopts the device |
-//! | the same with a tun device | interface and routes stay, and drop the packets until the next daemon has made new handshakes |
-//! | a crash between making the key and recording it | the next daemon reads the key from its file, and records it |
-//! | the key's file is missing or damaged at a start | the node makes a new key and records it; its peers accept it from then on |
-//! | a reboot | device and routes are gone; the first pass makes them from the node's copy of the store |
-//! | another program deletes the device or a route | the kernel announces that, and the next pass repairs it; at the latest after 30 s |
+//! | The daemon stops or crashes (kernel device) | Traffic continues; the next daemon adopts the device |
+//! | The daemon stops or crashes (tun device) | The interface and routes remain, and drop packets until the next daemon completes new handshakes |
+//! | A crash between generating and recording the key | The next daemon reads the key from its file and records it |
+//! | The key file is missing or corrupt at startup | The node generates and records a new key, which its peers then accept |
+//! | A reboot | The device and routes are gone; the first pass recreates them from the node's copy of the cluster state |
+//! | Another process deletes the device or a route | The kernel sends a notification, and the next pass repairs it, within 30 s at most |
 //!
 //! # Files
 //!
-//! | file | what it does |
+//! | File | Purpose |
 //! |---|---|
-//! | `addresses`, `loops/records` | choose the node's address and blocks; write its `MeshPeer` record |
-//! | `render`, `mesh/config` | derive the peers and their ranges from the store; pure |
-//! | `host` | puts the firewall in force, and then the mesh |
-//! | this file, `mesh/key` | choose and set up the device, and set the routes; keep the key |
-//! | `mesh/kernel` | configures the kernel's device |
-//! | `mesh/userspace`, `mesh/tunnels`, `mesh/udp` | the thread of the tun device; its encryption, without I/O; its socket |
-//! | `probe`, `loops/paths` | measure the way to each peer, and report silent ones |
+//! | `addresses`, `loops/records` | Allocate the node's address and blocks; write its `MeshPeer` record |
+//! | `render`, `mesh/config` | Derive the peers and their ranges from the cluster state; pure |
+//! | `host` | Applies the firewall, and then the mesh |
+//! | This file, `mesh/key` | Select and set up the device, and set the routes; store the key |
+//! | `mesh/kernel` | Configures the kernel device |
+//! | `mesh/userspace`, `mesh/tunnels`, `mesh/udp` | The tun device's thread; its encryption, without I/O; its socket |
+//! | `probe`, `loops/paths` | Measure the path to each peer, and report unresponsive peers |
 
 pub(crate) mod config;
 mod kernel;
@@ -98,16 +105,17 @@ use kernel::KernelDevice;
 use key::PrivateKey;
 use userspace::UserspaceDevice;
 
-/// Metrics of our routes. A bridge of this node wins over a route into the mesh, and that wins over `unreachable`.
+/// Metrics of JACO's routes. A local bridge takes precedence over a route into the mesh, which takes precedence over
+/// `unreachable`.
 const MESH_METRIC: u32 = 3000;
 const UNREACHABLE_METRIC: u32 = 4000;
 
-/// The implementation of WireGuard that a node uses.
+/// The WireGuard implementation that a node uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeviceKind {
-    /// The kernel's. Traffic goes on while the daemon is stopped.
+    /// In the kernel. Traffic continues while the daemon is stopped.
     Kernel,
-    /// The daemon's.
+    /// In the daemon, using a tun device.
     Userspace,
 }
 
@@ -118,7 +126,7 @@ enum Device {
 
 struct OpenDevice {
     device: Device,
-    /// The index of its interface. An interface that was deleted and made again has another.
+    /// The interface index, which changes if the interface is deleted and recreated.
     index: u32,
 }
 
@@ -153,8 +161,8 @@ impl Mesh {
         })
     }
 
-    /// Sets up the device and the routes. Without a configuration there is no device. Packets for `unreachable` ranges that no peer takes
-    /// are refused, also when the device fails, so that they do not follow the default route.
+    /// Sets up the device and the routes, or removes the device if `config` is `None`. Packets for `unreachable` ranges
+    /// that no peer owns are rejected, even if the device fails, so that they do not follow the default route.
     pub(crate) fn apply(&mut self, config: Option<&MeshConfig>, unreachable: &[Ipv4Net]) -> io::Result<()> {
         let socket = Socket::routing()?;
         let of_range = |to: &Ipv4Net| {
@@ -175,7 +183,7 @@ impl Mesh {
         device.and(socket.set_routes(&routes))
     }
 
-    /// Ends the traffic of a userspace device.
+    /// Closes the device, which stops traffic through a userspace device.
     pub(crate) fn close(&mut self) {
         self.open = None;
     }

@@ -1,6 +1,8 @@
-//! Sends netlink messages to the kernel and reads its answers: one codec for routes, nftables, WireGuard and connection tracking.
+//! Sends netlink messages to the kernel and reads its responses. One codec serves routes, nftables, WireGuard and
+//! conntrack.
 //!
-//! The kernel handles a request inside the system call that sends it. So its answers are queued when that call returns, and no read waits.
+//! The kernel handles a request inside the system call that sends it. Its responses are therefore queued when that call
+//! returns, and reads never block.
 
 pub(crate) mod events;
 pub(crate) mod links;
@@ -14,25 +16,25 @@ use std::os::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
 
-/// Flags of a request, as in `linux/netlink.h`.
+/// Request flags from `linux/netlink.h`.
 pub(crate) const DUMP: u16 = 0x300;
 pub(crate) const REPLACE: u16 = 0x100;
 pub(crate) const CREATE: u16 = 0x400;
 pub(crate) const APPEND: u16 = 0x800;
 const REQUEST: u16 = 1;
-/// Kinds of answers that end a request. Both begin with an error number.
+/// The response types that complete a request. Both begin with an error number.
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
-/// The bit of an attribute's kind that marks a list of attributes, and the bits of the kind itself.
+/// The flag in an attribute type that marks nested attributes, and the mask for the type itself.
 const NESTED: u16 = 0x8000;
 const KIND_BITS: u16 = 0x3fff;
 const HEADER_BYTES: usize = 16;
-/// The kernel sends no larger datagram.
+/// The largest datagram that the kernel sends.
 const DATAGRAM_BYTES: usize = 32 * 1024;
-/// The address family of IPv4, as the headers of messages have it.
+/// The IPv4 address family, as it appears in message headers.
 pub(crate) const IPV4: u8 = libc::AF_INET as u8;
 
-/// A field of a message, with its kind.
+/// A message attribute and its type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Attribute {
     Bytes(u16, Vec<u8>),
@@ -47,7 +49,7 @@ pub(crate) fn text(kind: u16, value: &str) -> Attribute {
     Attribute::Bytes(kind, value.bytes().chain([0]).collect())
 }
 
-/// A number in the byte order of the network, which nftables uses.
+/// Encodes a number in network byte order, which nftables uses.
 pub(crate) fn big_endian(kind: u16, value: i32) -> Attribute {
     bytes(kind, value.to_be_bytes())
 }
@@ -79,12 +81,12 @@ impl Attribute {
     }
 }
 
-/// Bytes that the kernel has sent: a plain value, or a list of attributes. A missing attribute reads as empty.
+/// Bytes received from the kernel: a plain value or a list of attributes. A missing attribute reads as empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Received<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Received<'a> {
-    /// The bytes from this offset on, such as the attributes behind a header.
+    /// Returns the bytes from this offset on, such as the attributes after a header.
     pub(crate) fn after(self, offset: usize) -> Self {
         Received(self.0.get(offset..).unwrap_or_default())
     }
@@ -107,7 +109,7 @@ impl<'a> Received<'a> {
         self.0.first_chunk().copied()
     }
 
-    /// A number in the byte order of the machine.
+    /// Reads a number in native byte order.
     pub(crate) fn number(self) -> Option<u32> {
         self.array().map(u32::from_ne_bytes)
     }
@@ -120,7 +122,8 @@ impl<'a> Received<'a> {
         std::str::from_utf8(self.0).unwrap_or_default().trim_end_matches('\0')
     }
 
-    /// Whether these attributes are there, in their order and number. Other kinds do not count: the kernel adds handles and counters.
+    /// Whether these attributes are present, in the same order and number. Other types are ignored, because the kernel
+    /// adds handles and counters.
     pub(crate) fn has_all(self, expected: &[Attribute]) -> bool {
         let mut by_kind: BTreeMap<u16, Vec<&Attribute>> = BTreeMap::new();
         for attribute in expected {
@@ -137,7 +140,7 @@ impl<'a> Received<'a> {
         })
     }
 
-    /// The messages of a datagram: their kinds and bodies.
+    /// Returns the type and body of each message in a datagram.
     fn messages(mut self) -> impl Iterator<Item = (u16, Received<'a>)> {
         std::iter::from_fn(move || {
             let length = self.number()? as usize;
@@ -149,7 +152,7 @@ impl<'a> Received<'a> {
     }
 }
 
-/// A request. `header` is the fixed structure with which the messages of its family begin.
+/// A request. `header` is the fixed structure that starts every message in its family.
 pub(crate) struct Message {
     pub(crate) kind: u16,
     pub(crate) flags: u16,
@@ -163,7 +166,7 @@ impl Message {
         out.extend([0; 4]);
         out.extend(self.kind.to_ne_bytes());
         out.extend((self.flags | REQUEST).to_ne_bytes());
-        // Sequence number and sender: a socket has one request at a time.
+        // The sequence number and sender are zero, because a socket has only one request in flight.
         out.extend([0; 8]);
         out.extend(&self.header);
         self.attributes.iter().try_for_each(|attribute| attribute.encode(out))?;
@@ -173,12 +176,12 @@ impl Message {
     }
 }
 
-/// A socket in the network namespace of the thread that opened it.
+/// A netlink socket in the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub(crate) struct Socket(OwnedFd);
 
 impl Socket {
-    /// A socket for links, addresses and routes.
+    /// Opens a socket for links, addresses and routes.
     pub(crate) fn routing() -> io::Result<Self> {
         Socket::open(None)
     }
@@ -196,7 +199,7 @@ impl Socket {
         Ok(Socket(rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?))
     }
 
-    /// Sends the messages in one datagram. Returns the bodies of the answers, or the first error.
+    /// Sends the messages in one datagram. Returns the response bodies, or the first error.
     pub(crate) fn call(&self, messages: &[Message]) -> io::Result<Vec<Vec<u8>>> {
         let mut buffer = Vec::with_capacity(DATAGRAM_BYTES);
         messages.iter().try_for_each(|message| message.encode(&mut buffer))?;
@@ -207,12 +210,12 @@ impl Socket {
         buffer.resize(DATAGRAM_BYTES, 0);
         let mut bodies = Vec::new();
         let mut failure = None;
-        // The queue is emptied after an error too, so that the next call does not read old answers.
+        // Drain the queue even after an error, so that the next call does not read stale responses.
         loop {
             let length = match rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::empty()) {
                 Ok((length, _)) => length,
                 Err(Errno::AGAIN) => return failure.map_or(Ok(bodies), Err),
-                // More errors came than the queue holds. The first ones are still in it.
+                // The queue overflowed with errors. The first ones are still in it.
                 Err(Errno::NOBUFS) => continue,
                 Err(error) => return Err(error.into()),
             };
@@ -227,7 +230,7 @@ impl Socket {
     }
 }
 
-/// Turns the error of a missing object into `None`.
+/// Maps a "not found" error to `None`.
 pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -247,7 +250,7 @@ mod tests {
         Message { kind: 16, flags: 0, header: Vec::new(), attributes }.encode(&mut seed).unwrap();
         jaco_fuzz::fuzz([seed.repeat(2)], |data| {
             let attributes = Received(data).messages().flat_map(|(_, body)| body.attributes());
-            // Each attribute has a header of four bytes, so an iterator that does not advance exceeds the input.
+            // Each attribute has a four-byte header, so an iterator that does not advance exceeds the input.
             let mut consumed = 0;
             for (kind, value) in attributes {
                 consumed += 4 + value.0.len();

@@ -1,6 +1,6 @@
-//! Decides whether this node's own link loses packets, from a burst of connection attempts to some of its peers.
+//! Detects packet loss on this node's own link, using a burst of connection attempts to some of its peers.
 //!
-//! The burst does not use ICMP, as firewalls limit the rate of that.
+//! The burst does not use ICMP, because firewalls rate-limit it.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -12,33 +12,35 @@ use crate::probe::answers_connect;
 
 const MAX_PEERS: usize = 5;
 const ATTEMPTS: usize = 32;
-/// The time between two attempts. Packets that leave together are merged by offloads, and lost together.
+/// The interval between attempts. Packets sent together are merged by offloads and lost together.
 const SPACING: Duration = Duration::from_millis(10);
-/// Just below the time after which the kernel repeats an attempt.
+/// Just below the kernel's SYN retransmission timeout.
 const TIMEOUT: Duration = Duration::from_millis(900);
-/// The lost attempts with which the path to a peer becomes lossy, and those with which it stays so. A busy link loses fewer.
+/// How many lost attempts mark the path to a peer as lossy, and how many keep it marked. A link that is merely busy
+/// loses fewer.
 const LOST_TO_BEGIN: usize = 5;
 const LOST_TO_CONTINUE: usize = 2;
-/// The bursts in a row that make a link lossy, and those that end that. One burst may fall into a short interruption.
+/// How many consecutive bursts mark a link as lossy, and how many clear it. A single burst may coincide with a brief
+/// outage.
 const BURSTS_TO_BEGIN: u32 = 2;
 const BURSTS_TO_END: u32 = 5;
 
-/// What the last bursts say of this node's link. Pure.
+/// The state of this node's link according to the latest bursts. Pure.
 #[derive(Default)]
 pub(crate) struct LinkQuality {
     pub(crate) is_lossy: bool,
-    /// The bursts in a row that have contradicted `is_lossy`.
+    /// The number of consecutive bursts that contradicted `is_lossy`.
     contradictions: u32,
 }
 
 impl LinkQuality {
-    /// Whether another burst is needed also without a lost echo.
+    /// Whether another burst is needed even if no ping was lost.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.is_lossy || self.contradictions > 0
     }
 
-    /// Takes the result of [`measure`]. A peer that has answered no attempt does not count, as its firewall may drop them. One lossy
-    /// path does not show at which end the fault is.
+    /// Records the result of [`measure`]. A peer that responded to no attempt is ignored, because its firewall may drop
+    /// them. A single lossy path does not show which end is at fault.
     pub(crate) fn note(&mut self, lost: &[usize]) {
         let (threshold, needed) =
             if self.is_lossy { (LOST_TO_CONTINUE, BURSTS_TO_END) } else { (LOST_TO_BEGIN, BURSTS_TO_BEGIN) };
@@ -52,7 +54,7 @@ impl LinkQuality {
     }
 }
 
-/// Sends a burst to some of these peers, and returns the lost attempts of each.
+/// Sends a burst to some of these peers, and returns the number of lost attempts for each.
 pub(crate) async fn measure(mut peers: Vec<Ipv4Addr>) -> Vec<usize> {
     peers.shuffle(&mut rand::rng());
     peers.truncate(MAX_PEERS);
@@ -102,7 +104,7 @@ mod tests {
         };
         namespace.shell("ip link set lo up");
         assert_eq!(namespace.inside(lost), 0);
-        // The source ports are random, and no kernel lacks this match.
+        // The source ports are random, and every kernel supports this match.
         namespace.shell(
             "nft 'table inet link { chain input { type filter hook input priority 0; \
              tcp flags syn tcp sport & 4 == 0 drop; }; }'",

@@ -1,7 +1,7 @@
-//! Measures the way to an address with ICMP echoes: whether it answers, how large a packet may be, and how fast the way is.
+//! Measures the path to an address with ICMP pings: reachability, MTU and throughput.
 //!
-//! The kernel of the other side answers, so no port must be open for this, except for `answers_connect`.
-//! Every function takes at most about two seconds.
+//! The remote kernel responds, so no port needs to be open, except for `answers_connect`. Every function takes at most
+//! about two seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -15,31 +15,31 @@ use tokio::net::TcpStream;
 
 use crate::mesh::config::{MTU, OVERHEAD, Peer};
 
-/// Packet sizes that are tried when the largest one gets no answer: those that usual tunnels and clouds leave.
+/// The packet sizes to try if the largest gets no response: the MTUs of common tunnels and clouds.
 const SMALLER_SIZES: [u16; 9] = [1412, 1400, 1380, 1370, 1340, 1320, 1280, 1200, SMALLEST_MTU];
 const SMALLEST_MTU: u16 = 576;
-/// Attempts for each size, and the wait after each. One lost packet must not lower the MTU.
+/// The number of attempts per size, and the timeout of each. A single lost packet must not lower the MTU.
 const ATTEMPTS: usize = 4;
 const PATIENCE: Duration = Duration::from_millis(300);
-/// Duration of a speed test, and the echoes that it keeps under way.
+/// The duration of a throughput test, and the number of pings that it keeps in flight.
 const SPEED_TEST: Duration = Duration::from_millis(300);
 const WINDOW: usize = 256;
 const IP_HEADER: usize = 20;
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
 
-/// The way to an address that has answered.
+/// The measured path to an address that responded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Path {
-    /// The largest packet that came back.
+    /// The size of the largest packet that came back.
     pub mtu: u16,
-    /// The time that it took.
+    /// The round-trip time of that packet.
     pub round_trip: Duration,
 }
 
 struct Pinger {
     socket: Socket,
-    /// Tells our echoes from those of other programs.
+    /// Distinguishes our pings from those of other processes.
     id: [u8; 4],
     began: Instant,
 }
@@ -47,24 +47,24 @@ struct Pinger {
 impl Pinger {
     fn open() -> io::Result<Self> {
         let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?;
-        // The MTU of the route is ignored, so that a path which has become wider is noticed.
+        // Ignore the route's MTU, so that an increased path MTU is detected.
         sockopt::set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE)?;
         let _optional = sockopt::set_socket_recv_buffer_size_force(&socket, 1 << 20);
         Ok(Pinger { socket, id: rand::random(), began: Instant::now() })
     }
 
-    /// An echo that cannot be sent counts as lost.
+    /// A ping that cannot be sent counts as lost.
     fn send(&self, to: Ipv4Addr, size: u16) {
         let sent_at = (self.began.elapsed().as_micros() as u64).to_be_bytes();
         let mut packet = [&[ECHO_REQUEST, 0, 0, 0], &self.id[..], &sent_at].concat();
-        // The zeros that fill the packet add nothing to the checksum.
+        // The zero padding does not affect the checksum.
         let sum: u32 = packet.as_chunks().0.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum();
         packet[2..4].copy_from_slice(&(!((sum % 0xffff) as u16)).to_be_bytes());
         packet.resize(usize::from(size) - IP_HEADER, 0);
         let _lost = self.socket.send_to_with_flags(&packet, &SocketAddr::from((to, 0)).into(), libc::MSG_DONTWAIT);
     }
 
-    /// The next answer; `None` when the time is over.
+    /// Returns the next response, or `None` once the deadline has passed.
     fn receive(&self, until: Instant) -> Option<(Ipv4Addr, Path)> {
         let mut packet = [0; MTU as usize];
         loop {
@@ -81,37 +81,39 @@ impl Pinger {
     }
 }
 
-/// Measures the ways to all peers at once, by their mesh addresses. Peers that do not answer are left out.
+/// Measures the paths to all peers concurrently, keyed by mesh address. Peers that do not respond are omitted.
 pub(crate) fn measure(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, Path>> {
     let searches = search_all(peers.iter().map(|peer| (peer.address, known_mtu(peer.endpoint))).collect())?;
     Ok(searches.into_iter().filter_map(|(address, search)| Some((address, search.best?))).collect())
 }
 
-/// Those of these peers that answer a small echo, each with whether the first echo was lost.
+/// Returns the peers that respond to a small ping, each with whether its first ping was lost.
 pub(crate) fn answering(peers: &[Peer]) -> io::Result<BTreeMap<Ipv4Addr, bool>> {
     let searches = search_all(peers.iter().map(|peer| (peer.address, SMALLEST_MTU)).collect())?;
     let answered = searches.into_iter().filter(|(_, search)| search.best.is_some());
     Ok(answered.map(|(address, search)| (address, search.has_lost_first)).collect())
 }
 
-/// Tries the one port of a mesh address that the accept rules open. Its kernel answers also while nothing listens there.
+/// Tries to connect to the one port of a mesh address that the accept rules open. The remote kernel responds even if
+/// nothing is listening.
 pub(crate) async fn answers_connect(address: Ipv4Addr, within: Duration) -> bool {
     let attempt = tokio::time::timeout(within, TcpStream::connect((address, SANDBOX_RELAY_PORT))).await;
     attempt.is_ok_and(|result| result.err().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused))
 }
 
-/// The time that an echo takes; `None` without an answer.
+/// Returns the round-trip time of a ping, or `None` if there is no response.
 pub(crate) fn ping(address: Ipv4Addr) -> io::Result<Option<Duration>> {
     Ok(search_all([(address, SMALLEST_MTU)].into())?.get(&address).and_then(|search| Some(search.best?.round_trip)))
 }
 
-/// The search for the largest packet that reaches one address. Pure.
+/// The path MTU search for one address. Pure.
 struct Search {
     largest: u16,
     best: Option<Path>,
-    /// Attempts so far. They are counted anew from the first answer on, as the sizes between have not been tried until then.
+    /// The number of attempts so far. The count restarts at the first response, because the intermediate sizes are only
+    /// tried from then on.
     attempts: usize,
-    /// Whether the first answer was to a later attempt.
+    /// Whether the first response was to a later attempt.
     has_lost_first: bool,
 }
 
@@ -124,7 +126,8 @@ impl Search {
         self.best.is_some_and(|path| path.mtu >= self.largest)
     }
 
-    /// The sizes of the next attempt; none when the search is over. They rise, so that the userspace device sends each by itself.
+    /// Returns the sizes for the next attempt, or none if the search is finished. They are ascending, so that the
+    /// userspace device sends each separately.
     fn next_sizes(&mut self) -> Vec<u16> {
         if self.has_largest() || self.attempts >= ATTEMPTS {
             return Vec::new();
@@ -132,7 +135,7 @@ impl Search {
         self.attempts += 1;
         let mut sizes = match self.best {
             None if self.attempts == 1 => Vec::new(),
-            // A node that is silent because it is overloaded must not get ten echoes for each that it has missed.
+            // A node that is unresponsive due to overload must not receive ten pings for each one that it missed.
             None => vec![SMALLEST_MTU],
             Some(best) => SMALLER_SIZES.into_iter().rev().filter(|size| *size > best.mtu).collect(),
         };
@@ -152,7 +155,7 @@ impl Search {
     }
 }
 
-/// `largest` has the largest size to try for each address.
+/// `largest` holds the largest size to try for each address.
 fn search_all(largest: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr, Search>> {
     let pinger = Pinger::open()?;
     let mut searches = BTreeMap::from_iter(largest.into_iter().map(|(address, size)| (address, Search::new(size))));
@@ -179,7 +182,7 @@ fn search_all(largest: BTreeMap<Ipv4Addr, u16>) -> io::Result<BTreeMap<Ipv4Addr,
     }
 }
 
-/// The MTU that the kernel's knowledge of the way to an endpoint leaves for the tunnel.
+/// Returns the tunnel MTU, based on the kernel's path MTU for an endpoint.
 fn known_mtu(endpoint: SocketAddr) -> u16 {
     let path_mtu = || -> io::Result<u32> {
         let socket = UdpSocket::from(Socket::new(Domain::for_address(endpoint), Type::DGRAM, None)?);
@@ -190,7 +193,8 @@ fn known_mtu(endpoint: SocketAddr) -> u16 {
     known.map_or(MTU, |mtu| mtu.saturating_sub(OVERHEAD).clamp(SMALLEST_MTU, MTU))
 }
 
-/// Bits in a second that went there and back. A lower bound: echoes get none of the offloads that TCP gets.
+/// Returns the round-trip throughput in bits per second. This is a lower bound, because pings benefit from none of
+/// TCP's offloads.
 pub(crate) fn speed(address: Ipv4Addr, mtu: u16) -> io::Result<u64> {
     let pinger = Pinger::open()?;
     (0..WINDOW).for_each(|_| pinger.send(address, mtu));
@@ -206,7 +210,8 @@ pub(crate) fn speed(address: Ipv4Addr, mtu: u16) -> io::Result<u64> {
 mod tests {
     use super::*;
 
-    /// The MTU that is found, and the number of echoes, on a way that carries this size after it has lost some attempts.
+    /// Returns the discovered MTU and the number of pings, for a path with the MTU `carried` that loses the attempts in
+    /// `lost`.
     fn search(carried: u16, lost: &[usize]) -> (Option<u16>, usize) {
         let (mut search, mut echoes) = (Search::new(MTU), 0);
         for attempt in 1..100 {

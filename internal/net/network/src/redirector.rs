@@ -1,4 +1,4 @@
-//! Puts the redirects of this node's containers in force, each in the network namespace of its container.
+//! Applies the stale address redirects of this node's containers, each in its container's network namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -18,9 +18,9 @@ use crate::local::Run;
 use crate::redirects::{HeldAddresses, file, lost_addresses};
 use crate::shared::Shared;
 
-/// Containers whose rules are set at a time.
+/// Maximum number of containers whose rules are set concurrently.
 const AT_ONCE: usize = 8;
-/// The first packets after a return may be lost, so the first pass after this time sends them again.
+/// The first packets after a node recovers may be lost, so the first pass after this delay sends them again.
 const RECHECK_AFTER: Duration = Duration::from_secs(10);
 
 pub(crate) struct Redirector {
@@ -34,19 +34,19 @@ struct State {
     /// [`NameTable::troubled`] at the last pass.
     troubled: BTreeSet<Ipv4Net>,
     own_return: Option<u64>,
-    /// The addresses of the last returns, with the time of the latest.
+    /// The addresses affected by recent recoveries, and the time of the latest recovery.
     recheck: Option<(BTreeSet<Ipv4Net>, Instant)>,
-    /// For each container, the addresses to which its idle connections have yet to send a packet.
+    /// For each container, the addresses to which its idle connections must still send a packet.
     in_doubt: BTreeMap<Run, BTreeSet<Ipv4Net>>,
-    /// The content of the file; `None` when it had none at the start.
+    /// The contents of the state file; `None` if it had none at startup.
     saved: Option<HeldAddresses>,
     in_force: BTreeMap<Run, ContainerRules>,
     reconnections: u64,
 }
 
 impl State {
-    /// The addresses that may have closed connections unnoticed. A node that is no longer troubled may have rebooted too fast to count
-    /// as lost. And while this node was down, all others may have reset their ends.
+    /// Returns the addresses whose connections may have been closed unnoticed. A node that has recovered may have
+    /// rebooted too quickly to count as lost. And while this node was down, all other nodes may have reset their ends.
     fn returned(&mut self, names: &NameTable) -> BTreeSet<Ipv4Net> {
         let mut returned = &std::mem::replace(&mut self.troubled, names.troubled.clone()) - &names.troubled;
         if std::mem::replace(&mut self.own_return, names.own_return) != names.own_return && names.own_return.is_some() {
@@ -64,7 +64,7 @@ impl State {
         returned
     }
 
-    /// Those of the wanted rules that must be set now.
+    /// Returns the desired rules that still need to be applied.
     fn pending(
         &mut self,
         mut wanted: BTreeMap<Run, ContainerRules>,
@@ -75,14 +75,14 @@ impl State {
         self.in_force.retain(|run, _| wanted.contains_key(run));
         wanted.retain(|run, rules| {
             let before = self.in_force.get(run);
-            // Each loss is acted on once, as that takes half a second.
+            // Handle each loss only once, because it takes half a second.
             let newly_lost = rules.lost.iter().filter(|range| before.is_none_or(|before| !before.lost.contains(range)));
             let in_doubt = self.in_doubt.entry(run.clone()).or_default();
             in_doubt.extend(newly_lost.chain(&returned));
             rules.in_doubt.clone_from(in_doubt);
             before != Some(rules)
         });
-        // Until the helper confirms them, neither the old nor the new rules are known to be in force.
+        // Until the helper confirms the change, it is unknown whether the old or the new rules apply.
         self.in_force.retain(|run, _| !wanted.contains_key(run));
         wanted
     }
@@ -104,14 +104,14 @@ impl Redirector {
         Redirector { shared, names, state: Mutex::new(State { saved, ..State::default() }) }
     }
 
-    /// Returns when the rules of all containers agree with the names as they are now, or with the first failure.
+    /// Updates the rules of all containers to match the current name table. Returns the first failure, if any.
     pub(crate) async fn apply(&self) -> Result<(), HelperError> {
         let mut state = self.state.lock().await;
         let names = Arc::clone(&self.names.borrow());
         let Some(containers) = &names.containers else { return Ok(()) };
         let held = &self.shared.answers.held;
         held.send_if_modified(|held| {
-            // They may have got their addresses from a version that kept no record.
+            // Running containers may have resolved their addresses under a version that did not record them.
             if state.saved.is_none() {
                 for (_, client) in &names.running {
                     held.suppose_all(client);
@@ -137,7 +137,8 @@ impl Redirector {
         self.set_all(&mut state, wanted, &names).await
     }
 
-    /// A file that cannot be written must not hold up the redirects. It is tried again with the next change.
+    /// Saves the resolved addresses. A write failure must not block the redirects; the write is retried on the next
+    /// change.
     fn save(&self, state: &mut State, held: HeldAddresses) {
         if state.saved.as_ref() == Some(&held) {
             return;
@@ -157,7 +158,7 @@ impl Redirector {
         let Some(cluster) = self.shared.options.store.view().cluster().cloned() else { return Ok(()) };
         let published = &self.shared.answers.redirects;
         published.send_modify(|all| all.retain(|id, _| wanted.keys().any(|run| run.container == *id)));
-        // A container loses its routes with an interface.
+        // A container loses its routes when an interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
         if std::mem::replace(&mut state.reconnections, reconnections) != reconnections {
             state.in_force.clear();

@@ -1,6 +1,7 @@
-//! Remembers the addresses that each container has got from names, and decides where they lead once a name no longer has them. Pure.
+//! Tracks the addresses that each container has resolved, and decides where to redirect them once they are stale. Pure.
 //!
-//! Programs such as nginx resolve a name once, and keep its addresses for life. `docs/adr/0027-redirects.md` explains the design.
+//! Applications such as nginx resolve a name once and cache its addresses forever. `docs/adr/0027-redirects.md`
+//! explains the design.
 
 pub(crate) mod file;
 #[cfg(test)]
@@ -14,32 +15,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::dns::table::{Client, NameTable, Target};
 
-/// Maximum number of addresses of one container. One that has got more asks anew often, and does not depend on the further ones.
+/// Maximum number of addresses tracked per container. A container that has received more resolves names often, and does
+/// not depend on the rest.
 const MAX_HELD: usize = 2048;
 
-/// The addresses that the containers of this node have got from names, by the engine's ids of the containers.
+/// The addresses that this node's containers have resolved, by container ID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HeldAddresses(BTreeMap<String, BTreeMap<Ipv4Addr, Held>>);
 
-/// The meaning that an address had when a container got it.
+/// What an address referred to when a container resolved it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Held {
     name: String,
     service: String,
     index: String,
-    /// No other replica may stand in: the container has asked for this one, or is its sibling. A dead sibling must look dead.
+    /// Whether no other replica may substitute for this one, because the container resolved this specific replica or is
+    /// its peer. A dead peer replica must look dead.
     is_of_one: bool,
 }
 
-/// Where connections to an address go in its place.
+/// Where connections to a stale address are redirected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Redirect {
     To(Ipv4Addr),
-    /// Its name has no address now, and it belongs to another replica.
+    /// Drop the packets: the name currently has no address, and the stale address belongs to another replica.
     Nowhere,
 }
 
-/// The redirects of one container, by the address that it holds.
+/// One container's redirects, by stale address.
 pub(crate) type Redirects = BTreeMap<Ipv4Addr, Redirect>;
 
 impl Held {
@@ -52,20 +55,21 @@ impl Held {
         if targets.iter().any(|target| target.address == address) {
             return None;
         }
-        // The successor comes first, so that a client of three replicas still has three after a rollout.
+        // Prefer the replica's replacement, so that a client of three replicas still has three after a rollout.
         let successor = targets.iter().find(|target| self.is_of(target));
         let by_address = || targets.get((u32::from(address) as usize).checked_rem(targets.len())?);
         let stand_in = if self.is_of_one { None } else { by_address() };
         match successor.or(stand_in) {
             Some(target) => Some(Redirect::To(target.address)),
-            // A replica whose node is only silent has lost its name, but may well answer.
+            // A replica on a node that is merely unresponsive is removed from DNS, but may still respond.
             None => client.reverse(address).filter(|owner| !self.is_of(owner)).map(|_| Redirect::Nowhere),
         }
     }
 }
 
 impl HeldAddresses {
-    /// Takes note of an answer. Returns whether it has told the container anything new. An address keeps its newest meaning only.
+    /// Records a DNS response. Returns whether it gave the container any new information. Only the latest use of each
+    /// address is kept.
     pub(crate) fn note(&mut self, client: &Client, name: &str, targets: &[Target<'_>]) -> bool {
         if client.container.is_empty() {
             return false;
@@ -91,31 +95,33 @@ impl HeldAddresses {
         is_new
     }
 
-    /// Supposes that a container has asked for every service of its networks. This is for containers whose answers are not known.
+    /// Assumes that a container has resolved every service in its networks. Used for containers whose responses were
+    /// not recorded.
     pub(crate) fn suppose_all(&mut self, client: &Client) {
         for name in client.service_names() {
             self.note(client, &name, &client.resolve(&name).unwrap_or_default());
         }
     }
 
-    /// Forgets the containers that are gone. Returns whether there was one.
+    /// Drops the containers that no longer exist. Returns whether there were any.
     pub(crate) fn retain(&mut self, exists: impl Fn(&str) -> bool) -> bool {
         let before = self.0.len();
         self.0.retain(|container, _| exists(container));
         self.0.len() < before
     }
 
-    /// The redirects that a container needs now.
+    /// Returns the redirects that a container currently needs.
     pub(crate) fn redirects(&self, client: &Client) -> Redirects {
         let held = self.0.get(&client.container).into_iter().flatten();
         held.filter_map(|(address, held)| Some((*address, held.redirect(client, *address)?))).collect()
     }
 }
 
-/// The addresses to which a container's connections must end: those of lost nodes, and those of containers that have been replaced while
-/// their node could not stop them. Otherwise the old and the new container of a cache would each keep some of its clients.
+/// Returns the addresses to which a container's connections must be reset: those on lost nodes, and those of containers
+/// that were replaced while their node could not stop them. Otherwise, the old and the new container of a cache would
+/// each keep some of the clients.
 ///
-/// `used` are the addresses that the container has held, or that redirects have led it to.
+/// `used` are the addresses that the container has resolved or was redirected to.
 pub(crate) fn lost_addresses(
     names: &NameTable,
     client: &Client,
@@ -129,7 +135,7 @@ pub(crate) fn lost_addresses(
     names.lost.iter().copied().chain(replaced).collect()
 }
 
-/// Whether these redirects would lead an address of an answer to something that is not in the answer.
+/// Whether these redirects would send an address in a DNS response to a target that is not in the response.
 pub(crate) fn mislead(redirects: &Redirects, answer: &[Ipv4Addr]) -> bool {
     answer.iter().filter_map(|address| redirects.get(address)).any(|redirect| match redirect {
         Redirect::To(target) => !answer.contains(target),

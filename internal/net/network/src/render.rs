@@ -1,4 +1,4 @@
-//! Derives the firewall, the mesh, the routes and the names that a node must have. Pure.
+//! Derives a node's desired firewall, mesh, routes and DNS names from the cluster state. Pure.
 
 mod names;
 #[cfg(test)]
@@ -25,10 +25,11 @@ use crate::mesh::config::{MTU, MeshConfig, Peer};
 use crate::mesh::key;
 pub(crate) use zones::Zones;
 
-/// Maximum number of rules for `keep_client_address`, one for each port and replica. The listener serves further ports.
+/// Maximum number of `keep_client_address` rules, one per port and replica. The userspace listener serves any further
+/// ports.
 const MAX_PORT_RULES: usize = 1024;
 
-/// The network as one node must have it.
+/// The desired network configuration of one node.
 pub(crate) struct World {
     pub(crate) policy: Policy,
     /// `None` while the node has no peer.
@@ -36,11 +37,11 @@ pub(crate) struct World {
     /// Ranges that must never follow the default route.
     pub(crate) unreachable: Vec<Ipv4Net>,
     pub(crate) names: NameTable,
-    /// The routes of each running container that has several networks.
+    /// The routes of each running container that has multiple networks.
     pub(crate) container_routes: BTreeMap<Run, ContainerRoutes>,
 }
 
-/// `zones` saves work from one call to the next, and has no effect on the result.
+/// `zones` caches work between calls, and does not affect the result.
 pub(crate) fn render(
     view: &View,
     cluster: &ClusterMeta,
@@ -74,7 +75,7 @@ pub(crate) fn render(
     }
 }
 
-/// The subnets of a scope that has a bridge on this node.
+/// The subnets of a network that has a bridge on this node.
 struct ScopeSubnets<'a> {
     own: &'a Subnet,
     remote: Vec<Ipv4Net>,
@@ -92,7 +93,7 @@ struct Input<'a> {
     node: NodeId,
     local: &'a Local,
     scopes: BTreeMap<&'a Scope, ScopeSubnets<'a>>,
-    /// The subnets that compose files fix, each with the node that serves it.
+    /// The static subnets from compose files, each with the node that serves it.
     fixed: BTreeMap<Ipv4Net, NodeId>,
 }
 
@@ -109,15 +110,16 @@ impl<'a> Input<'a> {
                 scope.remote.push(subnet.cidr);
             }
         }
-        // A network of the host wins over a fixed subnet.
+        // The host's own networks take precedence over a static subnet.
         fixed.retain(|subnet| !local.host_routes.iter().any(|route| overlap(*route, subnet.cidr)));
-        // Two nodes have a fixed subnet while its services move. The last one in this order gets the traffic.
+        // Two nodes have the same static subnet while its services are rescheduled. The last one in this order receives
+        // the traffic.
         fixed.sort_by_cached_key(|subnet| (!is_silent(view, subnet.node), view.version::<Subnet>(&subnet.key())));
         let fixed = fixed.into_iter().map(|subnet| (subnet.cidr, subnet.node)).collect();
         Input { view, cluster, node, local, scopes, fixed }
     }
 
-    /// The addresses that the firewall guards. Networks of the host inside the pool are left out.
+    /// Returns the ranges that the firewall protects, excluding any of the host's networks inside the pool.
     fn inside(&self) -> Vec<Ipv4Net> {
         let holes: Vec<Ipv4Net> = self.holes().collect();
         let mut inside = [self.cluster.ipam_pool, self.cluster.mesh_cidr].map(|range| without(range, &holes)).concat();
@@ -125,7 +127,7 @@ impl<'a> Input<'a> {
         Ipv4Net::aggregate(&inside)
     }
 
-    /// The parts of the cluster's ranges that this host routes elsewhere.
+    /// Returns the parts of the cluster's ranges that this host routes elsewhere.
     fn holes(&self) -> impl Iterator<Item = Ipv4Net> {
         let routes = self.local.host_routes.iter().copied();
         routes.filter(|route| is_part_of(*route, self.cluster.ipam_pool) || is_part_of(*route, self.cluster.mesh_cidr))
@@ -147,14 +149,14 @@ impl<'a> Input<'a> {
         let node = record.node;
         let host: IpAddr = self.view.get::<Node>(&node.to_string())?.address.parse().ok()?;
         let mut ranges: BTreeSet<Ipv4Net> = self.view.on_node::<AddressBlock>(node).map(|block| block.cidr).collect();
-        // A subnet of an older version may be in no block, until its node has replaced it.
+        // A subnet from an older version may be outside any block until its node replaces it.
         let subnets = self.view.on_node::<Subnet>(node).map(|subnet| subnet.cidr);
         let is_in_no_block =
             |cidr: &Ipv4Net| self.cluster.ipam_pool.contains(cidr) && !ranges.contains(&AddressBlock::around(*cidr));
         let single: Vec<Ipv4Net> =
             subnets.filter(|cidr| is_in_no_block(cidr) || self.fixed.get(cidr) == Some(&node)).collect();
         ranges.extend(single.into_iter().chain([record.address.into()]));
-        // The host keeps its own networks, also while the other node still has a subnet in one of them.
+        // The host's own networks take precedence, even while the other node still has a subnet in one of them.
         ranges.retain(|range| !self.holes().any(|hole| hole.contains(range)));
         let mtu = self.local.mtus.get(&node).copied().unwrap_or(MTU);
         Some(Peer {
@@ -170,7 +172,7 @@ impl<'a> Input<'a> {
     fn kernel_ports(&self) -> Vec<KernelPort> {
         let wants_kernel = |port: &&PortRoute| {
             let service = self.view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
-            // A rule would take the port away from the program that has it.
+            // A rule would steal the port from the process that is using it.
             let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port))
                 || jaco_types::is_ingress_port(port.protocol, port.host_port);
             service.is_some_and(|service| service.keep_client_address) && !is_taken
@@ -197,7 +199,7 @@ impl<'a> Input<'a> {
         ports.filter(|port| !port.targets.is_empty()).take_while(within_limit).collect()
     }
 
-    /// `None` for a container with one network, whose default route leads everywhere.
+    /// Returns `None` for a container with one network, where the default route is enough.
     fn container_routes(&self, container: &LocalContainer) -> Option<ContainerRoutes> {
         if container.addresses.len() <= 1 {
             return None;
@@ -216,7 +218,7 @@ fn is_silent(view: &View, node: NodeId) -> bool {
     view.get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_silent)
 }
 
-/// The parts of a range that are in none of the holes.
+/// Returns the parts of a range that are outside all holes.
 fn without(range: Ipv4Net, holes: &[Ipv4Net]) -> Vec<Ipv4Net> {
     if holes.iter().any(|hole| hole.contains(&range)) {
         return Vec::new();

@@ -1,6 +1,7 @@
-//! Makes and removes the bridges of sandboxes: one for each kind of egress.
+//! Creates and removes the sandbox bridges, one for each egress policy.
 //!
-//! No packet of the cluster is routed to them, so their subnets are this node's own choice. They are in no record and not of the pool.
+//! No cluster traffic is routed to them, so this node chooses their subnets by itself. The subnets are not recorded,
+//! and are outside the pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -15,38 +16,39 @@ use crate::firewall::SandboxPolicy;
 use crate::interfaces::{host_routes, sandbox_bridge};
 use crate::shared::Shared;
 
-/// Where subnets are taken from, in this order.
+/// The ranges from which subnets are allocated, in order.
 const RANGES: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 242, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 31, 128, 0), 17),
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 192, 0), 18),
 ];
-/// A bridge of Linux has at most 1,023 ports.
+/// A Linux bridge has at most 1,023 ports.
 const PREFIX: u8 = 22;
-/// Without this, packets between two ports of a bridge pass no firewall.
+/// Without this setting, packets between two ports of a bridge bypass the firewall.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
-/// The engine's network for the sandboxes of one egress.
+/// The Docker network for the sandboxes with one egress policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SandboxNetwork {
-    /// Its name.
+    /// The Docker network name.
     pub name: String,
-    /// Where the resolver answers.
+    /// The gateway address, where the DNS resolver listens.
     pub gateway: Ipv4Addr,
 }
 
 pub(crate) fn policy(view: &View) -> SandboxPolicy {
     let templates = view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.sandbox_templates());
     let egresses = with_bridges_of_their_own(templates.map(|(.., template)| template.egress.clone()).collect());
-    // Without sandboxes a new node changes no rule.
+    // Without sandboxes, adding a node should not change any rule.
     let nodes = if egresses.is_empty() { BTreeSet::new() } else { node_addresses(view) };
     SandboxPolicy { limits_connections: !egresses.is_empty(), egresses, nodes }
 }
 
-/// A key is short enough that a deployer could search for an egress with that of another. Such a bridge gets no rules at all.
+/// Drops the egress policies whose keys collide, so that their bridge gets no rules at all. A key is short enough for a
+/// deployer to brute-force a collision.
 fn with_bridges_of_their_own(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress> {
     let mut users = BTreeMap::<[u8; 4], usize>::new();
-    // Any sandbox can be asked for without a network.
+    // Any sandbox can be requested without network access.
     for egress in egresses.union(&BTreeSet::from([Egress::default()])) {
         *users.entry(egress.key()).or_default() += 1;
     }
@@ -67,7 +69,7 @@ fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
     addresses
 }
 
-/// Lists the networks of sandboxes, and lets the resolver know them.
+/// Lists the sandbox networks, and registers them with the resolver.
 pub(crate) async fn list(shared: &Shared, cluster: &ClusterMeta) -> Result<Vec<Network>, SandboxError> {
     let networks = shared.options.engine.networks(label::SANDBOXES_OF, &cluster.cluster_id).await?;
     shared
@@ -75,7 +77,7 @@ pub(crate) async fn list(shared: &Shared, cluster: &ClusterMeta) -> Result<Vec<N
     Ok(networks)
 }
 
-/// Makes the network if it is missing. Must not run twice at a time.
+/// Creates the network if it is missing. Must not run concurrently.
 pub(crate) async fn ensure(shared: &Shared, view: &View, egress: &Egress) -> Result<SandboxNetwork, SandboxError> {
     let cluster = view.cluster().ok_or(SandboxError::NoCluster)?;
     let name = sandbox_bridge(egress.key());
@@ -99,7 +101,8 @@ async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str)
     taken.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain([cluster.ipam_pool, cluster.mesh_cidr]));
     let subnet = free_subnet(&taken).ok_or(SandboxError::NoFreeRange)?;
     let option = |name: &str, value: &str| (format!("com.docker.network.bridge.{name}"), value.to_owned());
-    // With `enable_icc` off, the engine switches the filter for bridges on, and keeps the sandboxes apart even without our table.
+    // With `enable_icc` off, Docker enables bridge filtering and isolates the sandboxes from each other even without
+    // JACO's table.
     let options = BTreeMap::from([option("name", name), option("enable_icc", "false")]);
     let labels = BTreeMap::from([(label::SANDBOXES_OF.to_owned(), cluster.cluster_id.clone())]);
     let gateway = ranges::first_host(subnet);
@@ -113,7 +116,7 @@ fn free_subnet(taken: &[Ipv4Net]) -> Option<Ipv4Net> {
     subnets.find(|subnet| !taken.iter().any(|other| ranges::overlap(*subnet, *other)))
 }
 
-/// Removes the networks that have no container, but those of these egresses.
+/// Removes the networks that have no containers, except those for the egress policies in `kept`.
 pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<Egress>) -> Result<(), SandboxError> {
     let Some(cluster) = view.cluster() else { return Ok(()) };
     let engine = &shared.options.engine;

@@ -1,4 +1,4 @@
-//! Holds the options, and the state that the loops share.
+//! Holds the options and the state that the control loops share.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,33 +16,34 @@ use crate::dns::server::DnsSockets;
 use crate::helper::Helper;
 use crate::local::Local;
 
-/// The parts and settings of a node's network.
+/// The dependencies and settings of a node's networking.
 pub struct Options {
     /// The container engine.
     pub engine: Arc<dyn Engine>,
-    /// The store.
+    /// The cluster state.
     pub store: Arc<dyn Store>,
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// The daemon's data directory, which gets the mesh key, the containers' `resolv.conf` and their held addresses.
+    /// The daemon's data directory, which holds the mesh key, the containers' `resolv.conf` files and their resolved
+    /// addresses.
     pub data_dir: PathBuf,
-    /// The socket of the network helper.
+    /// The network helper's socket.
     pub helper_socket: PathBuf,
-    /// UDP port of the mesh.
+    /// The mesh UDP port.
     pub mesh_port: u16,
-    /// Whether the userspace device moves large segments.
+    /// Whether the userspace device uses segmentation offload.
     pub mesh_offload: bool,
     /// The port on which the resolver listens.
     pub dns_port: u16,
-    /// Returns the sockets on that port: those of the previous process, or new ones.
+    /// Returns the sockets for that port, either inherited from the previous process or newly bound.
     pub dns_sockets: Box<dyn Fn() -> io::Result<DnsSockets> + Send + Sync>,
-    /// Upstream resolvers; empty for those of the host.
+    /// The upstream DNS servers; empty to use the host's.
     pub dns_forwarders: Vec<SocketAddr>,
-    /// Time limit of one upstream.
+    /// The timeout for each upstream server.
     pub dns_forwarder_timeout: Duration,
-    /// Published ports that another program has.
+    /// Published ports that another process is using.
     pub unavailable_ports: watch::Receiver<UnavailablePorts>,
-    /// Gets the results of the probes of the mesh.
+    /// Receives the results of the mesh pings.
     pub echoes: watch::Sender<Echoes>,
 }
 
@@ -65,12 +66,13 @@ impl Shared {
         self.options.data_dir.join("wg/private.key")
     }
 
-    /// Changes one local fact. The loops are woken only if it is new.
+    /// Updates one field of the local state. The control loops are woken only if the value changed.
     pub(crate) fn set_local<T: PartialEq>(&self, field: impl FnOnce(&mut Local) -> &mut T, value: T) {
         self.local.send_if_modified(|local| replace(field(local), value));
     }
 
-    /// Reports a problem, or its end. Until the first report about isolation the status is unknown, and other reports are dropped.
+    /// Reports or clears a problem. Until isolation is first reported, the status is unknown and other reports are
+    /// dropped.
     pub(crate) fn report(&self, problem: NetworkProblem, reason: Option<&str>) {
         self.status.send_if_modified(|status| {
             let first = (problem == NetworkProblem::Isolation).then(NetworkStatus::default);
@@ -84,7 +86,7 @@ impl Shared {
     }
 }
 
-/// Sets a value, and returns whether it has changed.
+/// Sets a value, and returns whether it changed.
 pub(crate) fn replace<T: PartialEq>(place: &mut T, value: T) -> bool {
     std::mem::replace(place, value) != *place
 }

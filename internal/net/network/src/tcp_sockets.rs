@@ -1,4 +1,4 @@
-//! Lists the TCP sockets in the network namespace of the calling thread.
+//! Lists the TCP sockets in the calling thread's network namespace.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
@@ -8,12 +8,12 @@ pub(crate) enum State {
     Established,
     SynReceived,
     Listening,
-    /// It has sent its FIN, and may wait for a response.
+    /// The socket has sent its FIN, and may be waiting for a response.
     HalfClosed,
     Other,
 }
 
-/// A line of `/proc/net/tcp` or `tcp6`. An address of IPv6 is `None`, unless it stands for one of IPv4.
+/// A line of `/proc/net/tcp` or `tcp6`. An IPv6 address is `None`, unless it is IPv4-mapped.
 pub(crate) struct TcpSocket {
     pub(crate) address: Option<Ipv4Addr>,
     pub(crate) port: u16,
@@ -23,7 +23,8 @@ pub(crate) struct TcpSocket {
 
 pub(crate) fn list() -> io::Result<Vec<TcpSocket>> {
     let read = |name: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
-    // For each list the kernel walks its table of the whole host, which takes milliseconds. Most containers use one family only.
+    // For each listing, the kernel walks the host-wide socket table, which takes milliseconds. Most containers use only
+    // one IP family.
     let list = |family: &str| {
         let unused = format!("TCP{family}: inuse 0");
         let counts = read(&format!("sockstat{family}")).unwrap_or_default();
@@ -53,7 +54,7 @@ fn read_socket(line: &str) -> Option<TcpSocket> {
 
 fn read_end(text: &str) -> Option<(Option<Ipv4Addr>, u16)> {
     let (address, port) = text.split_once(':')?;
-    // The kernel prints each four bytes of an address as a number of the machine.
+    // The kernel prints each four bytes of an address as a number in native byte order.
     let word = |at: usize| u32::from_str_radix(address.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
     let bytes: Vec<u8> = (0..address.len()).step_by(8).filter_map(word).flatten().collect();
     let address = match <[u8; 16]>::try_from(bytes.as_slice()) {

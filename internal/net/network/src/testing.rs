@@ -1,4 +1,4 @@
-//! Builds clusters in a store, and network namespaces, for this crate's tests.
+//! Builds in-memory clusters and network namespaces for this crate's tests.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::local::{Local, LocalContainer};
 use crate::render::{World, Zones, render};
 use crate::{DnsSockets, Options};
 
-/// A cluster with the mesh, whose nodes have the numbers from 1 on.
+/// A cluster that supports the mesh, with nodes numbered from 1.
 pub(crate) struct TestCluster(pub(crate) Arc<MemoryStore>);
 
 pub(crate) fn scope(text: &str) -> Scope {
@@ -25,14 +25,14 @@ pub(crate) fn scope(text: &str) -> Scope {
     Scope::of(&deployment_name(deployment), &NetworkName::new(network).unwrap())
 }
 
-/// A network for which the compose file fixes this subnet.
+/// Returns a network with this static subnet.
 pub(crate) fn fixed_network(subnet: &str) -> NetworkSpec {
     let subnet = subnet.parse().unwrap();
     let fixed = FixedSubnet { subnet, gateway: ranges::first_host(subnet), ip_range: subnet };
     NetworkSpec { fixed: Some(fixed), ..NetworkSpec::default() }
 }
 
-/// A service whose container has the settings of this JSON.
+/// Returns a service whose container has the settings in this JSON.
 pub(crate) fn service(replicas: u32, container: &str) -> ServiceSpec {
     ServiceSpec { container: serde_json::from_str(container).unwrap(), ..jaco_testkit::service("image", replicas) }
 }
@@ -104,7 +104,7 @@ impl TestCluster {
         replicas
     }
 
-    /// The same with subnets, and with reports that the replicas run.
+    /// Like `want`, but also allocates subnets and reports the replicas as running.
     pub(crate) fn run(&self, spec: DeploymentSpec) {
         for replica in self.want(spec) {
             let view = self.view();
@@ -126,7 +126,7 @@ impl TestCluster {
         crate::local::ipv4(self.view().get::<ReplicaObserved>(replica).unwrap().endpoints[0].address).unwrap()
     }
 
-    /// The container of a replica, without addresses.
+    /// Returns a replica's container, without addresses.
     pub(crate) fn container(&self, replica: &str) -> LocalContainer {
         let view = self.view();
         let desired = view.get::<ReplicaDesired>(replica).unwrap();
@@ -140,7 +140,7 @@ impl TestCluster {
         }
     }
 
-    /// The world of node 1.
+    /// Renders the desired network configuration of node 1.
     pub(crate) fn world(&self, local: &Local) -> World {
         let view = self.view();
         render(&view, view.cluster().unwrap(), NodeId(1), 653, local, &mut Zones::default())
@@ -165,11 +165,11 @@ impl TestCluster {
     }
 }
 
-/// A network namespace, which ends with this value.
+/// A network namespace, which is destroyed when this value is dropped.
 pub(crate) struct Namespace(std::fs::File);
 
 impl Namespace {
-    /// Prints the reason and returns `None` where none can be made.
+    /// Prints the reason and returns `None` if a namespace cannot be created.
     pub(crate) fn new(test: &str) -> Option<Self> {
         let made = std::thread::spawn(|| {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)
@@ -185,7 +185,7 @@ impl Namespace {
         Some(namespace)
     }
 
-    /// Its name for `ip`.
+    /// Returns the path by which `ip` can refer to the namespace.
     pub(crate) fn path(&self) -> String {
         format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(&self.0))
     }

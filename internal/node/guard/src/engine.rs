@@ -1,43 +1,43 @@
-//! Sends the few requests of the guard and the freezer to the container engine.
+//! Sends the guard's and the freezer's few requests to the Docker daemon.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// An engine that reads nothing for this long is not available. The guard can kill without it.
+/// Docker counts as unavailable if it reads nothing for this long. The guard can kill processes without it.
 const SEND_LIMIT: Duration = Duration::from_secs(2);
-/// Time for the engine to answer, beyond the time that a container takes to stop.
+/// How long Docker may take to respond, in addition to the time that a container takes to stop.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// Makes the engine send a container its stop signal, and SIGKILL after the grace. The grace is rounded down to whole
-/// seconds, since no more time is left. Returns when the engine reports that the container has ended.
+/// Asks Docker to send a container its stop signal, and SIGKILL after the grace period. The grace period is rounded
+/// down to whole seconds, because no more time is left. Returns when Docker reports that the container has exited.
 ///
 /// # Errors
-/// The engine did not answer, or refused.
+/// Docker did not respond, or rejected the request.
 pub(crate) fn stop(socket: &Path, container: &str, grace: Duration) -> io::Result<()> {
     let request = format!("/containers/{container}/stop?t={}", grace.as_secs());
     match call(socket, "POST", &request, grace)? {
-        // Stopped; did not run; does not exist.
+        // Stopped, not running, or not found.
         204 | 304 | 404 => Ok(()),
         status => Err(io::Error::other(format!("the engine answers {status}"))),
     }
 }
 
-/// Whether a container neither runs nor is being started. This asks the engine for the container's processes: the engine
-/// refuses that if the container does not run, and if it is being started, answers only after the start.
+/// Returns whether a container is neither running nor starting. This requests the container's process list: Docker
+/// rejects that request if the container is not running, and delays the response while the container is starting.
 ///
 /// # Errors
-/// The engine did not answer.
+/// Docker did not respond.
 pub(crate) fn has_ended(socket: &Path, container: &str) -> io::Result<bool> {
     let status = call(socket, "GET", &format!("/containers/{container}/top"), Duration::ZERO)?;
     Ok(matches!(status, 404 | 409))
 }
 
-/// Pauses a container. Returns false if it does not run, or is paused already.
+/// Pauses a container. Returns false if it is not running or is already paused.
 ///
 /// # Errors
-/// The engine did not answer, or refused. The container may be paused nevertheless.
+/// Docker did not respond, or rejected the request. The container may be paused anyway.
 pub(crate) fn pause(socket: &Path, container: &str) -> io::Result<bool> {
     match call(socket, "POST", &format!("/containers/{container}/pause"), Duration::ZERO)? {
         204 => Ok(true),
@@ -46,15 +46,16 @@ pub(crate) fn pause(socket: &Path, container: &str) -> io::Result<bool> {
     }
 }
 
-/// Lets a paused container go on. Returns false if the engine refuses, as it does when the container is not paused.
+/// Unpauses a container. Returns false if Docker rejects the request, as it does when the container is not paused.
 ///
 /// # Errors
-/// The engine did not answer.
+/// Docker did not respond.
 pub(crate) fn unpause(socket: &Path, container: &str) -> io::Result<bool> {
     Ok(call(socket, "POST", &format!("/containers/{container}/unpause"), Duration::ZERO)? == 204)
 }
 
-/// Engine 29 knows no API before 1.44, and engine 20.10 none after 1.41. A version is refused before anything is done.
+/// Tries two API versions: Docker 29 supports none before 1.44, and Docker 20.10 none after 1.41. Docker rejects an
+/// unsupported version before it acts on the request.
 fn call(socket: &Path, method: &str, path: &str, work: Duration) -> io::Result<u16> {
     match ask(socket, &format!("{method} /v1.44{path}"), work)? {
         400 => ask(socket, &format!("{method} /v1.41{path}"), work),
@@ -62,7 +63,8 @@ fn call(socket: &Path, method: &str, path: &str, work: Duration) -> io::Result<u
     }
 }
 
-/// Sends a request without a body, and returns the status of the answer. An HTTP library would be more code than these few lines.
+/// Sends a request without a body and returns the response status. An HTTP library would take more code than these few
+/// lines.
 fn ask(socket: &Path, request: &str, work: Duration) -> io::Result<u16> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_write_timeout(Some(SEND_LIMIT))?;

@@ -1,17 +1,18 @@
-//! Pauses containers for a backup, and lets them go on when the daemon says so, goes away, or takes too long.
+//! Pauses containers for a backup, and unpauses them when the daemon requests it, goes away, or takes too long.
 //!
-//! It runs in a container of its own (docs/adr/0028), and talks in lines:
+//! The freezer runs in its own container (docs/adr/0028) and uses a line-based protocol:
 //!
-//! | from | line | means |
+//! | Sender | Line | Meaning |
 //! |---|---|---|
-//! | the daemon | `LIMIT_MS ID…` | Pause these containers, for this long at most. |
-//! | the freezer | `frozen` | None of them runs. |
-//! | the daemon | any, or the end of the input | Let them go on. |
-//! | the freezer | `thawed` | None has run between `frozen` and the daemon's line. |
-//! | | `late` | The limit came first. |
-//! | | `failed: REASON` | One could not be paused, or something else has let it go on. |
+//! | Daemon | `LIMIT_MS ID…` | Pause these containers for at most this long. |
+//! | Freezer | `frozen` | None of the containers is running. |
+//! | Daemon | Any line, or end of input | Unpause the containers. |
+//! | Freezer | `thawed` | No container ran between `frozen` and the daemon's line. |
+//! | | `late` | The timeout expired first. |
+//! | | `failed: REASON` | A container could not be paused, or something else unpaused it. |
 //!
-//! Invariant: before its last line, and whatever that is, it has asked the engine to let each container go on that it may have paused.
+//! Invariant: before the freezer writes its last line, whichever that is, it has asked Docker to unpause every
+//! container that it may have paused.
 
 mod starting_commands;
 #[cfg(test)]
@@ -24,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine;
 
-/// An engine with `live-restore` keeps its containers paused while it restarts, so the freezer waits for it.
+/// With `live-restore`, containers stay paused while Docker restarts, so the freezer waits for Docker to return.
 const ENGINE_RETURNS_WITHIN: Duration = Duration::from_secs(600);
 const ENGINE_POLL: Duration = Duration::from_millis(200);
 
@@ -34,10 +35,10 @@ enum End {
     Late,
 }
 
-/// Serves one freeze, with the engine behind this socket.
+/// Performs one freeze, using the Docker daemon at `socket`.
 ///
 /// # Errors
-/// The first line is no order, or the last one cannot be written.
+/// The first line is not a freeze request, or the last line cannot be written.
 pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut output: impl Write) -> io::Result<()> {
     let mut order = String::new();
     input.read_line(&mut order)?;
@@ -46,7 +47,7 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
     let limit_ms = if is_whole { words.next().and_then(|word| word.parse().ok()) } else { None };
     let deadline = Instant::now() + Duration::from_millis(limit_ms.ok_or_else(|| io::Error::other("no order"))?);
     let (tell, told) = mpsc::channel();
-    // The thread ends with the process if the daemon stays silent.
+    // If the daemon never sends a line, the thread ends with the process.
     std::thread::Builder::new().spawn(move || tell.send(input.read_line(&mut String::new())))?;
 
     let containers = Vec::from_iter(words);
@@ -61,7 +62,7 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
         if matches!(waited, Err(RecvTimeoutError::Timeout)) {
             return Ok(End::Late);
         }
-        // One that had ended, or that a user had paused, can be paused now only if it has run meanwhile.
+        // A container that had exited, or that a user had paused, can be paused here only if it ran in the meantime.
         let count = paused.len();
         let others = Vec::from_iter(containers.iter().copied().filter(|container| !paused.contains(container)));
         let end = pause_all(socket, &others, deadline, &mut paused)?;
@@ -82,7 +83,7 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
     output.flush()
 }
 
-/// `paused` gets the containers that must go on later, also when this fails.
+/// Adds the containers that must be unpaused later to `paused`, even on failure.
 fn pause_all<'a>(
     socket: &Path,
     containers: &[&'a str],

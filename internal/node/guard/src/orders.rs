@@ -1,4 +1,4 @@
-//! Hands the lease and the containers that depend on it from the daemon to the guard, and starts the guard.
+//! Passes the lease and the containers that depend on it from the daemon to the guard, and starts the guard.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -13,34 +13,37 @@ use rustix::fs::FlockOperation;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-/// First word of the orders' file. The format's number and the boot id follow.
+/// The first word of the spec file, followed by the format version and the boot ID.
 const MAGIC: &str = "jaco-guard";
-/// The format that this version writes. It also reads every older one, since a guard may be newer than its daemon, or older.
+/// The format version that this release writes. It also reads all older formats, because a guard may be newer or older
+/// than its daemon.
 const FORMAT: u32 = 1;
-/// The file of the orders. A guard may be older than its daemon, so the name stays as it was at first.
+/// The name of the spec file. It must never change, because a guard may be older than its daemon.
 const ORDERS: &str = "charge";
-/// File that the guard locks as long as it runs.
+/// The file that the guard locks while it runs.
 const LOCK: &str = "guard.lock";
-/// File that the daemon locks as long as it runs.
+/// The file that the daemon locks while it runs.
 const PRESENCE: &str = "daemon.lock";
-/// How long the service manager may take to start a guard. After that the daemon starts one itself.
+/// How long the service manager may take to start a guard before the daemon starts one itself.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The containers that may run only as long as the node's lease holds, and the end of that lease.
+/// The containers that may run only while the node's lease is valid, and the expiry of that lease.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct GuardOrders {
-    /// End of the lease on the boot-time clock; zero when there is none.
+    /// The lease expiry on the boot-time clock, or zero if there is no lease.
     pub lease_until: Duration,
-    /// Time after the end of the lease within which every container must have ended. The container's own grace counts if it is shorter.
+    /// The time after the lease expires within which every container must have exited. A container's own grace period
+    /// applies if it is shorter.
     pub stop_within: Duration,
-    /// The containers.
+    /// The guarded containers.
     pub containers: Vec<GuardedContainer>,
-    /// Socket of the engine that runs them.
+    /// The socket of the Docker daemon that runs the containers.
     #[serde(default = "usual_socket")]
     pub engine_socket: PathBuf,
 }
 
-/// For orders of earlier versions, which passed the socket on the guard's command line. Nearly all machines have this one.
+/// The default for specs from earlier versions, which passed the socket on the guard's command line. Nearly all hosts
+/// use this path.
 fn usual_socket() -> PathBuf {
     PathBuf::from("/var/run/docker.sock")
 }
@@ -48,42 +51,43 @@ fn usual_socket() -> PathBuf {
 /// A container that depends on the lease.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GuardedContainer {
-    /// Engine id, 64 hex digits.
+    /// The Docker container ID, 64 hex digits.
     pub id: String,
-    /// Time that it has after the end of the lease to end by itself, after its stop signal.
+    /// The stop grace period, counted from the lease expiry: how long the container may take to exit after its stop
+    /// signal.
     pub grace: Duration,
 }
 
-/// Why orders could not be read or written, or no guard was started.
+/// An error reading or writing the spec, or starting the guard.
 #[derive(Debug, thiserror::Error)]
 pub enum OrdersError {
-    /// A file of the directory cannot be used.
+    /// A file in the directory is inaccessible.
     #[error("{} cannot be used", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The guard's program could not be started.
+    /// The guard process could not be started.
     #[error("the guard cannot be started")]
     Start(#[source] io::Error),
-    /// The guard's program ended before it was ready.
+    /// The guard process exited before it was ready.
     #[error("the guard was started and ended at once with {0}: see the log")]
     Ended(ExitStatus),
-    /// A newer version wrote the orders.
+    /// A newer version wrote the spec.
     #[error("{} has format {format}, and this version reads formats up to {FORMAT}", path.display())]
     Newer {
-        /// The orders.
+        /// The spec file.
         path: PathBuf,
-        /// Their format.
+        /// The file's format version.
         format: u32,
     },
-    /// The file has no orders of any version.
+    /// The file is not a valid spec in any format.
     #[error("{} is damaged", path.display())]
     Damaged {
-        /// The orders.
+        /// The spec file.
         path: PathBuf,
     },
 }
@@ -95,14 +99,15 @@ impl OrdersError {
     }
 }
 
-/// Time since this machine booted, including the time that it slept.
+/// Returns the time since boot, including time spent suspended.
 pub fn boot_time() -> Duration {
     let now = clock_gettime(ClockId::Boottime);
     let part = |value: i64| u64::try_from(value).unwrap_or_default();
     Duration::from_secs(part(now.tv_sec)) + Duration::from_nanos(part(now.tv_nsec))
 }
 
-/// The kernel's random id of this boot. Deadlines of an earlier boot mean nothing, since the clock starts anew.
+/// Returns the kernel's random boot ID. Deadlines from an earlier boot are meaningless, because the clock restarts at
+/// zero.
 fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
@@ -112,16 +117,16 @@ fn boot_id() -> io::Result<String> {
 pub struct OrdersDir {
     path: PathBuf,
     starts: Mutex<Starts>,
-    /// The lock that shows that the daemon runs. The kernel frees it when the process ends.
+    /// The lock that shows that the daemon is running. The kernel releases it when the process exits.
     presence: Mutex<Option<File>>,
 }
 
 /// The daemon's attempts to start a guard.
 #[derive(Debug, Default)]
 struct Starts {
-    /// When the service manager was first asked for a guard, since one last ran.
+    /// When a guard was first requested from the service manager since a guard last ran.
     requested_at: Option<Duration>,
-    /// The guard that this process started itself. Its exit status must be collected.
+    /// The guard that this process started itself, and must reap.
     child: Option<Child>,
     /// Exit status of the last guard that failed before it was ready.
     failed: Option<ExitStatus>,
@@ -130,20 +135,20 @@ struct Starts {
 }
 
 impl OrdersDir {
-    /// A directory that should be in memory (`/run/jaco`), so that writing never waits for a disk.
+    /// Uses the directory at `path`, which should be in memory (`/run/jaco`) so that writes never wait for a disk.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         OrdersDir { path: path.into(), starts: Mutex::default(), presence: Mutex::default() }
     }
 
-    /// The path of the directory.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The last orders since the machine booted, if there are any.
+    /// Reads the latest spec written since boot, if any.
     ///
     /// # Errors
-    /// There are orders that this version cannot read, so their containers are unknown.
+    /// This version cannot read the spec, so its containers are unknown.
     pub fn read(&self) -> Result<Option<GuardOrders>, OrdersError> {
         let path = self.path.join(ORDERS);
         let text = match fs::read_to_string(&path) {
@@ -161,11 +166,11 @@ impl OrdersDir {
         serde_json::from_str(body).map(Some).map_err(|_| OrdersError::Damaged { path })
     }
 
-    /// Hands orders to the guard. The file is replaced atomically, so the guard sees the whole orders at once, even if
-    /// this process dies right after. It is not synced to a disk, since it need not survive a reboot.
+    /// Passes a spec to the guard. The file is replaced atomically, so the guard sees the complete spec even if this
+    /// process dies right afterward. It is not synced to disk, because it need not survive a reboot.
     ///
     /// # Errors
-    /// The directory cannot be written to. No exclusive container may be started then.
+    /// The directory is not writable. No exclusive container may be started in that case.
     pub fn write(&self, orders: &GuardOrders) -> Result<(), OrdersError> {
         fs::create_dir_all(&self.path).map_err(OrdersError::file(&self.path))?;
         self.show_presence()?;
@@ -177,7 +182,8 @@ impl OrdersDir {
         written.map_err(OrdersError::file(&next))
     }
 
-    /// Shows that a daemon runs, until this process ends. The lock fails while the guard tests it; the next orders soon tries again.
+    /// Takes the daemon lock and holds it until this process exits. Locking fails while the guard is testing the lock;
+    /// the next write soon retries.
     fn show_presence(&self) -> Result<(), OrdersError> {
         let mut presence = self.presence.lock().unwrap_or_else(PoisonError::into_inner);
         if presence.is_none() {
@@ -189,12 +195,12 @@ impl OrdersDir {
         Ok(())
     }
 
-    /// Whether the daemon that writes the orders runs.
+    /// Returns whether the daemon that writes the spec is running.
     pub(crate) fn has_daemon(&self) -> Result<bool, OrdersError> {
         self.is_held(PRESENCE, FlockOperation::NonBlockingLockExclusive)
     }
 
-    /// Whether a guard runs.
+    /// Returns whether a guard is running.
     ///
     /// # Errors
     /// The guard's lock cannot be tested.
@@ -210,14 +216,14 @@ impl OrdersDir {
         }
     }
 
-    /// Starts a guard if none runs. Returns whether one runs already; if not, call this again soon.
+    /// Starts a guard if none is running. Returns whether one is already running; if not, call this again soon.
     ///
-    /// If the service manager listens on [`OrdersDir::socket`], it starts the guard, in a unit apart from the daemon's.
-    /// Otherwise, or if the service manager fails to, this starts `command` (the guard's program, see [`crate::run`]),
-    /// which makes a session of its own and outlives this process.
+    /// If the service manager listens on [`OrdersDir::socket`], it starts the guard in a unit separate from the
+    /// daemon's. Otherwise, or if the service manager fails to start it, this spawns `command` (the guard process, see
+    /// [`crate::run`]), which creates its own session and outlives this process.
     ///
     /// # Errors
-    /// The guard could not be started, or ended at once.
+    /// The guard could not be started, or exited immediately.
     pub fn start(&self, command: &mut Command) -> Result<bool, OrdersError> {
         let mut starts = self.starts.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(status) = starts.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
@@ -240,16 +246,17 @@ impl OrdersDir {
             starts.child = Some(started.map_err(OrdersError::Start)?);
             starts.was_ready = false;
         }
-        // The failure is reported until a guard runs, also while the next attempt is under way.
+        // Keep reporting the failure until a guard is running, even while the next attempt is in progress.
         starts.failed.map_or(Ok(false), |status| Err(OrdersError::Ended(status)))
     }
 
-    /// The socket on which the service manager listens to start a guard. It is beside the directory.
+    /// Returns the activation socket, next to the directory, on which the service manager listens to start a guard.
     pub fn socket(&self) -> PathBuf {
         self.path.with_extension("sock")
     }
 
-    /// Takes the guard's lock. Waits until no other guard has it; the daemon's tests hold it for a moment as well.
+    /// Acquires the guard's lock, waiting until no other guard holds it. The daemon also holds it briefly whenever it
+    /// tests the lock.
     pub(crate) fn lock(&self) -> Result<File, OrdersError> {
         let lock = self.lock_file(LOCK)?;
         rustix::fs::flock(lock.as_fd(), FlockOperation::LockExclusive)
@@ -265,7 +272,7 @@ impl OrdersDir {
     }
 }
 
-/// Splits the file of the orders into format, boot id and body.
+/// Splits the spec file into format version, boot ID and body.
 fn parts(text: &str) -> Option<(u32, &str, &str)> {
     let (head, body) = text.split_once('\n')?;
     let (format, boot) = head.strip_prefix(MAGIC)?.strip_prefix(' ')?.split_once(' ')?;

@@ -1,4 +1,4 @@
-//! Finds and kills the processes of containers without the engine.
+//! Finds and kills container processes without going through Docker.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,16 +9,17 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_s
 
 /// Finds and kills containers' processes.
 pub trait Processes {
-    /// Kills every process of these containers; returns how many there were.
+    /// Kills every process in these containers and returns how many there were.
     fn kill(&mut self, containers: &[&str]) -> usize;
 }
 
-/// Finds processes by their control groups. The engine names a container's group after its id, below any parent and in both versions.
+/// Finds processes by cgroup. Docker names a container's cgroup after the container ID, under any parent, in both
+/// cgroup v1 and v2.
 #[derive(Debug, Default)]
 pub struct ControlGroups;
 
 impl ControlGroups {
-    /// The processes in the groups of these containers: process id and container id.
+    /// Returns the processes in the cgroups of these containers, as a map from PID to container ID.
     fn find(containers: &[&str]) -> BTreeMap<i32, String> {
         let Ok(entries) = fs::read_dir("/proc") else { return BTreeMap::new() };
         let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
@@ -31,9 +32,9 @@ impl ControlGroups {
     }
 }
 
-/// Whether the path of one of the groups contains the container's part: its id, or `docker-<id>.scope`.
+/// Returns whether one of the cgroup paths has a component for the container: its ID, or `docker-<id>.scope`.
 fn is_in(groups: &str, container: &str) -> bool {
-    // A short or empty id could match the group of another container.
+    // A short or empty ID could match another container's cgroup.
     container.len() == 64
         && groups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).any(|path| {
             path.split('/').any(|part| {
@@ -50,7 +51,7 @@ impl Processes for ControlGroups {
         for (pid, container) in found.iter().filter(|(pid, _)| **pid != own) {
             let Some(id) = Pid::from_raw(*pid) else { continue };
             let opened = pidfd_open(id, PidfdFlags::empty());
-            // The process id may belong to a new process by now, so the groups are checked again after the process was opened.
+            // The PID may have been reused, so check the cgroups again after opening the pidfd.
             let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
             if is_in(&groups, container)
                 && let Err(error) = kill(id, opened)
@@ -62,8 +63,8 @@ impl Processes for ControlGroups {
     }
 }
 
-/// Kills a process through its descriptor. An old kernel or a filter of system calls may refuse that descriptor: the process must
-/// end all the same, so it is killed by its id then.
+/// Kills a process through its pidfd. An old kernel or a seccomp filter may deny the pidfd. The process must be killed
+/// regardless, so this falls back to the PID.
 pub(crate) fn kill(id: Pid, opened: Result<OwnedFd, Errno>) -> Result<(), Errno> {
     match opened {
         Ok(process) => pidfd_send_signal(&process, Signal::KILL),

@@ -1,4 +1,4 @@
-//! Runs the guard: waits for new orders or the next deadline, and ends the containers whose time is over.
+//! Runs the guard: waits for a new spec or the next deadline, and stops the containers whose deadline has passed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,12 +19,12 @@ use crate::processes::{ControlGroups, Processes};
 #[cfg(test)]
 mod tests;
 
-/// The guard waits this long after the end of the lease, since a healthy daemon stops its containers itself.
+/// The guard waits this long after the lease expires, because a healthy daemon stops its containers itself.
 const PRECEDENCE: Duration = Duration::from_millis(200);
-/// The remaining processes are killed this long before the time to stop is over.
+/// The remaining processes are killed this long before the stop deadline.
 const KILL_MARGIN: Duration = Duration::from_millis(500);
-/// After that, the guard searches again for processes, because a container may have been starting at that moment: for ten
-/// seconds at the first interval, then at the second.
+/// After the kill, the guard keeps scanning for processes, because a container may have been starting at that moment.
+/// It uses the first interval for ten seconds, and then the second.
 const SWEEP: Duration = Duration::from_millis(50);
 const SWEEP_LATER: Duration = Duration::from_millis(500);
 const FREQUENT_SWEEPS: Duration = Duration::from_secs(10);
@@ -32,14 +32,14 @@ const FREQUENT_SWEEPS: Duration = Duration::from_secs(10);
 /// The options of a guard.
 #[derive(Debug, Clone)]
 pub struct GuardOptions {
-    /// The directory it shares with the daemon.
+    /// The directory that the guard shares with the daemon.
     pub dir: PathBuf,
-    /// A guard that has had nothing to guard for this long ends; the daemon starts another one when there is something.
+    /// The guard exits after it has had nothing to guard for this long. The daemon starts another one when needed.
     pub idle: Duration,
 }
 
 impl GuardOptions {
-    /// A guard over this directory that ends after an idle minute.
+    /// Creates options for a guard that watches this directory and exits after an idle minute.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         GuardOptions { dir: dir.into(), idle: Duration::from_secs(60) }
     }
@@ -48,10 +48,10 @@ impl GuardOptions {
 /// Why a guard could not continue.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The orders or their directory cannot be used.
+    /// The spec or its directory is unusable.
     #[error(transparent)]
     GuardOrders(#[from] OrdersError),
-    /// The kernel refused the timer or the watch that the guard waits with.
+    /// The timer or the inotify watch that the guard waits on failed.
     #[error("the guard cannot wait")]
     Wait(#[source] rustix::io::Errno),
 }
@@ -63,11 +63,11 @@ pub(crate) struct Due<'a> {
     pub(crate) stop: Vec<(&'a GuardedContainer, Duration)>,
     /// Containers whose processes must all be killed now.
     pub(crate) kill: Vec<&'a GuardedContainer>,
-    /// When something is due next, on the boot-time clock; `None` if the orders have no containers.
+    /// When the next action is due, on the boot-time clock. `None` if the spec has no containers.
     pub(crate) again: Option<Duration>,
 }
 
-/// Decides which containers of the orders are due at a time. Pure.
+/// Determines which containers in the spec are due to be stopped or killed at `now`. Pure.
 pub(crate) fn due(orders: &GuardOrders, now: Duration) -> Due<'_> {
     let mut due = Due::default();
     for held in &orders.containers {
@@ -88,16 +88,17 @@ pub(crate) fn due(orders: &GuardOrders, now: Duration) -> Due<'_> {
     due
 }
 
-/// Runs a guard until it has had nothing to guard for a while. If another guard runs, this one first waits for its end.
-/// Must be called first in a process of its own.
+/// Runs a guard until it has been idle for a while. If another guard is running, first waits for it to exit. Must be
+/// the first call in a dedicated process.
 ///
 /// # Errors
-/// See [`RunError`]. The guard's lock is free then, so that the daemon or the service manager starts another guard at once.
+/// See [`RunError`]. The guard's lock is then released, so that the daemon or the service manager immediately starts
+/// another guard.
 pub fn run(options: &GuardOptions) -> Result<(), RunError> {
     run_with(options, &mut ControlGroups)
 }
 
-/// [`run`] with another way to find processes.
+/// Like [`run`], but with a custom way to find processes.
 ///
 /// # Errors
 /// See [`RunError`].
@@ -106,14 +107,14 @@ pub fn run_with(options: &GuardOptions, processes: &mut dyn Processes) -> Result
     let _own_session = rustix::process::setsid();
     // When memory runs out, the kernel should kill other processes first.
     let _best_effort = std::fs::write("/proc/self/oom_score_adj", "-900");
-    // With a name of its own, the guard survives a `killall jacod`.
+    // With its own process name, the guard survives `killall jacod`.
     let _best_effort = rustix::thread::set_name(c"jaco-guard");
     let dir = OrdersDir::new(&options.dir);
     loop {
         let lock = dir.lock()?;
         let last = Guard::new(options, &dir)?.watch(processes)?;
         drop(lock);
-        // Before the lock was freed, the daemon may have written new orders and relied on this guard.
+        // Before the lock was released, the daemon may have written a new spec and relied on this guard.
         if dir.read()?.is_none_or(|orders| orders.containers.is_empty() || orders == last) {
             return Ok(());
         }
@@ -125,9 +126,9 @@ struct Guard<'a> {
     dir: &'a OrdersDir,
     changes: OwnedFd,
     timer: OwnedFd,
-    /// The last orders that could be read.
+    /// The last readable spec.
     known: Option<GuardOrders>,
-    /// Containers that the engine was asked to stop since the lease ended.
+    /// The containers that Docker was asked to stop since the lease expired.
     stopped: BTreeSet<String>,
 }
 
@@ -137,12 +138,13 @@ impl<'a> Guard<'a> {
         let changes = inotify::init(flags).map_err(RunError::Wait)?;
         inotify::add_watch(&changes, &options.dir, inotify::WatchFlags::MOVED_TO).map_err(RunError::Wait)?;
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
-        // The boot-time clock does not stop during sleep: a machine that slept past the deadline acts as soon as it wakes.
+        // The boot-time clock advances during suspend, so a host that was suspended past the deadline acts as soon as
+        // it resumes.
         let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, flags).map_err(RunError::Wait)?;
         Ok(Guard { options, dir, changes, timer, known: None, stopped: BTreeSet::new() })
     }
 
-    /// Enforces the orders until there has been nothing to guard for a while. Returns the last orders.
+    /// Enforces the spec until the guard has been idle for a while. Returns the last spec.
     fn watch(&mut self, processes: &mut dyn Processes) -> Result<GuardOrders, RunError> {
         let mut idle_since: Option<Duration> = None;
         loop {
@@ -160,7 +162,8 @@ impl<'a> Guard<'a> {
             if killed > 0 {
                 log(&format!("the lease has ended: {killed} processes of exclusive containers were killed"));
             }
-            // A daemon withdraws the orders when their containers have ended. If the daemon is gone, the guard decides itself.
+            // The daemon clears the spec when its containers have exited. If the daemon is gone, the guard decides on
+            // its own.
             let is_over = killed == 0 && due.kill.len() == orders.containers.len();
             let again = due.again;
             if is_over && (orders.containers.is_empty() || !self.dir.has_daemon()?) {
@@ -178,10 +181,11 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Reads the orders to act on. If they cannot be read, the last readable ones apply, so that their containers end with the lease.
+    /// Reads the spec to enforce. If it is unreadable, the last readable spec applies, so that its containers stop when
+    /// the lease expires.
     ///
-    /// Errors: the orders are for a newer guard, or there are none to fall back on. This guard must free its lock then,
-    /// since the daemon would rely on it.
+    /// Errors: the spec is for a newer guard, or there is none to fall back on. This guard must then release its lock,
+    /// because the daemon would otherwise rely on it.
     fn read_orders(&mut self) -> Result<GuardOrders, RunError> {
         match (self.dir.read(), &self.known) {
             (Ok(orders), _) => Ok(self.known.insert(orders.unwrap_or_default()).clone()),
@@ -193,7 +197,8 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Asks the engine to stop a container. Each request has its own thread, so that a hanging engine does not delay the guard.
+    /// Asks Docker to stop a container. Each request runs on its own thread, so that a hung Docker daemon does not
+    /// delay the guard.
     fn stop(&mut self, orders: &GuardOrders, held: &GuardedContainer, kill_at: Duration) {
         if !self.stopped.insert(held.id.clone()) {
             return;
@@ -213,7 +218,7 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Waits for a change of the directory, or until this time of the boot-time clock.
+    /// Waits for a change in the directory, or until this time on the boot-time clock.
     fn wait(&self, until: Duration) -> Result<(), RunError> {
         let at = until.max(Duration::from_nanos(1));
         let value =
@@ -228,14 +233,15 @@ impl<'a> Guard<'a> {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(RunError::Wait(error)),
         }
-        // Empties the queue of events, since the next pass reads the orders in any case.
+        // Drain the event queue, because the next iteration reads the spec anyway.
         let mut buffer = [MaybeUninit::<u8>::uninit(); 4096];
         while rustix::io::read(&self.changes, &mut buffer).is_ok_and(|(read, _)| !read.is_empty()) {}
         Ok(())
     }
 }
 
-/// Whether no container of the orders runs or is being started. An engine that does not run cannot start one.
+/// Returns whether no container in the spec is running or starting. A Docker daemon that is not running cannot start
+/// one.
 fn all_ended(orders: &GuardOrders) -> bool {
     orders.containers.iter().all(|held| match engine::has_ended(&orders.engine_socket, &held.id) {
         Ok(has_ended) => has_ended,

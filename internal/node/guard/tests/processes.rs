@@ -1,6 +1,7 @@
-//! Tests the guard with real processes and, if there is one, a real engine.
+//! Tests the guard with real processes and, if available, a real Docker daemon.
 //!
-//! An updater renews the lease as the daemon does. When it is killed or frozen, the guard must end the guarded process in time.
+//! An updater process renews the lease as the daemon does. When the updater is killed or stopped, the guard must kill
+//! the guarded process in time.
 // Test code: it may panic.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
@@ -18,7 +19,7 @@ const CONTAINER: &str = "JACO_GUARD_TEST_CONTAINER";
 const VICTIM: &str = "JACO_GUARD_TEST_VICTIM";
 const ENGINE: &str = "/var/run/docker.sock";
 
-/// Kills one known process, instead of a search by control groups.
+/// Kills one known process instead of searching by cgroup.
 struct Victim(i32);
 
 impl Processes for Victim {
@@ -43,7 +44,7 @@ fn orders(container: &str) -> GuardOrders {
     }
 }
 
-/// Not a test of its own: the process that renews the lease, as the daemon does.
+/// Not a real test: the process that renews the lease, as the daemon does.
 #[test]
 fn updater() {
     let (Some(dir), Ok(container)) = (std::env::var_os(DIR), std::env::var(CONTAINER)) else { return };
@@ -54,7 +55,7 @@ fn updater() {
     }
 }
 
-/// Not a test of its own: the guard.
+/// Not a real test: the guard process.
 #[test]
 fn guard() {
     let Some(dir) = std::env::var_os(DIR) else { return };
@@ -65,7 +66,7 @@ fn guard() {
     }
 }
 
-/// This test program again, running only the test `name`.
+/// Returns a command that runs this test binary with only the test `name`.
 fn program(name: &str, dir: &Path, container: &str, victim: Option<u32>) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", name, "--nocapture"]).env(DIR, dir).env(CONTAINER, container);
@@ -101,7 +102,7 @@ fn wait_until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Sends the updater a signal after some renewals of the lease. Returns how long the guarded process still ran.
+/// Sends the updater a signal after a few lease renewals. Returns how long the guarded process kept running.
 fn lose_updater(signal: Signal) -> Duration {
     let dir = tempfile::tempdir().unwrap();
     let id = "e".repeat(64);
@@ -138,7 +139,7 @@ fn a_guard_is_started_once_and_again_when_it_was_killed() {
     let dir = tempfile::tempdir().unwrap();
     let directory = OrdersDir::new(dir.path());
     let mut command = program("guard", dir.path(), "", Some(1));
-    // Nothing is ordered: no guard touches process 1.
+    // The spec has no containers, so no guard touches PID 1.
     wait_until("a guard", Duration::from_secs(5), || directory.start(&mut command).unwrap());
     wait_until("a guard", Duration::from_secs(5), || directory.start(&mut command).unwrap());
     let guards = || -> Vec<i32> {
@@ -168,7 +169,7 @@ fn docker(arguments: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// An image with nothing but busybox, under a name of its own.
+/// Imports a uniquely named image that contains only busybox.
 fn import() -> Option<String> {
     let root = tempfile::tempdir().unwrap();
     let bin = root.path().join("bin");
@@ -183,8 +184,8 @@ fn import() -> Option<String> {
     made.success().then(|| docker(&["import", tar.to_str()?, &name])).flatten().map(|_| name)
 }
 
-/// Lets the lease of a container end that ignores its stop signal. The guard must end it in time, also if the engine's
-/// socket does not exist.
+/// Lets the lease expire for a container that ignores its stop signal. The guard must kill it in time, even if the
+/// Docker socket does not exist.
 fn end_lease_of_container(name: &str, socket: &str) {
     let Some(image) = import() else {
         println!("SKIPPED {name}: no container engine, or no static busybox");
@@ -212,7 +213,7 @@ fn end_lease_of_container(name: &str, socket: &str) {
     docker(&["rmi", "-f", &image]);
     let ended = ended.expect("the container was not stopped");
     assert!(ended > until && ended < until + STOP + Duration::from_secs(1), "{:?} after {until:?}", ended - until);
-    // The guard ends by itself after an idle minute, which the test does not wait for.
+    // The guard exits on its own after an idle minute, which the test does not wait for.
     drop(guard);
 }
 

@@ -178,7 +178,7 @@ fn free_addresses_wrap_around_within_the_range_and_spare_the_reserved_ones() {
 }
 
 proptest! {
-    /// Transactions are planned, and committed later in any order.
+    /// Transactions are planned first, and committed later in any order.
     #[test]
     fn no_address_has_two_owners_and_none_leaks(steps in prop::collection::vec((0..5_u8, 1..=3_u64, 0..8_usize), 0..150)) {
         let cluster = TestCluster::new(3, "10.244.0.0/22");

@@ -1,6 +1,7 @@
-//! Gives containers their addresses and their `resolv.conf`.
+//! Assigns containers their IP addresses and their `resolv.conf`.
 //!
-//! The engine keeps an address that it was given, also over restarts. So the resolver knows a container before its first packet.
+//! Docker keeps a statically assigned address, even across restarts, so the resolver knows a container before its first
+//! packet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -19,10 +20,10 @@ use crate::error::BridgeError;
 use crate::redirects::file;
 use crate::shared::Shared;
 
-/// Below the data directory.
+/// Relative to the data directory.
 const HISTORY_FILE: &str = "network/address-history.json";
 
-/// By scope, and by the replica or container that gets the address.
+/// Keyed by network and by the replica or container that receives the address.
 type Reservations = BTreeMap<(Scope, String), Reservation>;
 
 struct Reservation {
@@ -32,17 +33,17 @@ struct Reservation {
 
 pub(crate) struct Assignments {
     shared: Arc<Shared>,
-    /// Addresses that are given out, and that no known container has yet.
+    /// Addresses that are assigned, but not yet used by any known container.
     reserved: Mutex<Reservations>,
     history: Mutex<History>,
     pub(crate) files: ResolverFiles,
 }
 
-/// The replica or container that gets an address.
+/// The replica or container that receives an address.
 #[derive(Clone, Copy)]
 pub(super) struct Holder<'a> {
     id: &'a str,
-    /// The same for all that follow each other, also for the runs of a job.
+    /// A key that stays the same when a replica is replaced, and across the runs of a job.
     place: &'a str,
 }
 
@@ -80,7 +81,8 @@ impl Assignments {
         Ok(addressing)
     }
 
-    /// A free address of the subnet. A repeated attempt gets the same one, because the first may have made a container after all.
+    /// Reserves a free address in the subnet. A retry returns the same address, because the first attempt may have
+    /// created a container.
     pub(super) fn reserve(
         &self,
         view: &View,
@@ -121,7 +123,7 @@ impl Assignments {
         Ok(address)
     }
 
-    /// Ends the reservations of addresses that a container has now.
+    /// Releases the reservations for addresses that a container is using.
     pub(crate) fn end_fulfilled_reservations(&self) {
         self.prune_reservations(&mut self.reserved.lock().unwrap_or_else(PoisonError::into_inner));
     }

@@ -1,17 +1,19 @@
-//! Remembers which replica had each address last, so that an address keeps its meaning for as long as possible. Pure.
+//! Records which replica last used each address, so that an address is reassigned to another replica as late as
+//! possible. Pure.
 
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 
-/// The addresses of 64 full subnets.
+/// Enough for the addresses of 64 full subnets.
 const REMEMBERED: usize = 4096;
 
-/// Addresses with the replica that got them, the newest last.
+/// Addresses and the replicas that they were assigned to, oldest first.
 #[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct History(VecDeque<(Ipv4Addr, String)>);
 
 impl History {
-    /// Takes one of the free addresses: one that the replica had before, else one that none had, else the one given out longest ago.
+    /// Picks a free address: one that the replica used before, else a never-used one, else the least recently assigned
+    /// one.
     pub(super) fn take(&mut self, replica: &str, free: &[Ipv4Addr]) -> Option<Ipv4Addr> {
         let known: Vec<&(Ipv4Addr, String)> = self.0.iter().filter(|(address, _)| free.contains(address)).collect();
         let own = known.iter().find(|(_, holder)| holder == replica).map(|(address, _)| address);

@@ -1,7 +1,8 @@
-//! Finds and deletes the bridges that an engine has left behind.
+//! Finds and deletes orphaned Docker bridges.
 //!
-//! An engine that loses its state leaves its bridges until the next boot. It adopts one that has the name it wants, but never deletes
-//! that. The route of such a bridge takes the packets of the next network with its range, on this node or another.
+//! If Docker loses its state, its bridges remain until the next boot. Docker adopts a bridge that has the name it
+//! wants, but never deletes such a bridge. The bridge's route captures the packets for the next network that uses its
+//! range, on this node or another.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +11,7 @@ use crate::interfaces::BRIDGE_PREFIX;
 use crate::netlink::Socket;
 use crate::netlink::routes::NextHop;
 
-/// The names of our bridges that have a route.
+/// Returns the names of JACO's bridges that have a route.
 pub(super) fn routed() -> io::Result<BTreeSet<String>> {
     let socket = Socket::routing()?;
     let mut names = BTreeSet::new();
@@ -23,13 +24,13 @@ pub(super) fn routed() -> io::Result<BTreeSet<String>> {
     Ok(names)
 }
 
-/// Whether [`jaco_types::Scope::bridge_name`] could have made this name.
+/// Whether [`jaco_types::Scope::bridge_name`] could have generated this name.
 fn is_ours(name: &str) -> bool {
     let hash = name.strip_prefix(BRIDGE_PREFIX);
     hash.is_some_and(|hash| hash.len() == 10 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// A bridge with containers stays: it may be of another engine on this host.
+/// Deletes these bridges, except those with containers attached: they may belong to another Docker daemon on this host.
 pub(super) fn delete(names: &BTreeSet<String>) -> io::Result<()> {
     let socket = Socket::routing()?;
     for name in names {

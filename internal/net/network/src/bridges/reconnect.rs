@@ -1,4 +1,4 @@
-//! Takes containers out of a network that is made again, and connects them to the new one. They keep running meanwhile.
+//! Moves running containers from a network that is being recreated to its replacement, without stopping them.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -13,8 +13,8 @@ use super::assign::Holder;
 use crate::local::{LocalContainer, ipv4};
 
 impl Bridges {
-    /// Takes all containers out of a network, adds them to `to_reconnect`, and removes the network. Containers are taken out of a missing
-    /// network too, because the engine would look for its old id when they start.
+    /// Disconnects all containers from a network, adds them to `to_reconnect`, and removes the network. Containers are
+    /// disconnected even if the network is missing, because Docker would look for its old ID when they start.
     pub(super) async fn empty_and_remove(
         &self,
         name: &str,
@@ -30,7 +30,7 @@ impl Bridges {
             .cloned()
             .collect();
         for container in inside {
-            // A container that stays in the network makes its removal fail below.
+            // If a container stays connected, removing the network fails below.
             if let Err(error) = self.engine().disconnect(name, &container.id).await {
                 tracing::debug!(network = name, replica = container.replica, %error, "a container was not disconnected");
             }
@@ -42,7 +42,7 @@ impl Bridges {
             containers = to_reconnect.len(),
             "a network is made again; its containers keep running"
         );
-        // A container that an operator has attached by hand would block the removal, and leave ours without their network.
+        // A manually attached container would block the removal and leave JACO's containers without their network.
         for container in found.containers.iter().filter(|id| !to_reconnect.contains_key(*id)) {
             let outcome = self.engine().disconnect(name, container).await;
             tracing::warn!(network = name, container, ?outcome, "a foreign container is taken out of the network");
@@ -51,7 +51,8 @@ impl Bridges {
         Ok(())
     }
 
-    /// The running containers that lack a network of their spec, as after a crash between disconnecting and connecting.
+    /// Returns the running containers that are missing a network from their spec, for example after a crash between
+    /// disconnecting and reconnecting.
     pub(crate) fn detached(&self, view: &View) -> BTreeMap<Scope, Vec<LocalContainer>> {
         let mut detached: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for container in self.shared.local.borrow().containers().filter(|container| container.run.is_some()) {
@@ -65,8 +66,8 @@ impl Bridges {
         detached
     }
 
-    /// The containers whose address in a network is not in its subnet, so that the engine refuses to start them. The network was made
-    /// again while they were being created.
+    /// Returns the containers whose address is outside the network's subnet, which Docker cannot start. This happens if
+    /// the network is recreated while they are being created.
     pub(super) fn misplaced(&self, subnet: &Subnet) -> Vec<LocalContainer> {
         let name = subnet.scope.engine_name();
         let local = self.shared.local.borrow();
@@ -75,7 +76,7 @@ impl Bridges {
         local.containers().filter(is_misplaced).cloned().collect()
     }
 
-    /// Connects an existing container, with its old address if the subnet still has it.
+    /// Connects an existing container, keeping its old address if that is still in the subnet.
     pub(super) async fn connect(
         &self,
         container: &LocalContainer,
@@ -109,7 +110,7 @@ impl Bridges {
         Ok(connected?)
     }
 
-    /// Has the runtime inspect its containers again.
+    /// Makes the runtime inspect its containers again.
     pub(crate) fn announce_reconnection(&self) {
         self.shared.status.send_modify(|status| status.iter_mut().for_each(|status| status.reconnections += 1));
     }

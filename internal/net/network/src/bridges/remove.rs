@@ -1,4 +1,4 @@
-//! Removes the networks that no container needs, frees their subnets, and deletes the bridges that an engine has left behind.
+//! Removes unused networks, frees their subnets, and deletes orphaned Docker bridges.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,7 +13,7 @@ use super::{Bridges, left, needed, request};
 use crate::error::BridgeError;
 
 impl Bridges {
-    /// The engine names of the networks that containers are in.
+    /// Returns the Docker names of the networks that containers are using.
     pub(crate) fn in_use(&self) -> BTreeSet<String> {
         const UNTIL_CREATED: Duration = Duration::from_secs(60);
         let mut one_offs = self.one_offs.lock().unwrap_or_else(PoisonError::into_inner);
@@ -36,7 +36,7 @@ impl Bridges {
             .insert(scope.engine_name(), tokio::time::Instant::now());
     }
 
-    /// Removes a network that no replica needs and no container is in, and then its record.
+    /// Removes a network that no replica needs and no container uses, and then its subnet record.
     pub(super) async fn remove(
         &self,
         cluster: &ClusterMeta,
@@ -46,7 +46,7 @@ impl Bridges {
         let store = &self.shared.options.store;
         let node = self.shared.options.node;
         let _one_at_a_time = self.lock(name).await;
-        // Two scopes can have one engine name, one after the other: `a_b/c` and `a/b_c`.
+        // Two networks can have the same Docker name at different times: `a_b/c` and `a/b_c`.
         let is_meant = |needed: &Scope| scope.map_or(needed.engine_name() == name, |scope| scope == needed);
         if self.in_use().contains(name) {
             return Ok(());
@@ -68,13 +68,14 @@ impl Bridges {
         Ok(())
     }
 
-    /// Removes the bridges that neither a record nor a network of the engine has.
+    /// Removes the bridges that belong to neither a subnet record nor a Docker network.
     pub(super) async fn remove_left_bridges(&self) -> Result<(), NetworkError> {
         if !self.has_hosts_engine {
             return Ok(());
         }
         let mut bridges = in_kernel(left::routed).await?;
-        // A subnet is recorded before its bridge is made. So a view taken now has that of a network which the engine does not list yet.
+        // A subnet is recorded before its bridge is created, so a fresh view includes networks that Docker does not
+        // list yet.
         for subnet in self.shared.options.store.view().on_node::<Subnet>(self.shared.options.node) {
             bridges.remove(&subnet.scope.bridge_name());
         }

@@ -1,4 +1,4 @@
-//! Describes the engine network of a subnet, and compares an existing one with it. Pure.
+//! Builds the Docker network request for a subnet, and compares existing networks with it. Pure.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,8 @@ pub(super) fn new_network(
     labels.insert(label::SUBNET.to_owned(), subnet.cidr.to_string());
     let mut options =
         BTreeMap::from([(BRIDGE_NAME.to_owned(), subnet.scope.bridge_name()), (MTU.to_owned(), mtu.to_string())]);
-    // An engine that uses nftables drops mesh packets in its own table, so its filter is turned off for this bridge. Other engines keep their protection beside ours.
+    // With its nftables backend, Docker drops mesh packets in its own table, so its filter is disabled for this bridge.
+    // With other backends, Docker's protection stays in place alongside ours.
     if nftables {
         options.insert(GATEWAY_MODE.to_owned(), "nat-unprotected".to_owned());
     }
@@ -42,7 +43,8 @@ pub(super) fn belongs_to(network: &Network, cluster: &ClusterMeta, scope: &Scope
         .all(|(name, value)| network.labels.get(*name).is_some_and(|found| found == value))
 }
 
-/// An older version had the engine cut off internal networks, which also cuts them off from other nodes.
+/// Whether a Docker network matches its subnet. An older JACO version set Docker's `internal` flag, which also blocks
+/// traffic to other nodes, so such a network does not match.
 pub(super) fn matches(network: &Network, subnet: &Subnet) -> bool {
     network.subnet == Some(subnet.cidr) && network.gateway == Some(subnet.gateway()) && !network.internal
 }

@@ -1,7 +1,7 @@
-//! Keeps the files that containers have as their `/etc/resolv.conf`.
+//! Manages the files that containers mount as `/etc/resolv.conf`.
 //!
-//! A file is named by the settings of its container, with the placeholders filled and with the command of `jaco run`. The store has
-//! neither, so the containers tell which files are theirs.
+//! A file's name is derived from its container's settings, including expanded placeholders and the `jaco run` command.
+//! The cluster state has neither, so the containers themselves show which files are in use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,8 @@ use crate::shared::Shared;
 
 pub(crate) struct ResolverFiles {
     shared: Arc<Shared>,
-    /// The files for which a container may still appear, and when each was written. Held while such a file is written, and while files are removed.
+    /// The files whose container may still appear, and when each was written. Locked while such a file is written and
+    /// while files are removed.
     reserved: Mutex<BTreeMap<PathBuf, Instant>>,
 }
 
@@ -29,7 +30,8 @@ impl ResolverFiles {
         ResolverFiles { shared, reserved: Mutex::default() }
     }
 
-    /// Writes the file of a container that is about to be created or started; `None` when it has no bridge.
+    /// Writes the file for a container that is about to be created or started. Returns `None` if the container has no
+    /// bridge.
     pub(crate) fn write(
         &self,
         view: &View,
@@ -44,7 +46,7 @@ impl ResolverFiles {
         Ok(Some(path))
     }
 
-    /// Writes the files of a deployment's containers again, because a gateway may have changed.
+    /// Rewrites the files of a deployment's containers, because a gateway may have changed.
     pub(super) fn rewrite(&self, view: &View, deployment: &str) {
         let specs: BTreeMap<PathBuf, _> = {
             let local = self.shared.local.borrow();
@@ -60,14 +62,14 @@ impl ResolverFiles {
         }
     }
 
-    /// Removes the files that no container has, and that none is about to get.
+    /// Removes the files that are neither mounted nor reserved.
     pub(super) fn remove_unused(&self, view: &View) {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
-        // A reservation does not end when a container has the file: that may be another one, which is about to go.
+        // A mounted file stays reserved: it may be mounted by another container that is about to be removed.
         reserved.retain(|_, written| written.elapsed() < RESERVED_FOR);
         let mut mounted: BTreeSet<PathBuf> =
             self.shared.local.borrow().containers().filter_map(|container| self.file_of(container)).collect();
-        // A container that the engine cannot describe is not among those.
+        // The list above omits containers that Docker cannot inspect.
         let replicas = view.on_node::<ReplicaDesired>(self.shared.options.node);
         mounted.extend(replicas.map(|replica| self.file(&replica.deployment, &replica.spec_hash)));
         let files = std::fs::read_dir(self.folder()).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -83,12 +85,12 @@ impl ResolverFiles {
         std::path::absolute(&folder).unwrap_or(folder)
     }
 
-    /// Containers of one deployment with equal settings share a file.
+    /// Containers with identical settings in the same deployment share a file.
     fn file(&self, deployment: &DeploymentName, hash: &SpecHash) -> PathBuf {
         self.folder().join(format!("{deployment}-{hash}{RESOLV_CONF_SUFFIX}"))
     }
 
-    /// Only the name is taken from the engine, which may spell the folder in another way.
+    /// Uses only the file name from Docker, which may report the directory under a different path.
     fn file_of(&self, container: &LocalContainer) -> Option<PathBuf> {
         Some(self.folder().join(Path::new(container.resolv_conf.as_ref()?).file_name()?))
     }

@@ -15,7 +15,7 @@ use crate::testing::{Namespace, TestCluster, scope, service};
 
 const NAME: &str = "jaco_shop__default";
 
-/// A node on which one replica is desired.
+/// A node with one desired replica.
 struct Fixture {
     cluster: TestCluster,
     engine: Arc<FakeEngine>,
@@ -39,7 +39,7 @@ impl Fixture {
             .await
     }
 
-    /// Returns the network afterwards.
+    /// Runs a repair, and returns the resulting network.
     async fn repair(&self) -> Option<Network> {
         let view = self.cluster.view();
         self.bridges.repair_all(&view, view.cluster().unwrap()).await.unwrap();
@@ -118,7 +118,7 @@ async fn a_full_subnet_says_so_and_reservations_end() {
     reserve(61).unwrap();
 }
 
-/// The network gets another subnet while the engine makes a container, so the repair does not know that container.
+/// The network's subnet changes while Docker creates a container, so the repair does not know about that container.
 #[tokio::test]
 async fn a_container_with_an_address_of_an_earlier_subnet_gets_a_new_one_before_it_starts() {
     let fixture = Fixture::new();
@@ -139,8 +139,8 @@ async fn a_container_with_an_address_of_an_earlier_subnet_gets_a_new_one_before_
     assert_eq!(address(), first, "what the node knows of it is out of date");
 }
 
-/// The runtime hands over the spec of a one-off container with its command, and that of a replica with its placeholders filled. So the
-/// store cannot tell the name of the file.
+/// The runtime passes the spec of a one-off container with its command, and the spec of a replica with its placeholders
+/// expanded. The file name therefore cannot be derived from the store.
 fn write_file_of_adjusted_spec(fixture: &Fixture) -> std::path::PathBuf {
     let spec = deployment_spec("shop", [("web", service(1, r#"{"user": "1000"}"#))]);
     fixture.bridges.assignments.files.write(&fixture.cluster.view(), &spec, &spec.services["web"]).unwrap().unwrap()

@@ -1,14 +1,14 @@
-//! Encodes an A record for the name that was asked. Pure.
+//! Encodes an A record for the queried name. Pure.
 //!
-//! Nearly every answer consists of these. The library's general record copies its name and searches the packet for it, which costs more
-//! than finding the addresses.
+//! Nearly every response consists of A records. The DNS library's generic record type copies its name and searches the
+//! packet for it, which costs more than looking up the addresses.
 
 use std::net::Ipv4Addr;
 
 use hickory_proto::ProtoError;
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
 
-/// The bytes of the record (RFC 1035, 4.1.3).
+/// The record in wire format (RFC 1035, 4.1.3).
 pub(super) struct AddressRecord([u8; 16]);
 
 impl AddressRecord {

@@ -1,4 +1,4 @@
-//! Reads a query, answers it from the table, and encodes the reply. Pure.
+//! Parses a DNS query, resolves it from the name table, and encodes the response. Pure.
 
 use std::iter;
 use std::net::Ipv4Addr;
@@ -12,12 +12,12 @@ use jaco_types::Protocol;
 use super::address_record::AddressRecord;
 use super::table::{Client, DOMAIN, NameTable, Target};
 
-/// Seconds for which a client may keep an answer, and the lack of one.
+/// How long a client may cache a response and a negative response, in seconds.
 const TTL: u32 = 5;
 const NEGATIVE_TTL: u32 = 1;
-/// The largest reply over UDP, and the largest query.
+/// Maximum size of a UDP response, and of any query.
 pub(super) const DATAGRAM_BYTES: u16 = 1232;
-/// Maximum number of records in an answer. By rotation every replica appears in some answers.
+/// Maximum number of records in a response. Rotation ensures that every replica appears in some responses.
 const MAX_RECORDS: usize = 1024;
 
 /// A query with exactly one question.
@@ -26,21 +26,22 @@ pub(crate) struct Request {
     metadata: Metadata,
     pub(super) question: Query,
     edns: Option<Edns>,
-    /// The largest reply that the client takes.
+    /// The maximum response size that the client accepts.
     room: u16,
 }
 
 impl Request {
-    /// Reads a packet. The error is the reply to a malformed one, if it deserves any.
+    /// Parses a packet. The error is the response to send for a malformed packet, if any.
     pub(crate) fn read(packet: &[u8], transport: Protocol) -> Result<Request, Option<Vec<u8>>> {
         let &[id_high, id_low, flags, _, ref counts @ ..] = packet.first_chunk::<12>().ok_or(None)?;
-        // A reply to a reply could go back and forth for ever.
+        // Responding to a response could cause an endless loop.
         if flags & 0x80 != 0 {
             return Err(None);
         }
         let refusal =
             |code| Message::error_msg(u16::from_be_bytes([id_high, id_low]), OpCode::Query, code).to_vec().ok();
-        // One question, and at most the record of EDNS. The parser would reserve memory for any number that the header claims.
+        // Allow one question and at most an EDNS record. The parser would allocate memory for any record count that the
+        // header claims.
         let is_plain = matches!(counts, [0, 1, 0, 0, 0, 0, 0, 0 | 1]);
         let message = is_plain.then(|| Message::from_vec(packet).ok()).flatten();
         let mut message = message.ok_or_else(|| refusal(ResponseCode::FormErr))?;
@@ -56,7 +57,8 @@ impl Request {
         Ok(Request { metadata: message.metadata, question, edns: message.edns, room })
     }
 
-    /// The query for an upstream. It has none of the client's options, so that its answer is right for every client.
+    /// Builds the query for an upstream server. It omits the client's options, so that the response is valid for every
+    /// client.
     pub(super) fn for_upstream(&self) -> Message {
         let mut query = Message::new(0, MessageType::Query, OpCode::Query);
         query.metadata.recursion_desired = true;
@@ -67,7 +69,7 @@ impl Request {
         query
     }
 
-    /// The name of the question, in lower case.
+    /// Returns the queried name in lowercase.
     pub(super) fn name(&self) -> String {
         lower_case(&self.question.name)
     }
@@ -79,7 +81,7 @@ impl Request {
         edns
     }
 
-    /// Encodes the reply. It is marked as truncated when records do not fit.
+    /// Encodes the response, and marks it as truncated if the records do not fit.
     pub(super) fn reply(self, content: Content) -> Option<Vec<u8>> {
         let mut packet = Vec::with_capacity(512);
         let mut encoder = BinEncoder::new(&mut packet);
@@ -121,11 +123,11 @@ impl Request {
     }
 }
 
-/// What a reply says.
+/// The content of a response.
 pub(super) enum Content {
     /// The addresses of a name in the table; at least one.
     Addresses(Vec<AddressRecord>),
-    /// The code and the records of this message.
+    /// The response code and the records of this message.
     Other(Message),
 }
 
@@ -142,15 +144,16 @@ pub(super) fn no_such_name() -> Message {
 /// An answer from the table.
 pub(crate) struct Answer<'a> {
     pub(super) content: Content,
-    /// The name that was asked for, in lower case and without the cluster's domain.
+    /// The queried name, in lowercase and without the cluster domain.
     pub(crate) name: String,
-    /// The replicas behind that name, whatever the type of the question.
+    /// The replicas that the name resolves to, regardless of the query type.
     pub(crate) targets: Vec<Target<'a>>,
-    /// It is the name of a service, and has no address for this client.
+    /// Whether the name is a service name that has no address for this client.
     pub(crate) is_miss: bool,
 }
 
-/// The answer from the table; `None` when an upstream must answer. The records are rotated by `rotation` places.
+/// Resolves a query from the table, rotating the records by `rotation` positions. Returns `None` if the query must be
+/// forwarded upstream.
 pub(crate) fn from_table<'a>(
     table: &NameTable,
     client: &'a Client,
@@ -163,7 +166,8 @@ pub(crate) fn from_table<'a>(
         text.strip_suffix(DOMAIN).and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_suffix('.') });
     let name = below_domain.unwrap_or(&text);
     let resolve = |name| client.resolve(name).map(|targets| rotated(targets, rotation));
-    // The name of another deployment's service goes upstream. Otherwise a service `github` in a deployment `com` would block that domain.
+    // Service names from other deployments are forwarded upstream. Otherwise, a service `github` in a deployment `com`
+    // would shadow that domain.
     let is_own_service = |name: &str| {
         table.all_services.contains(name)
             && name.strip_suffix(&client.deployment).is_some_and(|rest| rest.ends_with('.'))
@@ -180,7 +184,7 @@ pub(crate) fn from_table<'a>(
         return Some(Answer { content, name: name.to_owned(), targets, is_miss: false });
     }
     let (kind, records) = if named.is_some() {
-        // The name exists, and has no record of this type.
+        // The name exists, but has no record of this type.
         (*query_type, Some(Vec::new()))
     } else if let Some(address) =
         reversed_address(name).filter(|address| table.inside.iter().any(|range| range.contains(address)))
@@ -217,7 +221,7 @@ pub(crate) fn from_table<'a>(
     Some(Answer { content: Content::Other(answer), name: name.to_owned(), targets: named.unwrap_or_default(), is_miss })
 }
 
-/// Rotates the targets of each distance among themselves.
+/// Rotates each group of targets that have the same distance.
 fn rotated(mut targets: Vec<Target<'_>>, rotation: usize) -> Vec<Target<'_>> {
     for equal in targets.chunk_by_mut(|a, b| a.distance == b.distance) {
         equal.rotate_left(rotation % equal.len());
@@ -239,13 +243,14 @@ fn dns_name(text: &str) -> Option<Name> {
     Name::from_labels(text.split('.').map(str::as_bytes)).ok()
 }
 
-/// The address in `4.3.2.1.in-addr.arpa`.
+/// Parses the address from a name such as `4.3.2.1.in-addr.arpa`.
 fn reversed_address(name: &str) -> Option<Ipv4Addr> {
     let reversed: Ipv4Addr = name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
     Some(u32::from(reversed).swap_bytes().into())
 }
 
-/// The parts of `_8080._tcp.web`. There is no port for a word, as in `_http._tcp.web`.
+/// Parses an SRV name such as `_8080._tcp.web`. The port is `None` if the first label is a word, as in
+/// `_http._tcp.web`.
 fn service_question(name: &str) -> Option<(Option<u16>, Protocol, &str)> {
     let (port, rest) = name.strip_prefix('_')?.split_once("._")?;
     let (protocol, service) = rest.split_once('.')?;
@@ -266,7 +271,8 @@ fn service_records(targets: &[Target<'_>], port: Option<u16>, protocol: Protocol
     records.take(MAX_RECORDS).collect()
 }
 
-/// The record that tells caches how long to keep a negative answer. It belongs to the root, which is above every name.
+/// Returns the SOA record that sets the TTL of a negative response. Its owner is the root, which is an ancestor of
+/// every name.
 fn start_of_authority() -> Record {
     Record::from_rdata(
         Name::root(),

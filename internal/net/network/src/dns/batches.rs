@@ -1,4 +1,5 @@
-//! Reads and sends several datagrams with one system call. Entering the kernel for each took a sixth of the resolver's time.
+//! Receives and sends multiple datagrams per system call. One call per datagram would cost a sixth of the resolver's
+//! time.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::SocketAddrV4;
@@ -11,13 +12,13 @@ use tokio::net::UdpSocket;
 
 use super::answer::DATAGRAM_BYTES;
 
-/// Datagrams in one call. The first reply of a batch waits until the last one is made.
+/// Maximum number of datagrams per call. The first response in a batch waits until the last one is built.
 pub(super) const BATCH: usize = 16;
 
-/// The client's address, and the bytes.
+/// The client's address and the payload.
 pub(super) type Datagram = (SocketAddrV4, Vec<u8>);
 
-/// Room for one batch of queries.
+/// Receive buffers for one batch of queries.
 pub(super) struct Inbox(Vec<[u8; DATAGRAM_BYTES as usize]>);
 
 impl Inbox {
@@ -25,7 +26,7 @@ impl Inbox {
         Inbox(vec![[0; DATAGRAM_BYTES as usize]; BATCH])
     }
 
-    /// Takes one batch without waiting. It is an error if nothing has arrived.
+    /// Receives one batch without blocking. Fails if nothing has arrived.
     pub(super) fn receive(&mut self, socket: &UdpSocket) -> io::Result<Vec<Datagram>> {
         let mut headers = MultiHeaders::<SockaddrIn>::preallocate(BATCH, None);
         let mut slices: Vec<[IoSliceMut<'_>; 1]> = self.0.iter_mut().map(|buffer| [IoSliceMut::new(buffer)]).collect();
@@ -38,7 +39,8 @@ impl Inbox {
     }
 }
 
-/// Sends without waiting. A reply that the kernel refuses is lost, and its client asks again; the others are still sent.
+/// Sends without blocking. If the kernel rejects a response, it is dropped and its client retries; the others are still
+/// sent.
 pub(super) fn send(socket: &UdpSocket, replies: &[Datagram]) {
     let mut parts: Vec<_> = replies
         .iter()

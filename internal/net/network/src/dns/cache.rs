@@ -1,4 +1,4 @@
-//! Keeps the answers of upstreams until their records expire, within a fixed amount of memory. Pure: time is an input.
+//! Caches upstream DNS responses until their records expire, in a bounded amount of memory. Pure: the time is an input.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RData;
 
-/// Memory of each of the two generations, and the bytes that an entry costs beside its packets.
+/// The memory budget of each of the two generations, and the overhead of an entry in addition to its packets.
 const GENERATION_BYTES: usize = 1 << 20;
 const ENTRY_BYTES: usize = 256;
-/// No answer is kept for more seconds than this.
+/// Maximum time that a response is cached, in seconds.
 const MAX_TTL: u32 = 300;
 
-/// The upstreams, and the encoded query. A container with upstreams of its own thus cannot put an answer into the cache of others.
+/// The upstream servers and the encoded query. Including the servers prevents a container with its own upstreams from
+/// poisoning the cache for others.
 pub(super) type Key = (Vec<SocketAddr>, Vec<u8>);
 
 struct Entry {
@@ -22,7 +23,7 @@ struct Entry {
     life: Duration,
 }
 
-/// When the newer generation is full, the older one is dropped.
+/// A two-generation cache. When the newer generation is full, the older one is dropped.
 #[derive(Default)]
 pub(super) struct Cache {
     newer: HashMap<Key, Entry>,
@@ -31,7 +32,7 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The answer, with the time that is left in each record.
+    /// Returns the cached response, with each record's TTL reduced to its remaining time.
     pub(super) fn get(&self, key: &Key, now: Instant) -> Option<Message> {
         let entry = self.newer.get(key).or_else(|| self.older.get(key))?;
         let age = Some(now.duration_since(entry.stored)).filter(|age| *age < entry.life)?;

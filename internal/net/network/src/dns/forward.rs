@@ -1,4 +1,4 @@
-//! Asks the upstreams for names outside of the cluster, one upstream after the other.
+//! Forwards queries for external names to the upstream DNS servers, trying each in order.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,13 +16,13 @@ use super::resolv_conf::HostResolver;
 use super::table::Client;
 use crate::local::ipv4;
 
-/// The host's file is read again when a query finds the last reading older than this.
+/// A query reloads the host's `resolv.conf` if the cached copy is older than this.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Forwarder {
-    /// `dns.forwarders`; empty for the upstreams of the host.
+    /// `dns.forwarders`; empty to use the host's upstream servers.
     configured: Vec<SocketAddr>,
-    /// Time limit of one upstream.
+    /// The timeout for each upstream server.
     timeout: Duration,
     of_host: Mutex<Option<(Instant, HostResolver)>>,
     cache: Mutex<Cache>,
@@ -33,7 +33,8 @@ impl Forwarder {
         Forwarder { configured, timeout, of_host: Mutex::default(), cache: Mutex::default() }
     }
 
-    /// The upstreams of a client. A container with only internal networks must not use the node's: its queries would carry data out.
+    /// Returns a client's upstream servers. A container with only internal networks must not use the node's servers,
+    /// because its queries could exfiltrate data.
     pub(super) fn upstreams(&self, client: &Client, inside: &[Ipv4Net]) -> Vec<SocketAddr> {
         if !client.upstreams.is_empty() || !client.has_way_out() {
             return client.upstreams.clone();
@@ -46,7 +47,7 @@ impl Forwarder {
         self.host().servers.into_iter().filter(is_outside).map(|server| (server, 53).into()).collect()
     }
 
-    /// The search domains of a client.
+    /// Returns a client's search domains.
     pub(super) fn search(&self, client: &Client) -> Vec<String> {
         if client.search.is_empty() { self.host().search } else { client.search.clone() }
     }
@@ -89,7 +90,7 @@ impl Forwarder {
     }
 }
 
-/// Asks over UDP from a new random port, and again over TCP when the answer is truncated.
+/// Sends a query over UDP from a new random port, and retries over TCP if the response is truncated.
 async fn ask(upstream: SocketAddr, query: &Message) -> io::Result<Message> {
     let packet = query.to_vec().map_err(io::Error::other)?;
     let any: IpAddr = if upstream.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -116,7 +117,7 @@ fn answer_to(query: &Message, packet: &[u8]) -> Option<Message> {
     if is_answer && answer.queries == query.queries { Some(answer) } else { None }
 }
 
-/// Reads a message from a TCP stream, where each follows its length.
+/// Reads a length-prefixed message from a TCP stream.
 pub(super) async fn read_frame(stream: &mut TcpStream, limit: u16) -> io::Result<Vec<u8>> {
     let length = Some(stream.read_u16().await?).filter(|length| *length <= limit).ok_or(io::ErrorKind::InvalidData)?;
     let mut packet = vec![0; length.into()];

@@ -1,4 +1,5 @@
-//! Connects the resolver with the redirects: it tells them its answers, and holds back one that they would still lead elsewhere.
+//! Reports the resolver's responses to the redirector, and delays a response while an outdated redirect would misroute
+//! its addresses.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -12,11 +13,11 @@ use crate::redirects::{HeldAddresses, Redirects, mislead};
 #[derive(Clone, Default)]
 pub(crate) struct GivenAnswers {
     pub(crate) held: watch::Sender<HeldAddresses>,
-    /// The redirects in force, by the engine's ids of their containers.
+    /// The applied redirects, by container ID.
     pub(crate) redirects: watch::Sender<HashMap<String, Redirects>>,
 }
 
-/// An answer with an address that had another meaning for its container, and still has that redirect.
+/// A response that must wait, because its container still has a redirect for an earlier use of one of its addresses.
 pub(super) struct Early {
     container: String,
     addresses: Vec<Ipv4Addr>,
@@ -29,7 +30,7 @@ impl Early {
 }
 
 impl GivenAnswers {
-    /// Takes note of the addresses in an answer, which must wait if there is a result.
+    /// Records the addresses in a response. Returns `Some` if the response must be delayed.
     pub(super) fn note(&self, client: &Client, name: &str, targets: &[Target<'_>]) -> Option<Early> {
         self.held.send_if_modified(|held| held.note(client, name, targets));
         let all = self.redirects.borrow();
@@ -38,7 +39,7 @@ impl GivenAnswers {
         Some(Early { container: client.container.clone(), addresses }).filter(|early| early.is_misled_by(&all))
     }
 
-    /// Waits until the addresses of the answer lead to their replicas.
+    /// Waits until no redirect diverts the response's addresses from their replicas.
     pub(super) async fn until_right(&self, early: Early) {
         drop(self.redirects.subscribe().wait_for(|all| !early.is_misled_by(all)).await);
     }

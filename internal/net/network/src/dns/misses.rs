@@ -1,18 +1,19 @@
-//! Keeps the name of a service that has no address from being looked up below a search domain. Pure.
+//! Prevents the name of a service without an address from being resolved under a search domain. Pure.
 //!
-//! After any answer without an address, the C library goes on to `db.corp.example`, which a wildcard may lead anywhere. That question
-//! cannot be told from one that a program asks on purpose, except by the miss just before it.
+//! After any response without an address, the C library tries `db.corp.example` next, which a wildcard record may
+//! resolve to any host. Only the preceding miss distinguishes that query from one that an application sends
+//! deliberately.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-/// The questions of one lookup follow each other at once.
+/// The queries of one lookup arrive in quick succession.
 const ONE_LOOKUP: Duration = Duration::from_secs(2);
-/// Maximum number of misses that are remembered.
+/// Maximum number of misses to track.
 const MAX_MISSES: usize = 4096;
 
-/// The recent misses, by the address that has asked and the name.
+/// Recent misses, by source address and name.
 #[derive(Debug, Default)]
 pub(super) struct Misses(HashMap<(Ipv4Addr, String), Instant>);
 
@@ -26,7 +27,7 @@ impl Misses {
         }
     }
 
-    /// Whether a name is one that has just been missed, with a search domain behind it.
+    /// Whether `name` is a recently missed name followed by a search domain.
     pub(super) fn is_continued_by(&self, source: Ipv4Addr, name: &str, search: &[String], now: Instant) -> bool {
         search.iter().any(|domain| {
             let domain = domain.trim_end_matches('.').to_ascii_lowercase();

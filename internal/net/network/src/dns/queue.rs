@@ -1,7 +1,8 @@
-//! Reads queries from the UDP socket, and keeps one network from filling the queue that all networks share.
+//! Reads queries from the UDP socket, and prevents one network from flooding the receive queue that all networks share.
 //!
-//! A fixed rate would slow down honest clients on a fast node, and protect nobody on a slow one. So nothing is limited until the queue is
-//! about half full. Then a socket filter drops the queries of the subnet with the largest part in it, for a second.
+//! A fixed rate limit would throttle legitimate clients on a fast node and protect nobody on a slow one. Nothing is
+//! therefore limited until the queue is about half full. A socket filter then drops queries from the busiest subnet for
+//! one second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,9 +16,10 @@ use tokio::time::{Instant, timeout_at};
 use super::answer::DATAGRAM_BYTES;
 use super::batches::{Datagram, Inbox};
 
-/// The size that is asked for the queue; the kernel grants twice as much. It also holds the queries that arrive during a restart.
+/// The requested receive buffer size, which the kernel doubles. The buffer also holds the queries that arrive during a
+/// restart.
 pub(super) const QUEUE_BYTES: usize = 2 << 20;
-/// The kernel's own memory for each datagram in the queue, roughly.
+/// Approximate kernel overhead per queued datagram.
 const OVERHEAD_BYTES: usize = 1024;
 const MUTED_FOR: Duration = Duration::from_secs(1);
 const SUBNET_MASK: u32 = u32::MAX << (32 - Subnet::PREFIX);
@@ -25,14 +27,14 @@ const SUBNET_MASK: u32 = u32::MAX << (32 - Subnet::PREFIX);
 pub(super) struct Queue<'a> {
     socket: &'a UdpSocket,
     inbox: Inbox,
-    /// The first address of each muted subnet, and the time at which it is heard again.
+    /// The first address of each muted subnet, and when it is unmuted.
     muted: BTreeMap<u32, Instant>,
-    /// A full queue before this time comes from a restart, not from a flood.
+    /// Before this time, a full queue is the backlog from a restart and not a flood.
     mutes_from: Instant,
 }
 
 impl<'a> Queue<'a> {
-    /// Replaces the filter that a previous daemon has left on the socket.
+    /// Replaces any filter that a previous daemon left on the socket.
     pub(super) fn new(socket: &'a UdpSocket) -> Self {
         let queue =
             Queue { socket, inbox: Inbox::new(), muted: BTreeMap::new(), mutes_from: Instant::now() + MUTED_FOR };
@@ -40,7 +42,7 @@ impl<'a> Queue<'a> {
         queue
     }
 
-    /// Waits, and returns the datagrams that have arrived; there may be none.
+    /// Waits for datagrams and returns those that have arrived, which may be none.
     pub(super) async fn read(&mut self) -> Vec<Datagram> {
         self.wait().await;
         let mut datagrams = Vec::new();
@@ -66,7 +68,7 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// The filter drops oversized datagrams, and those of muted subnets.
+    /// Attaches a filter that drops oversized datagrams and those from muted subnets.
     fn set_filter(&self) {
         let step = |code: u32, value| SockFilter::new(code as u16, 0, 0, value);
         let drop_if = |test: u32, value| [SockFilter::new((BPF_JMP | test) as u16, 0, 1, value), step(BPF_RET, 0)];
@@ -111,7 +113,7 @@ mod tests {
         let [loud, quiet] =
             namespace.inside(|| ["127.0.0.2:0", "127.0.0.66:0"].map(|from| std::net::UdpSocket::bind(from).unwrap()));
         let mut queue = Queue::new(&socket);
-        // Returns how many datagrams of the loud client arrive before that of the quiet one.
+        // Returns how many datagrams from the flooding client arrive before the one from the quiet client.
         let mut heard = async |count| {
             for client in std::iter::repeat_n(&loud, count).chain([&quiet]) {
                 client.send_to(b"query", "127.0.0.1:653").unwrap();

@@ -1,22 +1,22 @@
-//! Limits the queries and connections that wait in the resolver, for each network and in all.
+//! Limits the resolver's pending queries and connections, per network and in total.
 //!
-//! The limit is for a network and not for an address, because a container can send from every address of its subnet.
+//! The limit applies per network and not per address, because a container can send from any address in its subnet.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ipnet::Ipv4Net;
 
-/// The limit of one network.
+/// Maximum number of permits per network.
 pub(super) const PER_NETWORK: usize = 256;
-/// Above this number in all, a network gets only [`RESERVED`] permits. So a few networks cannot use up the permits of the others.
+/// Above this total, each network is limited to [`RESERVED`] permits, so that a few networks cannot starve the others.
 const CROWDED: usize = 1024;
 const RESERVED: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Quotas(Arc<Mutex<HashMap<Ipv4Net, usize>>>);
 
-/// Counts against the quota of a network until it is dropped.
+/// Counts against a network's quota until it is dropped.
 pub(super) struct Permit(Arc<Mutex<HashMap<Ipv4Net, usize>>>, Ipv4Net);
 
 impl Quotas {

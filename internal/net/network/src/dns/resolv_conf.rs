@@ -1,4 +1,4 @@
-//! Reads the host's `resolv.conf`, and writes those of containers.
+//! Reads the host's `resolv.conf`, and writes the containers' `resolv.conf` files.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -10,7 +10,7 @@ use jaco_types::ContainerSpec;
 
 use super::table::DOMAIN;
 
-/// The engine's resolver, which exists only inside containers.
+/// Docker's embedded DNS server, which exists only inside containers.
 pub(crate) const OF_ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// Maximum number of search domains, and of options, in a container's file.
 const MAX_WORDS: usize = 32;
@@ -27,8 +27,8 @@ impl HostResolver {
         HostResolver::of(&read("/etc/resolv.conf"), &read("/run/systemd/resolve/resolv.conf"))
     }
 
-    /// `behind_stub` is the file in which systemd-resolved names its own upstreams. It is the last resort: only the stub knows the
-    /// names of a VPN.
+    /// Parses the host's configuration. `behind_stub` is the file in which systemd-resolved lists its own upstream
+    /// servers. It is only a fallback, because only the stub resolves VPN names.
     pub(super) fn of(text: &str, behind_stub: &str) -> Self {
         let own = HostResolver::parse(text);
         let behind_stub = HostResolver::parse(behind_stub);
@@ -50,8 +50,8 @@ impl HostResolver {
     }
 }
 
-/// The file of a container. With `ndots:0` the name of a service is tried before any search domain. With another `ndots`
-/// the cluster's domain is the first of them.
+/// Renders a container's `resolv.conf`. With `ndots:0`, a service name is tried before any search domain. With a custom
+/// `ndots`, the cluster domain is the first search domain.
 pub(crate) fn text(gateway: Ipv4Addr, container: &ContainerSpec, host: &HostResolver) -> String {
     let words = |texts: &[String]| -> String {
         let words =

@@ -1,6 +1,7 @@
-//! Serves DNS on a thread of its own, so that a flood of queries cannot slow down the rest of the daemon.
+//! Serves DNS on a dedicated thread, so that a query flood cannot slow down the rest of the daemon.
 //!
-//! One pair of sockets serves all bridges: the firewall leads port 53 of each gateway to it. The source address tells which container asks.
+//! One pair of sockets serves all bridges: the firewall redirects port 53 of each gateway to it. The source address
+//! identifies the querying container.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,21 +28,21 @@ use super::quotas::Quotas;
 use super::table::{Client, NameTable};
 use crate::local::ipv4;
 
-/// Longest wait of a query for the routes or the redirects of its container. It is shorter than the time after which clients ask again.
+/// How long a query waits for its container's routes or redirects. This is shorter than the clients' retry timeout.
 const ROUTES_LIMIT: Duration = Duration::from_secs(2);
-/// A TCP connection is closed when it sends no query, or takes no reply, for this long.
+/// A TCP connection is closed if it sends no query, or reads no response, for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
-/// Time for forwarded queries at a stop.
+/// How long forwarded queries may take to finish during shutdown.
 const STOP_LIMIT: Duration = Duration::from_millis(200);
-/// Pause after the system had no descriptor for a new connection.
+/// The delay after the system runs out of file descriptors for new connections.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The sockets of the resolver.
+/// The resolver's sockets.
 #[derive(Debug)]
 pub struct DnsSockets {
-    /// For UDP.
+    /// The UDP socket.
     pub udp: std::net::UdpSocket,
-    /// For TCP.
+    /// The TCP listener.
     pub tcp: std::net::TcpListener,
 }
 
@@ -60,7 +61,7 @@ impl DnsSockets {
     }
 }
 
-/// Owns the thread, and ends it when it is dropped.
+/// Owns the resolver thread, and stops it when dropped.
 pub(crate) struct Resolver {
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
@@ -130,7 +131,7 @@ impl Server {
                 let mut replies = Vec::with_capacity(batch.len());
                 for (from, packet) in batch {
                     replies.extend(self.handle_datagram(packet, (*from).into(), waiting).map(|reply| (*from, reply)));
-                    // Forwarded queries and TCP clients are served even if the queue is never empty.
+                    // Yield, so that forwarded queries and TCP clients are served even if the queue never empties.
                     tokio::task::coop::consume_budget().await;
                 }
                 batches::send(&self.udp, &replies);
@@ -138,7 +139,7 @@ impl Server {
         }
     }
 
-    /// Returns the reply, if it is known at once. A stranger gets none.
+    /// Returns the response if it is available immediately. An unknown source receives no response.
     fn handle_datagram(
         self: &Arc<Self>,
         packet: &[u8],
@@ -168,7 +169,7 @@ impl Server {
         None
     }
 
-    /// A reply that cannot be sent now is lost, and the client asks again.
+    /// Drops a response that cannot be sent immediately; the client retries.
     fn send(&self, reply: Option<Vec<u8>>, to: SocketAddr) {
         let _lost = reply.map(|reply| socket2::SockRef::from(&self.udp).send_to(&reply, &to.into()));
     }
@@ -206,7 +207,7 @@ impl Server {
                 Err(refusal) => refusal,
             };
             timeout(IDLE_LIMIT, write_frame(&mut stream, &reply.ok_or(io::ErrorKind::InvalidData)?)).await??;
-            // A connection with many queries in its buffer must not keep the other clients waiting.
+            // A connection with many buffered queries must not starve the other clients.
             tokio::task::yield_now().await;
         }
     }
@@ -215,7 +216,7 @@ impl Server {
         self.misses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The answer that needs no upstream, and what it must wait for.
+    /// Resolves a query without an upstream server. Also returns what the response must wait for.
     fn answer_locally(
         &self,
         table: &NameTable,
@@ -253,7 +254,8 @@ impl Server {
         let is_foreign_service = table.all_services.contains(&request.name());
         drop(table);
         let mut answer = self.forwarder.resolve(upstreams, request).await;
-        // A router may know one word. Otherwise it is most likely a service to come, whose absence must not be cached for long.
+        // A router may resolve a single-label name. Otherwise, it is most likely a service that does not exist yet, so
+        // the negative response must not be cached for long.
         let is_word = !request.name().is_empty() && !request.name().contains('.');
         if is_word && answer.answers.is_empty() {
             let mut own = answer::no_such_name();
@@ -270,7 +272,8 @@ impl Server {
     }
 }
 
-/// A counter would not do: a client that asks for A and AAAA alternately would see only every second rotation.
+/// Returns a random rotation. With a counter, a client that alternates A and AAAA queries would see only every second
+/// rotation.
 fn random_rotation() -> usize {
     rand::random::<u16>().into()
 }

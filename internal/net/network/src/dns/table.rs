@@ -1,4 +1,4 @@
-//! Defines the table from which the resolver answers, and looks up names in it. Pure. All names in it are lower case.
+//! Defines the resolver's name table and looks up names in it. Pure. All names in the table are lowercase.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -9,66 +9,67 @@ use jaco_types::Protocol;
 
 use crate::local::Run;
 
-/// The domain below which the cluster's names are found too.
+/// The domain under which cluster names also resolve.
 pub(crate) const DOMAIN: &str = "jaco.internal";
 
 #[derive(Debug, Default)]
 pub(crate) struct NameTable {
-    /// The containers of this node, by each of their addresses.
+    /// This node's containers, by each of their addresses.
     pub(crate) by_address: HashMap<Ipv4Addr, Arc<Client>>,
-    /// The subnets of this node by their first address, each with the client that stands for its unknown containers.
+    /// This node's subnets by their first address, each with a fallback client for its unknown containers.
     pub(crate) by_subnet: BTreeMap<Ipv4Addr, (Ipv4Net, Arc<Client>)>,
     /// `<service>.<deployment>` of every service in the cluster.
     pub(crate) all_services: HashSet<String>,
-    /// All addresses of the cluster. Their reverse names are never forwarded.
+    /// All address ranges of the cluster. Reverse lookups for them are never forwarded.
     pub(crate) inside: Vec<Ipv4Net>,
-    /// The address blocks of the nodes whose replicas the leader has given up, and of those among them that are lost. This node is
-    /// abandoned only while its engine does not respond, and never lost.
+    /// The address blocks of the nodes whose replicas the leader has abandoned, and of the subset of those nodes that
+    /// are lost. This node counts as abandoned only while its Docker daemon is unresponsive, and never as lost.
     pub(crate) abandoned: Vec<Ipv4Net>,
     pub(crate) lost: Vec<Ipv4Net>,
     /// The blocks of the other nodes that are suspect or lost.
     pub(crate) troubled: BTreeSet<Ipv4Net>,
-    /// When this node came back from being down; `None` if that was long ago.
+    /// When this node recovered from being down; `None` if that was long ago.
     pub(crate) own_return: Option<u64>,
-    /// The engine's ids of all containers of this node; `None` until the engine has listed them.
+    /// The IDs of all containers on this node; `None` until Docker has listed them.
     pub(crate) containers: Option<HashSet<String>>,
-    /// Those of them that run.
+    /// The running containers.
     pub(crate) running: Vec<(Run, Arc<Client>)>,
 }
 
-/// A container that asks.
+/// A container that sends DNS queries.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
-    /// The engine's id; empty for a container that is not known.
+    /// The container ID; empty for an unknown container.
     pub(crate) container: String,
     pub(crate) deployment: String,
     pub(crate) service: String,
     pub(crate) replica: String,
     pub(crate) addresses: Vec<Ipv4Addr>,
-    /// Its address in the network of its default route, and the gateway there.
+    /// Its address and gateway in the network that has its default route.
     pub(crate) way_to_resolver: Option<(Ipv4Addr, Ipv4Addr)>,
-    /// The zones of its networks, first that of its default route.
+    /// The zones of its networks, starting with the network that has its default route.
     pub(crate) zones: Vec<Arc<Zone>>,
-    /// Its `links`: services by their aliases.
+    /// Its `links`: service names by alias.
     pub(crate) links: HashMap<String, String>,
-    /// Its `dns`; empty for the upstreams of the node.
+    /// Its `dns` setting; empty to use the node's upstream servers.
     pub(crate) upstreams: Vec<SocketAddr>,
-    /// Its `dns_search`; empty for the search domains of the node.
+    /// Its `dns_search` setting; empty to use the node's search domains.
     pub(crate) search: Vec<String>,
-    /// It has several networks and no routes yet. A connection that it opened now would have the wrong source address, and hang.
+    /// Whether it has several networks but no routes yet. A connection opened in this state would use the wrong source
+    /// address and hang.
     pub(crate) waits_for_routes: bool,
-    /// It has no zones, and so gets only the answers of the upstreams.
+    /// Whether it is a sandbox, which has no zones and receives only upstream responses.
     pub(crate) is_sandbox: bool,
 }
 
-/// The names of one scope.
+/// The DNS names in one network.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Zone {
-    /// The scope's subnet on this node.
+    /// The network's subnet on this node.
     pub(crate) subnet: Ipv4Net,
     internal: bool,
     services: Vec<Service>,
-    /// For each name: positions in `services`, each with the position of one replica or `None` for all.
+    /// For each name: indexes into `services`, each with the index of one replica, or `None` for all replicas.
     names: HashMap<String, Vec<(usize, Option<usize>)>>,
 }
 
@@ -84,33 +85,34 @@ pub(crate) struct Service {
 pub(crate) struct Replica {
     pub(crate) id: String,
     pub(crate) index: String,
-    /// Its address in the zone's scope; `None` while it must get no traffic.
+    /// Its address in the zone's network; `None` while it must not receive traffic.
     pub(crate) serving: Option<(Distance, Ipv4Addr)>,
-    /// Its address while it is up and does not serve.
+    /// Its address while it is running but not serving.
     pub(crate) starting: Option<(Distance, Ipv4Addr)>,
-    /// Its `hostname`, if that has placeholders.
+    /// Its `hostname`, if that contains placeholders.
     pub(crate) hostname: Option<String>,
 }
 
 /// Where a replica runs, nearest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Distance {
-    /// The container that asks. A program that binds to its service's name takes the first address.
+    /// The querying container. An application that binds to its service name uses the first address.
     Own,
     Local,
     Remote,
-    /// Its node is [`jaco_types::Reachability::Suspect`]. Its containers may still answer, so they are named when no others are left.
+    /// Its node is [`jaco_types::Reachability::Suspect`]. Its containers may still respond, so they are returned if no
+    /// others are left.
     Unreachable,
 }
 
-/// A replica that a name stands for.
+/// A replica that a name resolves to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) service: &'a Service,
     pub(crate) replica: &'a Replica,
     pub(crate) distance: Distance,
     pub(crate) address: Ipv4Addr,
-    /// Whether the name is that of this one replica.
+    /// Whether the name refers to this replica alone.
     pub(crate) is_of_one: bool,
 }
 
@@ -120,11 +122,11 @@ impl Target<'_> {
     }
 }
 
-/// The replicas of one service that a name stands for, whether or not they have an address.
+/// The replicas of one service that a name refers to, whether or not they have an address.
 struct Named<'a> {
     service: &'a Service,
     replicas: &'a [Replica],
-    /// Whether the name is that of one replica.
+    /// Whether the name refers to a single replica.
     is_of_one: bool,
 }
 
@@ -135,10 +137,10 @@ impl NameTable {
         self.by_address.extend(client.addresses.iter().map(|address| (*address, Arc::clone(&client))));
     }
 
-    /// The owner of a source address, and its subnet; `None` for a stranger.
+    /// Returns the client with this source address and its subnet, or `None` for an unknown source.
     pub(crate) fn client(&self, source: Ipv4Addr) -> Option<(&Client, Ipv4Net)> {
         let (_, (subnet, unknown)) = self.by_subnet.range(..=source).next_back()?;
-        // Strangers share a bridge of sandboxes, and none can forge its source. So each has a quota of its own.
+        // Unrelated sandboxes share a bridge and cannot spoof their source address, so each has its own quota.
         let own = if unknown.is_sandbox { source.into() } else { *subnet };
         subnet.contains(&source).then(|| (&**self.by_address.get(&source).unwrap_or(unknown), own))
     }
@@ -166,7 +168,7 @@ impl Zone {
         self.services.push(service);
     }
 
-    /// What a name stands for, in each service that has it.
+    /// Returns the replicas that a name refers to, for each service that has the name.
     fn named(&self, name: &str) -> impl Iterator<Item = Named<'_>> + use<'_> {
         self.names.get(name).into_iter().flatten().filter_map(|(service, replica)| {
             let service = self.services.get(*service)?;
@@ -180,7 +182,8 @@ impl Zone {
 }
 
 impl Client {
-    /// Whether any of its networks leads out of the cluster. The firewall lets only such sandboxes ask.
+    /// Whether any of its networks can reach outside the cluster. The firewall admits queries only from sandboxes that
+    /// can.
     pub(crate) fn has_way_out(&self) -> bool {
         self.is_sandbox || self.zones.iter().any(|zone| !zone.internal)
     }
@@ -189,21 +192,24 @@ impl Client {
         service.name == self.service && service.deployment == self.deployment
     }
 
-    /// `<service>.<deployment>` of every service in its networks.
+    /// Returns `<service>.<deployment>` for every service in its networks.
     pub(crate) fn service_names(&self) -> impl Iterator<Item = String> {
         let services = self.zones.iter().flat_map(|zone| &zone.services);
         services.map(|service| format!("{}.{}", service.name, service.deployment))
     }
 
-    /// A container with a way out asks on that network. A query in its name from an internal one may be forged by a neighbour.
+    /// Whether a query from this subnet may be forwarded. A container with external access queries through that
+    /// network, so a query with its address in an internal network may be spoofed by a neighbor.
     pub(crate) fn may_forward_from(&self, subnet: Ipv4Net) -> bool {
         let is_from_way_out = self.is_sandbox || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal);
         is_from_way_out || !self.has_way_out()
     }
 
-    /// The replicas behind a name, nearest first; `None` when no network of the client has the name.
+    /// Returns the replicas that a name resolves to, nearest first, or `None` if none of the client's networks has the
+    /// name.
     ///
-    /// A name of the client's own deployment wins, so that another deployment in an external network cannot take it over.
+    /// Names from the client's own deployment take precedence, so that another deployment in an external network cannot
+    /// hijack them.
     pub(crate) fn resolve(&self, name: &str) -> Option<Vec<Target<'_>>> {
         let name = self.links.get(name).map_or(name, String::as_str);
         let of_own = |service: &Service| service.deployment == self.deployment;
@@ -221,13 +227,14 @@ impl Client {
         Some(targets)
     }
 
-    /// The targets in the first zone that has any.
+    /// Returns the targets from the first zone that has any.
     fn search(&self, name: &str, counts: impl Fn(&Service) -> bool) -> Option<Vec<Target<'_>>> {
         let mut found = None;
         for zone in &self.zones {
             let own = self.addresses.iter().find(|address| zone.subnet.contains(*address));
             for Named { service, replicas, is_of_one } in zone.named(name).filter(|named| counts(named.service)) {
-                // Services whose health checks call each other would never become healthy without the starting replicas.
+                // Include starting replicas, or services whose health checks call each other would never become
+                // healthy.
                 let none_serves = replicas.iter().all(|replica| replica.serving.is_none());
                 let place = |replica: &Replica| match own {
                     Some(own) if replica.id == self.replica => Some((Distance::Own, *own)),
@@ -244,7 +251,7 @@ impl Client {
         found
     }
 
-    /// The replica with this address, in a network of the client.
+    /// Returns the replica with this address in one of the client's networks.
     pub(crate) fn reverse(&self, address: Ipv4Addr) -> Option<Target<'_>> {
         let services = self.zones.iter().flat_map(|zone| &zone.services);
         let mut targets = services.flat_map(|service| {

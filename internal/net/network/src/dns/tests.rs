@@ -17,13 +17,13 @@ fn query(name: &str, kind: RecordType) -> Vec<u8> {
     Message::query().add_query(Query::query(Name::from_ascii(name).unwrap(), kind)).to_vec().unwrap()
 }
 
-/// The records of an answer as text, or its code when it has none.
+/// Returns the records of a response as text, or its response code if it has none.
 fn shown(answer: &Message) -> String {
     let records: Vec<String> = answer.answers.iter().map(|record| record.data.to_string()).collect();
     if records.is_empty() { format!("{:?}", answer.metadata.response_code) } else { records.join(" ") }
 }
 
-/// Asks as `shop-web-0`.
+/// Sends a query as `shop-web-0`.
 fn ask(cluster: &TestCluster, name: &str, kind: RecordType, rotation: usize) -> String {
     let table = cluster.world(&Default::default()).names;
     let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();

@@ -1,6 +1,8 @@
-//! Lets our packets through the chains of the engine and of ufw. A packet must pass every table, so an accept in ours is not enough.
+//! Adds accept rules for JACO's traffic to the Docker and ufw chains. A packet must pass every table, so accepting it
+//! in JACO's table is not enough.
 //!
-//! The `iptables` program writes these rules. A rule that it could not read back would make the engine lose its own chains.
+//! The rules are written with the `iptables` command. If `iptables` could not read a rule back, Docker would lose its
+//! own chains.
 
 use std::io;
 use std::process::{Output, Stdio};
@@ -8,7 +10,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-/// Time limit of one run of the program, which waits for the lock of the legacy backend.
+/// The timeout for one `iptables` call, which waits for the legacy backend's lock.
 const LIMIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Rule {
@@ -17,7 +19,7 @@ pub(super) struct Rule {
     matches: &'static str,
 }
 
-/// Our own table has judged each of these packets before, or does so afterwards.
+/// JACO's own table filters each of these packets, either before or after these rules.
 pub(super) const RULES: [Rule; 6] = [
     Rule { table: "filter", chain: "DOCKER-USER", matches: "-i jaco0 -o jaco-+" },
     Rule { table: "filter", chain: "DOCKER-USER", matches: "-o jaco-+ -m conntrack --ctstate DNAT" },
@@ -25,7 +27,7 @@ pub(super) const RULES: [Rule; 6] = [
     Rule { table: "filter", chain: "INPUT", matches: "-i jaco0 -p icmp" },
     // `SANDBOX_RELAY_PORT`
     Rule { table: "filter", chain: "INPUT", matches: "-i jaco0 -p tcp -m tcp --dport 654" },
-    // From version 28 on, the engine drops packets for a container that do not come from its bridge.
+    // Docker 28 and later drops packets for a container that do not come from its bridge.
     Rule { table: "raw", chain: "PREROUTING", matches: "-i jaco0" },
 ];
 
@@ -41,7 +43,7 @@ pub(crate) async fn ensure() -> io::Result<()> {
         if rule.run("-C").await?.status.success() {
             continue;
         }
-        // This fails when the chain exists. An engine that starts later keeps the chain with its rules.
+        // This fails if the chain exists. If Docker starts later, it keeps the chain and its rules.
         iptables(&format!("-t {} -N {}", rule.table, rule.chain)).await?;
         let inserted = rule.run("-I").await?;
         if !inserted.status.success() {
@@ -51,7 +53,8 @@ pub(crate) async fn ensure() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the chain exists into which the engine writes the rules of each new network. It makes that only when it starts.
+/// Whether the chain exists to which Docker adds the rules for each new network. Docker creates this chain only at
+/// startup.
 pub(crate) async fn has_engine_chain() -> io::Result<bool> {
     let listed = iptables("-t nat -S DOCKER").await?;
     match listed.status.code() {
@@ -65,7 +68,7 @@ pub(crate) async fn has_engine_chain() -> io::Result<bool> {
 pub(crate) async fn remove() -> io::Result<()> {
     for rule in &RULES {
         let deleted = rule.run("-D").await?;
-        // Status 1 and 2 mean that there is no such rule or chain.
+        // Exit codes 1 and 2 mean that the rule or chain does not exist.
         if !matches!(deleted.status.code(), Some(0..=2)) {
             return Err(io::Error::other(String::from_utf8_lossy(&deleted.stderr).trim().to_owned()));
         }

@@ -1,7 +1,7 @@
-//! Makes the kernel forget flows that it passes to the wrong container.
+//! Deletes conntrack entries that forward a flow to the wrong container.
 //!
-//! A flow keeps its first translation while its client goes on sending. Only UDP flows are deleted. A TCP handshake may complete between
-//! the listing and the deletion, and the connection would then hang or be reset.
+//! A flow keeps its first NAT mapping as long as its client keeps sending. Only UDP flows are deleted: a TCP handshake
+//! could complete between the listing and the deletion, and the connection would then hang or be reset.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -13,7 +13,7 @@ use super::expressions::protocol_number;
 use super::table::Policy;
 use crate::netlink::{Attribute, DUMP, IPV4, Message, Received, Socket, bytes, if_present, nested};
 
-/// Requests and attributes of `linux/netfilter/nfnetlink_conntrack.h`.
+/// Requests and attributes from `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
 const GET_TOTALS: u16 = 0x105;
@@ -30,7 +30,7 @@ const DESTINATION_PORT: u16 = 3;
 
 /// A UDP flow that the kernel tracks.
 pub(super) struct Flow {
-    /// Its destination before and after the translation.
+    /// Its destination before and after NAT.
     pub(super) asked: SocketAddrV4,
     pub(super) reached: SocketAddrV4,
 }
@@ -53,23 +53,25 @@ fn request(kind: u16, flags: u16, attributes: Vec<Attribute>) -> [Message; 1] {
     [Message { kind, flags, header: vec![IPV4, 0, 0, 0], attributes }]
 }
 
-/// The number of flows in the socket's network namespace, if the kernel tells it.
+/// Returns the number of flows in the socket's network namespace, if the kernel reports it.
 pub(super) fn count(socket: &Socket) -> Option<u32> {
     let answers = socket.call(&request(GET_TOTALS, 0, Vec::new())).ok()?;
     Received(answers.first()?).after(HEADER).get(TOTAL_FLOWS).array().map(u32::from_be_bytes)
 }
 
-/// Makes the kernel forget an unanswered SYN after a second, in the namespace of the calling thread. TCP waits at least that long before
-/// it retransmits the SYN (RFC 6298), so each retransmission is translated by the current rules.
+/// Makes the conntrack entry of an unanswered SYN expire after one second, in the calling thread's namespace. TCP waits
+/// at least that long before it retransmits a SYN (RFC 6298), so each retransmission is translated by the current
+/// rules.
 pub(super) fn expire_unanswered_syns() -> io::Result<()> {
     let timeout = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent";
-    // Any other value is ours, or comes from the service's `sysctls`.
+    // Any other value was set by JACO or by the service's `sysctls`.
     let is_kernel_default = std::fs::read_to_string(timeout)?.trim() == "120";
     if is_kernel_default { std::fs::write(timeout, "1") } else { Ok(()) }
 }
 
 pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
-    // All namespaces share one hash table, and a list locks each of its buckets: milliseconds even for a new container without a flow.
+    // All namespaces share one hash table, and a dump locks each bucket. That takes milliseconds, even for a new
+    // container without flows.
     if count(socket) == Some(0) {
         return Ok(());
     }
@@ -86,7 +88,8 @@ pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::R
     Ok(())
 }
 
-/// Forgets the UDP flows to replicas that no longer serve their published port. `before` is `None` when the earlier policy is not known.
+/// Deletes the UDP flows to replicas that no longer serve their published port. `before` is `None` if the previous
+/// policy is unknown.
 pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
     let had_no_udp_port = before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp));
     if had_no_udp_port {
@@ -117,7 +120,7 @@ mod tests {
             ("192.0.2.1:9000", "10.244.0.2:80", false),
             ("192.0.2.1:9000", "10.244.0.3:80", true),
             ("192.0.2.1:9001", "10.244.0.2:80", true),
-            // A container that is not the cluster's, and a query to the resolver.
+            // A container outside the cluster, and a DNS query to the resolver.
             ("192.0.2.1:9001", "172.17.0.2:80", false),
             ("10.244.0.1:53", "10.244.0.1:653", false),
         ] {

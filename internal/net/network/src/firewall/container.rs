@@ -1,5 +1,5 @@
-//! Sets the rules inside the network namespace of a container: its redirects, the resets of connections to lost replicas, and the way from
-//! 127.0.0.11 to the cluster's resolver.
+//! Sets the firewall rules inside a container's network namespace: stale address redirects, resets for connections to
+//! lost replicas, and DNAT from 127.0.0.11 to the cluster's resolver.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,39 +21,40 @@ use crate::dns::resolv_conf::OF_ENGINE;
 use crate::netlink::Socket;
 use crate::redirects::{Redirect, Redirects};
 
-/// Everything that the rules of one container are made from.
+/// The inputs from which one container's rules are built.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerRules {
-    /// Its address in the network of its default route, and the gateway there.
+    /// The container's address and gateway in the network that has its default route.
     pub(crate) own: Ipv4Addr,
     pub(crate) gateway: Ipv4Addr,
-    /// Whether `own` is its only address, and so the right source for any target.
+    /// Whether `own` is its only address, and therefore the correct source for any target.
     pub(crate) has_one_address: bool,
     pub(crate) redirects: Redirects,
-    /// TCP packets to these addresses get a reset, unless they are redirected. That includes a SYN: a pending `connect` would otherwise
-    /// back off for minutes, and miss the return of its peer.
+    /// TCP packets to these addresses are rejected with a reset, unless they are redirected. This includes SYNs: a
+    /// pending `connect` would otherwise back off for minutes and miss its peer's recovery.
     #[serde(default)]
     pub(crate) lost: BTreeSet<Ipv4Net>,
-    /// Idle connections to these addresses are made to send a packet now, which gets a reset if their peer is gone.
+    /// Idle connections to these addresses are forced to send a packet, which triggers a reset if their peer is gone.
     #[serde(default)]
     pub(crate) in_doubt: BTreeSet<Ipv4Net>,
-    /// All addresses of the cluster.
+    /// All address ranges of the cluster.
     pub(crate) inside: Vec<Ipv4Net>,
 }
 
 impl ContainerRules {
-    /// Puts the rules in force in the namespace of the calling thread.
+    /// Applies the rules in the calling thread's namespace.
     pub(crate) fn apply(&self) -> io::Result<()> {
         let firewall = Firewall::open()?;
         if let Err(error) = firewall.replace(&self.table()) {
-            // A kernel without that module must still get the redirects and the way to the resolver.
+            // A kernel without the reject module must still get the redirects and the resolver DNAT.
             let without_resets = ContainerRules { lost: BTreeSet::new(), ..self.clone() };
             firewall.replace(&without_resets.table()).map_err(io::Error::other)?;
             tracing::warn!(%error, "cannot reset the connections to lost replicas; that needs the module nft_reject_inet");
         }
-        // A query from 127.0.0.1 could not leave the container.
+        // A query with the source address 127.0.0.1 could not leave the container.
         match Socket::routing()?.set_source_towards(OF_ENGINE, self.own) {
-            // A sandbox such as gVisor has taken the address out of the namespace, and none of these rules concerns it.
+            // A sandbox such as gVisor has removed the address from the namespace, and none of these rules applies to
+            // it.
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
             other => other?,
         }
@@ -64,13 +65,13 @@ impl ContainerRules {
         if self.in_doubt.is_empty() {
             return Ok(());
         }
-        // A connection to a redirected address may have been led to a lost one.
+        // A connection to a redirected address may have been forwarded to a lost replica.
         reset::provoke(|remote| {
             self.in_doubt.iter().any(|range| range.contains(remote)) || self.redirects.contains_key(remote)
         })
     }
 
-    /// The single addresses that its redirects lead to, or that it resets.
+    /// Returns the individual addresses that the rules redirect to or reset.
     pub(crate) fn targets(&self) -> impl Iterator<Item = Ipv4Addr> {
         let led_to = self.redirects.values().filter_map(|redirect| match redirect {
             Redirect::To(target) => Some(*target),
@@ -92,7 +93,8 @@ impl ContainerRules {
             match *redirect {
                 Redirect::To(target) => {
                     output.push(rule(&to_held, DnatToAddress(target), "its name leads elsewhere now"));
-                    // The source was chosen for the held address, whose subnet may have left the network of the target.
+                    // The source was selected for the stale address, whose subnet may no longer belong to the target's
+                    // network.
                     if !self.has_one_address {
                         let redirected = [InRange(Destination, target.into()), Translated];
                         postrouting.push(rule(&redirected, Masquerade, "the source in the network of the target"));
@@ -109,7 +111,7 @@ impl ContainerRules {
             chains.push(Chain::before_engine("srcnat", "nat", hook, priority, postrouting));
         }
         if !self.lost.is_empty() {
-            // A peer that comes back must learn that this end is closed, also before this node has noticed the return.
+            // A peer that recovers must learn that this end is closed, even before this node notices the recovery.
             let reject = |range: &Ipv4Net| {
                 rule(&[InRange(Destination, *range), Tcp, WithoutReset], ResetTcp, "its peer is lost")
             };
@@ -119,7 +121,7 @@ impl ContainerRules {
         Table { sets: Vec::new(), chains }
     }
 
-    /// Whether a UDP flow goes elsewhere than a new one would.
+    /// Whether a UDP flow goes to a different destination than a new flow would.
     fn is_stale(&self, flow: &Flow) -> bool {
         let asked = *flow.asked.ip();
         let reached = *flow.reached.ip();
@@ -169,7 +171,7 @@ mod tests {
             inside: vec!["10.244.0.0/16".parse().unwrap()],
         };
         caller.inside(|| rules.apply()).unwrap();
-        // Programs such as the JVM use sockets of IPv6 for IPv4 too.
+        // Applications such as the JVM use IPv6 sockets for IPv4 too.
         let targets =
             [dead.into(), alive.into(), led_to_dead.into(), led_to_alive.into(), dead.to_ipv6_mapped().into()];
         let connect = |target: std::net::IpAddr| {
@@ -221,10 +223,10 @@ mod tests {
             (inside(3), inside(3), true),
             (inside(5), inside(5), true),
             (inside(6), inside(6), false),
-            // Its redirect has ended.
+            // Its redirect was removed.
             (inside(6), inside(4), true),
             (OF_ENGINE, inside(1), false),
-            // A program in the container has translated it.
+            // A process in the container has translated it.
             (inside(6), Ipv4Addr::LOCALHOST, false),
         ] {
             let [asked, reached] = [asked, reached].map(|address| SocketAddrV4::new(address, 53));

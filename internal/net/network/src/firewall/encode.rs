@@ -1,6 +1,7 @@
-//! Translates a table to netlink attributes. Pure. The same attributes are written, and compared with the kernel's listing.
+//! Encodes an nftables table as netlink attributes. Pure. The same attributes are used to write the table and to verify
+//! the kernel's listing.
 //!
-//! The numbers are those of `linux/netfilter/nf_tables.h`.
+//! The numbers come from `linux/netfilter/nf_tables.h`.
 
 use super::expressions::data;
 use super::table::{Element, Set, SetKind, Table};
@@ -10,7 +11,7 @@ pub(super) const TABLE: &str = "jaco";
 /// Size of `struct nfgenmsg`.
 pub(super) const HEADER: usize = 4;
 
-/// Every kind of object names its table in this attribute.
+/// The attribute in which every object type names its table.
 pub(super) const TABLE_NAME: u16 = 1;
 const TABLE_FLAGS: u16 = 2;
 const CHAIN_NAME: u16 = 3;
@@ -31,12 +32,12 @@ const ELEMENT_KEY: u16 = 1;
 const ELEMENT_FLAGS: u16 = 3;
 const ELEMENT_USERDATA: u16 = 6;
 
-/// Elements in one message, whose list must stay below 64 KiB.
+/// Maximum number of elements per message, whose list must stay below 64 KiB.
 const ELEMENTS_AT_ONCE: usize = 256;
-/// `nft` reads no longer comment.
+/// `nft` cannot read longer comments.
 const COMMENT_BYTES: usize = 127;
 
-/// The kind of a message of nftables.
+/// Returns the netlink message type of an nftables request.
 pub(super) fn kind(request: i32) -> u16 {
     (libc::NFNL_SUBSYS_NFTABLES << 8 | request) as u16
 }
@@ -45,7 +46,7 @@ pub(super) fn message(request: i32, flags: u16, attributes: Vec<Attribute>) -> M
     Message { kind: kind(request), flags, header: vec![libc::NFPROTO_INET as u8, 0, 0, 0], attributes }
 }
 
-/// Wraps messages, so that the kernel applies all of them or none.
+/// Wraps messages in a batch, which the kernel applies atomically.
 pub(super) fn transaction(messages: Vec<Message>) -> Vec<Message> {
     let mark = |kind: i32| {
         [Message {
@@ -91,7 +92,7 @@ pub(super) fn set_name(set: &Set) -> Vec<Attribute> {
     vec![text(TABLE_NAME, TABLE), text(SET_NAME, set.name)]
 }
 
-/// The definition of a set. Only `nft` reads the type and the byte order, to print the elements.
+/// Encodes a set definition. Only `nft` reads the type and the byte order, to print the elements.
 pub(super) fn set(set: &Set, id: i32) -> Vec<Attribute> {
     let address = 7;
     let interface = 41;
@@ -111,7 +112,7 @@ pub(super) fn set(set: &Set, id: i32) -> Vec<Attribute> {
         .collect()
 }
 
-/// The messages that add or delete all elements of this set.
+/// Returns the messages that add or delete all elements of this set.
 pub(super) fn elements(request: i32, set: &Set) -> Vec<Message> {
     let encode = |(element, remark): (&Element, &String)| {
         let end = element.ends_range.then(|| big_endian(ELEMENT_FLAGS, libc::NFT_SET_ELEM_INTERVAL_END));
@@ -130,7 +131,7 @@ pub(super) fn read_elements(body: Received<'_>) -> impl Iterator<Item = Element>
     })
 }
 
-/// The packets that the counters of a listed rule have counted.
+/// Returns the total packet count of a listed rule's counters.
 pub(super) fn read_packets(rule: Received<'_>) -> u64 {
     let (name, data, packets) = (1, 2, 2);
     let expressions = rule.after(HEADER).get(RULE_EXPRESSIONS).attributes().map(|(_, expression)| expression);
@@ -142,7 +143,7 @@ fn comment(kind: u16, comment: &str) -> Attribute {
     userdata(kind, &comment.bytes().take(COMMENT_BYTES).chain([0]).collect::<Vec<u8>>())
 }
 
-/// Data that the kernel keeps for `nft`: one field of type 0, with its length.
+/// Encodes data that the kernel stores for `nft`: one field of type 0, with its length.
 fn userdata(kind: u16, value: &[u8]) -> Attribute {
     bytes(kind, [&[0, value.len() as u8], value].concat())
 }

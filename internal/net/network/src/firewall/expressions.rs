@@ -1,6 +1,7 @@
-//! Defines what a rule can match and do, and translates it to the kernel's expressions. Pure.
+//! Defines rule matches and actions, and translates them to nftables expressions. Pure.
 //!
-//! An expression loads a value into a register, or compares one. The numbers of attributes are those of `linux/netfilter/nf_tables.h`.
+//! An expression loads a value into a register or compares a register. The attribute numbers come from
+//! `linux/netfilter/nf_tables.h`.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -10,14 +11,14 @@ use jaco_types::{Protocol, Subnet};
 use crate::interfaces::{BRIDGE_PREFIX, MESH, OUR_PREFIX, SANDBOX_PREFIX, sandbox_bridge};
 use crate::netlink::{Attribute, big_endian, bytes, nested, text};
 
-/// Two registers of 16 bytes. A lookup of a pair reads on from the first into the second.
+/// Two 16-byte registers. A lookup of a pair reads from the first into the second.
 const FIRST: i32 = libc::NFT_REG_1;
 const SECOND: i32 = libc::NFT_REG_2;
-/// Bits of a connection's state and status.
+/// Conntrack state and status bits.
 const ESTABLISHED_OR_RELATED: u32 = 2 | 4;
 const DESTINATION_NAT: u32 = 32;
 const CONFIRMED: u32 = 8;
-/// The flag with which a limit matches what is over it.
+/// The flag that makes a limit match packets that exceed it.
 const OVER: i32 = 1;
 
 pub(super) struct Rule {
@@ -30,7 +31,7 @@ pub(super) fn rule(matches: &[Match], action: Action, comment: &'static str) -> 
     Rule { matches: matches.to_vec(), action, comment }
 }
 
-/// The interface by which a packet has come in, or by which it goes out.
+/// Selects a packet's input or output interface.
 #[derive(Clone, Copy)]
 pub(super) enum Side {
     In,
@@ -44,9 +45,9 @@ pub(super) enum Interface {
     AnyBridge,
     /// The mesh or a bridge.
     AnyOfOurs,
-    /// Any bridge of sandboxes.
+    /// Any sandbox bridge.
     Sandboxes,
-    /// That of the egress with this key.
+    /// The sandbox bridge for the egress policy with this key.
     SandboxesWith([u8; 4]),
 }
 
@@ -56,7 +57,7 @@ pub(super) enum Address {
     Destination,
 }
 
-/// A condition, with its form in the language of `nft`.
+/// A match condition. Each variant is documented with its `nft` syntax.
 #[derive(Clone, Copy)]
 pub(super) enum Match {
     /// `iifname "jaco0"`
@@ -89,7 +90,8 @@ pub(super) enum Match {
     NoRouteBack,
     /// `ct state established,related`
     Established,
-    /// `ct status ! confirmed`. Unlike the state `new`, it is not true of each packet of a flow that has had no answer.
+    /// `ct status ! confirmed`. Unlike the state `new`, this does not match every packet of a flow that has seen no
+    /// response.
     FirstPacket,
     /// `ct status dnat`
     Translated,
@@ -114,7 +116,7 @@ pub(super) enum Action {
     DnatToAddress(Ipv4Addr),
     /// `dnat to :653`
     DnatToPort(u16),
-    /// `snat to ip saddr`. The first translation of a connection wins, even if it changes nothing.
+    /// `snat to ip saddr`. A connection's first NAT rule wins, even if it changes nothing.
     KeepSource,
     Masquerade,
     /// `reject with tcp reset`
@@ -131,7 +133,7 @@ impl Match {
     fn expressions(self) -> Vec<Attribute> {
         let family = |family: i32| vec![meta(libc::NFT_META_NFPROTO, FIRST), equals([family as u8])];
         let of_ipv4 = |rest: &[Attribute]| [&family(libc::NFPROTO_IPV4), rest].concat();
-        // Four bytes, as a mask has: the header's length, the flags and the window.
+        // Load four bytes to match the mask size: the header length, the flags and the window.
         let without_flag = |flag: u8| {
             vec![
                 payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 12, 4),
@@ -247,7 +249,7 @@ impl Address {
 }
 
 impl Interface {
-    /// The bytes to compare. Without the zeros at its end, a name matches as a prefix.
+    /// Returns the bytes to compare. Without trailing zeros, a name matches as a prefix.
     fn pattern(self) -> Vec<u8> {
         match self {
             Interface::Loopback => interface_key("lo"),
@@ -260,7 +262,7 @@ impl Interface {
     }
 }
 
-/// The name of an interface as a register holds it.
+/// Returns an interface name as it is stored in a register.
 pub(super) fn interface_key(name: &str) -> Vec<u8> {
     name.bytes().chain(std::iter::repeat(0)).take(libc::IFNAMSIZ).collect()
 }
@@ -276,12 +278,12 @@ fn expression(name: &str, attributes: impl IntoIterator<Item = Attribute>) -> At
     nested(1, [text(1, name), nested(2, attributes)])
 }
 
-/// An expression whose attributes 1, 2, … are these numbers.
+/// Builds an expression whose attributes 1, 2, … are these numbers.
 fn numbers<const N: usize>(name: &str, values: [i32; N]) -> Attribute {
     expression(name, values.into_iter().zip(1..).map(|(value, kind)| big_endian(kind, value)))
 }
 
-/// An attribute with a constant.
+/// Builds an attribute that holds a constant.
 pub(super) fn data(kind: u16, value: impl AsRef<[u8]>) -> Attribute {
     nested(kind, [bytes(1, value)])
 }
@@ -316,12 +318,13 @@ fn equals(value: impl AsRef<[u8]>) -> Attribute {
 }
 
 fn lookup(set: &str) -> Attribute {
-    // This default is written out, so that the self-test notices an inverted lookup.
+    // The default is set explicitly, so that the self-test detects an inverted lookup.
     let not_inverted = big_endian(5, 0);
     expression("lookup", [text(1, set), big_endian(2, FIRST), not_inverted])
 }
 
-/// Evaluates the copy of a stateful expression that the set has for the key in the first register, and adds one for a new key.
+/// Builds an expression that evaluates the set's stateful expression for the key in the first register, and adds one if
+/// the key is new.
 fn for_each_key(set: &str, name: &str, attributes: impl IntoIterator<Item = Attribute>) -> Attribute {
     let stateful = nested(7, [text(1, name), nested(2, attributes)]);
     expression("dynset", [text(1, set), big_endian(3, libc::NFT_DYNSET_OP_ADD), big_endian(4, FIRST), stateful])

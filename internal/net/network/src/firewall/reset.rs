@@ -1,8 +1,9 @@
-//! Makes idle TCP connections send a packet, so that a rule can answer it with a reset.
+//! Forces idle TCP connections to send a packet, so that a firewall rule can respond with a reset.
 //!
-//! A socket takes a reset only with the exact sequence number, which no interface of the kernel tells. But it answers a stray SYN with a
-//! *challenge ACK* (RFC 5961, section 4) that has the number, and `reject with tcp reset` copies it. A connection that no rule rejects
-//! only sends that duplicate ACK. This works without `CONFIG_INET_DIAG_DESTROY`, which many kernels lack.
+//! A socket accepts a reset only with the exact sequence number, which no kernel interface exposes. However, it
+//! responds to a stray SYN with a *challenge ACK* (RFC 5961, section 4) that contains the number, and
+//! `reject with tcp reset` copies it. A connection that no rule rejects only sends that duplicate ACK. This works
+//! without `CONFIG_INET_DIAG_DESTROY`, which many kernels lack.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -12,10 +13,10 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::tcp_sockets::{self, State};
 
-/// A socket sends one challenge ACK in half a second (`net.ipv4.tcp_invalid_ratelimit`), and one that is busy sends it late. So there is
-/// a second round.
+/// The delay after each attempt. There are two attempts, because a socket sends only one challenge ACK per half second
+/// (`net.ipv4.tcp_invalid_ratelimit`), and a busy socket sends it late.
 const PAUSES: [Duration; 2] = [Duration::from_millis(550), Duration::from_millis(50)];
-/// Connection tracking takes these flags together for invalid, and so neither translates the packet nor changes an entry for it.
+/// Conntrack treats this flag combination as invalid, so it neither translates the packet nor updates an entry for it.
 const SYN_AND_FIN: u8 = 2 | 1;
 
 /// The two ends of a connection.
@@ -24,7 +25,7 @@ struct Connection {
     remote: SocketAddrV4,
 }
 
-/// The open connections to the chosen addresses, in the network namespace of the calling thread.
+/// Returns the open connections to the selected addresses, in the calling thread's network namespace.
 fn connections(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connection>> {
     let sockets = tcp_sockets::list()?.into_iter();
     let open = sockets.filter(|socket| [State::Established, State::HalfClosed].contains(&socket.state));
@@ -34,7 +35,8 @@ fn connections(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<Vec<Connecti
     Ok(ends.filter(|connection| is_chosen(connection.remote.ip())).collect())
 }
 
-/// Sends each socket that is connected to a chosen address a SYN in the name of its peer. Blocks for less than a second.
+/// Sends a SYN, spoofed from its peer, to each socket that is connected to a selected address. Blocks for less than a
+/// second.
 pub(super) fn provoke(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
     let connections = connections(is_chosen)?;
     if connections.is_empty() {
@@ -43,10 +45,10 @@ pub(super) fn provoke(is_chosen: impl Fn(&Ipv4Addr) -> bool) -> io::Result<()> {
     let socket = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
     for pause in PAUSES {
         for connection in &connections {
-            // The container's own firewall may refuse one, which must not spare the others.
+            // The container's own firewall may reject one packet, but the others must still be sent.
             let _refused = socket.send_to(&stray_syn(connection), &SocketAddrV4::new(*connection.local.ip(), 0).into());
         }
-        #[allow(clippy::disallowed_methods)] // The thread is its own.
+        #[allow(clippy::disallowed_methods)] // This runs on a dedicated thread.
         std::thread::sleep(pause);
     }
     Ok(())

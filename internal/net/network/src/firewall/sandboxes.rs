@@ -1,6 +1,7 @@
-//! Builds the rules for the packets that sandboxes send. Pure.
+//! Builds the firewall rules for packets from sandboxes. Pure.
 //!
-//! Each kind of egress has a bridge, so no rule belongs to one sandbox. A bridge that the policy does not name reaches nothing.
+//! Each egress policy has its own bridge, so no rule is specific to one sandbox. A bridge that is not in the policy can
+//! reach nothing.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -17,19 +18,19 @@ use super::expressions::Match::{
 use super::expressions::Side::{In, Out};
 use super::expressions::{Rule, rule};
 
-/// The addresses that no egress opens.
+/// The set of addresses that no egress policy can allow.
 pub(super) const CLOSED: &str = "closed_to_sandboxes";
-/// Those that only a range within them opens.
+/// The set of addresses that only an explicit range within them can allow.
 pub(super) const PRIVATE: &str = "private";
 
 const OPEN: &str = "sandbox_connections";
 const OPENED: &str = "sandbox_rates";
-/// The sets in which the kernel counts for each sandbox.
+/// The sets in which the kernel keeps per-sandbox counters.
 pub(super) const METERS: [&str; 2] = [OPEN, OPENED];
 
-/// The node has one table of connections, often with 65,536 entries, and takes no new connection of anybody while that is full.
+/// The node has one conntrack table, often with 65,536 entries, and accepts no new connections at all while it is full.
 const MOST_CONNECTIONS: i32 = 2000;
-/// A closed connection no longer counts as open, and keeps its entry for two minutes.
+/// A closed connection no longer counts as open, but keeps its conntrack entry for two minutes.
 const NEW_PER_SECOND: u64 = 50;
 const NEW_AT_ONCE: i32 = 2500;
 
@@ -37,7 +38,7 @@ const fn range(a: u8, b: u8, c: u8, d: u8, prefix: u8) -> Ipv4Net {
     Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), prefix)
 }
 
-/// The private ranges, that of carriers' NAT, and that for benchmarks, which some VPNs use.
+/// The private ranges, the carrier-grade NAT range, and the benchmarking range, which some VPNs use.
 pub(super) const PRIVATE_RANGES: [Ipv4Net; 5] = [
     range(10, 0, 0, 0, 8),
     range(100, 64, 0, 0, 10),
@@ -46,7 +47,7 @@ pub(super) const PRIVATE_RANGES: [Ipv4Net; 5] = [
     range(198, 18, 0, 0, 15),
 ];
 
-/// This host, link-local, multicast and reserved addresses, and where Alibaba, Azure and Oracle answer their machines.
+/// Local, link-local, multicast and reserved addresses, and the cloud metadata endpoints of Alibaba, Azure and Oracle.
 const SPECIAL_RANGES: [Ipv4Net; 7] = [
     range(0, 0, 0, 0, 8),
     range(100, 100, 100, 200, 32),
@@ -57,35 +58,37 @@ const SPECIAL_RANGES: [Ipv4Net; 7] = [
     range(224, 0, 0, 0, 3),
 ];
 
-/// What the rules for sandboxes are made from.
+/// The inputs from which the sandbox rules are built.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SandboxPolicy {
-    /// Those of all templates in kept revisions.
+    /// The egress policies of all templates in retained revisions.
     pub egresses: BTreeSet<Egress>,
     /// The addresses of all nodes.
     pub nodes: BTreeSet<Ipv4Addr>,
-    /// Whether each sandbox has limits on its connections.
+    /// Whether per-sandbox connection limits apply.
     pub limits_connections: bool,
 }
 
 impl SandboxPolicy {
-    /// In order, and without overlaps. `inside` has the addresses of the cluster's containers.
+    /// Returns the ranges that are always blocked, sorted and without overlaps. `inside` holds the cluster's container
+    /// address ranges.
     pub(super) fn closed(&self, inside: &[Ipv4Net]) -> Vec<Ipv4Net> {
         let nodes = self.nodes.iter().copied().map(Ipv4Net::from);
-        // The library's sum would fail at the last address, with which the special ranges end.
+        // The library's aggregation would fail on the last IPv4 address, which the special ranges include.
         let mut all = Vec::from_iter(nodes.chain(inside.iter().copied()).chain(SPECIAL_RANGES));
         all.sort_by_key(|range| (range.network(), range.prefix_len()));
         all.dedup_by(|later, earlier| earlier.contains(&*later));
         all
     }
 
-    /// The bridges that may ask the resolver, with each protocol. Queries carry data out, so those are the ones with the internet.
+    /// Returns the bridges that may query the resolver, once per protocol. DNS queries can exfiltrate data, so only
+    /// bridges with internet access qualify.
     fn with_names(&self) -> impl Iterator<Item = (Interface, Protocol)> {
         let bridges = self.egresses.iter().filter(|egress| egress.internet).map(|egress| SandboxesWith(egress.key()));
         bridges.flat_map(|bridge| [(bridge, Protocol::Udp), (bridge, Protocol::Tcp)])
     }
 
-    /// Leads queries to the port of the resolver.
+    /// Returns the rules that redirect DNS queries to the resolver's port.
     pub(super) fn destination_nat(&self, dns_port: u16) -> Vec<Rule> {
         let to_resolver = |(bridge, protocol)| {
             rule(&[Is(In, bridge), ToPort(protocol, 53), ToThisHost], DnatToPort(dns_port), "the resolver of sandboxes")
@@ -93,7 +96,7 @@ impl SandboxPolicy {
         self.with_names().map(to_resolver).collect()
     }
 
-    /// For packets to the node itself, other than answers.
+    /// Returns the rules for packets to the node itself, other than responses.
     pub(super) fn input(&self, dns_port: u16) -> Vec<Rule> {
         let to_resolver =
             |(bridge, protocol)| rule(&[Is(In, bridge), ToPort(protocol, dns_port)], Accept, "the resolver");
@@ -103,7 +106,7 @@ impl SandboxPolicy {
             .collect()
     }
 
-    /// For all other packets.
+    /// Returns the rules for forwarded packets.
     pub(super) fn forward(&self) -> Vec<Rule> {
         let listed = |is_private: bool| {
             self.egresses.iter().flat_map(move |egress| {
@@ -129,7 +132,7 @@ impl SandboxPolicy {
     }
 }
 
-/// Keeps each sandbox from filling the node's table of connections.
+/// Returns the rules that prevent a sandbox from filling the node's conntrack table.
 pub(super) fn limits() -> Vec<Rule> {
     let is_too_fast = SourceIsFasterThan { set: OPENED, per_second: NEW_PER_SECOND, burst: NEW_AT_ONCE };
     let has_too_many = SourceHasOver { set: OPEN, connections: MOST_CONNECTIONS };

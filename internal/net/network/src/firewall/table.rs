@@ -1,6 +1,7 @@
-//! Builds the table `inet jaco` from a policy. Pure. `docs/reference/isolation.md` explains the rules.
+//! Builds the nftables table `inet jaco` from a policy. Pure. `docs/reference/isolation.md` explains the rules.
 //!
-//! The rules do not depend on the scopes: those are elements of hash sets, so a packet costs the same with any number of them.
+//! The rules do not depend on the networks, which are elements of hash sets, so the per-packet cost is the same for any
+//! number of networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -16,60 +17,62 @@ use super::expressions::Side::{In, Out};
 use super::expressions::{Rule, interface_key, rule};
 use super::sandboxes::{self, SandboxPolicy};
 
-/// All addresses of the cluster.
+/// All address ranges of the cluster.
 const INSIDE: &str = "inside";
-/// A bridge of this node, together with a subnet of its scope on another node.
+/// Each bridge on this node, paired with each subnet of its network on other nodes.
 const SCOPE: &str = "scope";
-/// Each bridge of this node, paired with itself.
+/// Each bridge on this node, paired with itself.
 const SAME_BRIDGE: &str = "same_bridge";
 /// The bridges of internal networks.
 const INTERNAL: &str = "internal";
 
-/// The chains that count packets before and behind the host's other firewalls, with their priorities. The first of each pair counts new
-/// connections through the mesh, and the second the queries to the resolver.
+/// The chains that count packets before and after the host's other firewalls, with their priorities. The first chain of
+/// each pair counts new connections through the mesh, and the second counts DNS queries.
 pub(super) const COUNTING_CHAINS: [([&str; 2], i32); 2] =
     [(["before_others", "queries_before_others"], -9), (["behind_others", "queries_behind_others"], 10_000)];
 
-/// Tailscale offers the addresses of all interfaces as endpoints. If the mesh runs over it, each tunnel would carry the other.
+/// Tailscale advertises the addresses of all interfaces as endpoints. If the mesh runs over Tailscale, each tunnel
+/// would be routed through the other.
 const TAILSCALE_PORT: u16 = 41641;
 
-/// Everything that the table is made from.
+/// The inputs from which the table is built.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// All addresses of the cluster: pool, mesh and fixed subnets. In order, and without overlaps.
+    /// All address ranges of the cluster: the pool, the mesh range and static subnets. Sorted and without overlaps.
     pub inside: Vec<Ipv4Net>,
-    /// The addresses of the nodes in the mesh.
+    /// The range of the nodes' mesh addresses.
     pub mesh: Ipv4Net,
     /// The port on which the resolver listens.
     pub dns_port: u16,
-    /// The bridges of this node, by their names.
+    /// This node's bridges, by name.
     pub bridges: BTreeMap<String, Bridge>,
-    /// Published ports that the kernel passes to replicas of this node.
+    /// Published ports that the kernel forwards to replicas on this node.
     pub ports: Vec<KernelPort>,
     /// What sandboxes may reach.
     pub sandboxes: SandboxPolicy,
-    /// Whether a connection from the mesh that the kernel does not know is reset. Shortly after a boot its container is gone, and nothing
-    /// else would tell the caller. Later it may only have been idle for longer than conntrack remembers.
+    /// Whether untracked connections from the mesh are reset. Shortly after a boot, such a connection's container is
+    /// gone, and nothing else would notify the client. Later, the connection may just have been idle for longer than
+    /// the conntrack timeout.
     pub resets_unknown: bool,
 }
 
-/// A bridge of this node.
+/// A bridge on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bridge {
-    /// Its scope, for operators who read the table.
+    /// The name of its network, for operators who read the table.
     pub comment: String,
-    /// Whether its containers reach nothing but their scope.
+    /// Whether its containers can reach only their own network.
     pub internal: bool,
-    /// The first address of each subnet that its scope has on another node.
+    /// The first address of each of its network's subnets on other nodes.
     pub remote_subnets: BTreeSet<Ipv4Addr>,
 }
 
 /// A published port of a service with `keep_client_address`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KernelPort {
-    /// Transport.
+    /// The transport protocol.
     pub protocol: Protocol,
-    /// Port on the node.
+    /// The port on the node.
     pub port: u16,
     /// The replicas on this node.
     pub targets: Vec<SocketAddrV4>,
@@ -87,7 +90,7 @@ pub(super) struct Set {
     pub(super) elements: BTreeMap<Element, String>,
 }
 
-/// What turns one table into another that has the same rules. Each set has only the elements that change.
+/// The difference between two tables with the same rules. Each set holds only the elements that change.
 pub(super) struct ElementChanges {
     pub(super) removed: Vec<Set>,
     pub(super) added: Vec<Set>,
@@ -105,14 +108,14 @@ pub(super) enum SetKind {
     Interfaces,
     InterfaceAndAddress,
     InterfacePairs,
-    /// The kernel fills it, with an address and a state for each.
+    /// Populated by the kernel, with one state per address.
     Meters,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Element {
     pub(super) key: Vec<u8>,
-    /// Whether the key is the first address behind a range.
+    /// Whether the key is the first address after a range.
     pub(super) ends_range: bool,
 }
 
@@ -124,7 +127,7 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// A chain that runs just before the engine's chain on the same hook.
+    /// Creates a chain that runs just before Docker's chain on the same hook.
     pub(super) fn before_engine(
         name: &'static str,
         kind: &'static str,
@@ -162,7 +165,8 @@ impl Policy {
         sets.push(ranges(sandboxes::CLOSED, &self.sandboxes.closed(&self.inside)));
         sets.push(ranges(sandboxes::PRIVATE, &sandboxes::PRIVATE_RANGES));
         if self.sandboxes.limits_connections {
-            // Here a packet has its connection, which gets into the kernel's table only if the packet passes.
+            // At this priority, a packet has its conntrack entry, which is added to the kernel's table only if the
+            // packet is accepted.
             chains.push(base(
                 "sandbox_limits",
                 "filter",
@@ -175,7 +179,7 @@ impl Policy {
         Table { sets, chains }
     }
 
-    /// The elements to remove and to add, if the tables of the two policies differ in nothing else.
+    /// Returns the set elements to remove and add, or `None` if the two policies' tables also differ in other ways.
     pub(super) fn changed_elements(&self, before: &Policy) -> Option<ElementChanges> {
         let Policy { inside, mesh, dns_port, ports, sandboxes, resets_unknown, bridges: _ } = before;
         let own = (&self.inside, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes, &self.resets_unknown);
@@ -214,8 +218,8 @@ impl Policy {
         rules
     }
 
-    /// Traffic between containers is looked up packet by packet. Otherwise an old connection would stay open when its subnet has gone to
-    /// another scope.
+    /// Checks every packet between containers. Otherwise, an old connection would stay open after its subnet is
+    /// reassigned to another network.
     fn to_inside(&self) -> Vec<Rule> {
         let unknown =
             rule(&[FirstPacket, Is(In, Mesh), Tcp, WithoutSyn], ResetTcp, "a connection from before the boot");
@@ -285,7 +289,8 @@ fn source_nat() -> Vec<Rule> {
     ]
 }
 
-/// Each rule takes its share of the connections that the rules before it have left.
+/// Returns the DNAT rules for a port. Each rule takes its share of the connections that the preceding rules did not
+/// match.
 fn port_rules(port: &KernelPort) -> impl Iterator<Item = Rule> {
     port.targets.iter().enumerate().map(|(position, target)| {
         let left = i32::try_from(port.targets.len() - position).unwrap_or(1);
@@ -314,7 +319,7 @@ fn ranges(name: &'static str, ranges: &[Ipv4Net]) -> Set {
     let element = |address: u32, ends_range| Element { key: address.to_be_bytes().to_vec(), ends_range };
     let mut elements = BTreeMap::new();
     for range in ranges {
-        // Two ranges that touch become one.
+        // Merge adjacent ranges.
         if elements.remove(&element(range.network().into(), true)).is_none() {
             elements.insert(element(range.network().into(), false), String::new());
         }

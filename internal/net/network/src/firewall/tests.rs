@@ -72,7 +72,7 @@ fn every_change_by_another_program_is_found_and_repaired() {
     }
 }
 
-/// A node with a bridge, and a peer at the other end of its mesh.
+/// Returns a node with a bridge, and a peer at the other end of its mesh.
 fn node_and_peer(test: &str) -> Option<(Namespace, Namespace)> {
     let (node, peer) = (Namespace::new(test)?, Namespace::new(test)?);
     node.shell(&format!(
@@ -94,7 +94,7 @@ fn after_a_boot_a_connection_to_a_container_that_is_gone_is_reset_when_it_is_in_
     let listener = node.inside(|| TcpListener::bind("10.9.0.2:80")).unwrap();
     let idle = peer.inside(|| TcpStream::connect("10.9.0.2:80")).unwrap();
     let _accepted = listener.accept().unwrap();
-    // The kernel forwards no packet for which it has found a socket of its own.
+    // The kernel does not forward a packet for which it has found a local socket.
     node.shell("ip address delete 10.9.0.2/32 dev lo; echo 0 >/proc/sys/net/ipv4/tcp_early_demux");
     let mut firewall = node.inside(Firewall::open).unwrap();
     assert!(firewall.is_after_boot());
@@ -148,7 +148,7 @@ fn queries_that_another_firewall_drops_are_counted() {
     assert_eq!(after_query(), Attempts { allowed: 2, forwarded: 1 });
 }
 
-/// The container has two networks, and the subnet of its held address has left the second.
+/// The container has two networks, and the subnet of its stale address no longer belongs to the second.
 #[test]
 fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     const TEST: &str = "the_rules_of_a_container_redirect_new_connections_and_running_flows";
@@ -223,7 +223,8 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     assert!(!client.shell("nft list ruleset").contains("masquerade"));
 }
 
-/// The slow replica ignores ARP requests, so a SYN waits in the client's neighbour queue until that replica sends a packet.
+/// The slow replica ignores ARP requests, so a SYN waits in the client's neighbor queue until that replica sends a
+/// packet.
 #[test]
 fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
     const TEST: &str = "a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response";
@@ -267,7 +268,7 @@ fn a_redirect_lets_a_handshake_finish_and_moves_one_that_gets_no_response() {
     retire(&[dead]);
     assert_eq!(accepted_at(), Some(successor.into()));
 
-    // On a busy machine the next steps may take longer than the one-second timeout.
+    // On a busy host, the next steps may take longer than the one-second timeout.
     let setting = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_syn_sent";
     client.shell(&format!("echo 600 >{setting}"));
     let _to_slow = send_syn(slow);

@@ -1,5 +1,5 @@
-//! Runs the drivers of two nodes on the real kernel, with namespaces for hosts and containers. `tests/kernel/run` repeats this on a kernel
-//! that has WireGuard.
+//! Runs the drivers of two nodes on the real kernel, with namespaces as hosts and containers. `tests/kernel/run`
+//! repeats this on a kernel with WireGuard.
 
 use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -29,7 +29,7 @@ fn container(cluster: &TestCluster, node: u64, host: &Namespace, network: &str) 
     Container(inner, address)
 }
 
-/// Whether ICMP, TCP and UDP arrive, with their own source.
+/// Whether ICMP, TCP and UDP packets arrive, with their source address unchanged.
 fn reaches(from: &Container, to: &Container) -> [bool; 3] {
     let (listener, receiver) =
         to.0.inside(|| (TcpListener::bind((to.1, 0)).unwrap(), UdpSocket::bind((to.1, 0)).unwrap()));

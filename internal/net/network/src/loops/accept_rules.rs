@@ -1,5 +1,5 @@
-//! Keeps the accept rules in the chains of the engine and of ufw, and reports a firewall that they cannot open or that has
-//! deleted the engine's chains.
+//! Maintains the accept rules in the Docker and ufw chains. Also reports a firewall that these rules cannot open, or
+//! that has deleted Docker's chains.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,19 +19,19 @@ const FIREWALLD: &str = "firewalld may drop the traffic between nodes, unless yo
 
 const CHAINS_LOST: &str = "a reload of the firewall has deleted the engine's chains, so no network can be created; \
                            run `systemctl restart docker`, which restarts the containers unless it has `live-restore`";
-/// Nothing announces that the engine has made its chains again.
+/// The poll interval while Docker's chains are missing. No event signals that Docker has recreated them.
 const CHAINS_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
-    /// An engine that uses nftables, or no firewall at all, never has the chain.
+    /// The chain never exists if Docker uses nftables or no firewall at all.
     had_engine_chain: bool,
 }
 
 impl Pass {
     pub(super) fn new(shared: Arc<Shared>, host: Arc<Host>) -> Self {
-        // A restart of the daemon does not bring the chain back.
+        // Restarting jacod does not restore the chain.
         let view = shared.options.store.view();
         let status = view.get::<NodeStatus>(&shared.options.node.to_string());
         let had_engine_chain = status.is_some_and(|status| status.details.contains_key(ENGINE_FIREWALL_DETAIL));
@@ -46,9 +46,9 @@ impl Pass {
         is_lost
     }
 
-    /// Reports how the attempt to write the rules has ended.
+    /// Reports the result of writing the rules.
     async fn conclude(&self, mut failure: Option<HelperError>) -> Result<(), LoopError> {
-        // An engine that uses nftables has no chains in iptables that would need the rules.
+        // With its nftables backend, Docker has no iptables chains that need the rules.
         if failure.is_some() && self.shared.options.engine.uses_nftables().await == Ok(true) {
             failure = None;
         }
@@ -64,7 +64,7 @@ impl LoopBody for Pass {
     type Error = LoopError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), LoopError> {
-        // The rules rely on our table.
+        // The rules rely on JACO's own table.
         if !is_isolated(self.shared.status.borrow().as_ref()) {
             return Ok(());
         }
@@ -86,7 +86,8 @@ fn is_isolated(status: Option<&NetworkStatus>) -> bool {
     status.is_some_and(|status| !status.problems.contains_key(&NetworkProblem::Isolation))
 }
 
-/// The status has room for one reason. A failure comes first, because firewalld may already let the traffic pass.
+/// Picks the one reason that the status can hold. A failure takes precedence, because firewalld may already allow the
+/// traffic.
 fn problem(failure: Option<&LoopError>, firewalld_may_drop: bool) -> Option<String> {
     if let Some(failure) = failure {
         return Some(failure.to_string());
@@ -94,7 +95,7 @@ fn problem(failure: Option<&LoopError>, firewalld_may_drop: bool) -> Option<Stri
     firewalld_may_drop.then(|| FIREWALLD.to_owned())
 }
 
-// These tests make no whole pass, which would run the `iptables` of the host.
+// These tests do not run a full pass, which would run the host's `iptables`.
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,4 +1,4 @@
-//! Repairs the engine's networks when their inputs change, and at each tick.
+//! Reconciles the Docker networks when their inputs change, and periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use crate::bridges::{Bridges, needed};
 use crate::error::LoopError;
 use crate::shared::Shared;
 
-/// A longer pass would count as hanging. The next one continues its work.
+/// A longer pass would be considered hung. The next pass continues the work.
 const PASS_LIMIT: Duration = Duration::from_secs(20);
 
-/// The facts on which a repair depends. Most changes of the store leave them as they are, and then the engine is not asked.
+/// The inputs of a repair. Most cluster state changes do not affect them, in which case Docker is not queried.
 #[derive(PartialEq)]
 struct Inputs {
     needed: Option<BTreeMap<Scope, NetworkSpec>>,
@@ -34,7 +34,7 @@ pub(super) struct Pass {
     bridges: Arc<Bridges>,
     tick: Duration,
     caught_up: bool,
-    /// The last repair that succeeded.
+    /// The last successful repair.
     repaired: Option<(Inputs, Instant)>,
 }
 
@@ -75,7 +75,7 @@ impl Pass {
         match ended {
             Ok(repaired) => repaired.map_err(LoopError::Bridges),
             Err(_elapsed) => {
-                // The pass may have ended between disconnecting and connecting a container.
+                // The pass may have timed out between disconnecting and reconnecting a container.
                 self.bridges.announce_reconnection();
                 Err(LoopError::BridgesUnfinished)
             }
@@ -116,7 +116,7 @@ mod tests {
         node.shared.set_local(|local| &mut local.containers, Some(containers));
     }
 
-    /// Makes one repair, and takes the engine down. From then on, a pass fails if it asks the engine.
+    /// Runs one repair and then stops the fake engine, so that any later pass that queries it fails.
     async fn repaired_once(node: &TestNode) -> Pass {
         let mut pass = pass(node);
         list(node, Vec::new());

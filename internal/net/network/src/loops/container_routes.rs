@@ -1,4 +1,5 @@
-//! Sets the routes inside containers with several networks: after each start, and when a network has come to another node.
+//! Sets the routes inside containers with multiple networks: after each start, and when a network extends to another
+//! node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use crate::host::Host;
 use crate::local::Run;
 use crate::shared::Shared;
 
-/// Containers whose routes are set at a time.
+/// Maximum number of containers whose routes are set concurrently.
 const AT_ONCE: usize = 8;
 
 pub(super) struct Pass {
@@ -36,7 +37,7 @@ impl Pass {
         cluster_id: &str,
         mut wanted: BTreeMap<Run, ContainerRoutes>,
     ) -> Result<(), HelperError> {
-        // A container loses its routes with an interface.
+        // A container loses its routes when an interface is removed.
         let reconnections = self.shared.status.borrow().as_ref().map_or(0, |status| status.reconnections);
         self.in_force.retain(|run, routes| reconnections == self.reconnections && wanted.get(run) == Some(routes));
         self.reconnections = reconnections;
@@ -85,7 +86,7 @@ mod tests {
         Pass::new(Arc::clone(&node.shared), Arc::clone(&node.host))
     }
 
-    /// Wants routes for these runs, to this subnet of another node.
+    /// Sets the desired routes of these runs to this remote subnet.
     fn want(node: &TestNode, runs: &[Run], subnet: &str) {
         let routes: ContainerRoutes = vec![(Ipv4Addr::new(10, 244, 0, 1), vec![subnet.parse().unwrap()])];
         node.host.container_routes.send_replace(runs.iter().map(|run| (run.clone(), routes.clone())).collect());

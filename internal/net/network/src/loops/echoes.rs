@@ -1,9 +1,11 @@
-//! Finds within seconds the nodes that do not answer through the mesh, while the cluster has replicas.
+//! Pings the other nodes over the mesh to detect unresponsive ones within seconds, as long as the cluster has replicas.
 //!
-//! A node probes one peer a second, so the cost does not grow with the cluster. After a miss it probes all. A node that is cut off thus
-//! notices that at once and reports it, and the others avoid it before its turn has come.
+//! A node probes one peer per second, so the cost does not grow with the cluster. After a missed probe, it probes all
+//! peers. A partitioned node thus detects and reports its state immediately, and the other nodes avoid it before they
+//! are due to probe it.
 //!
-//! Hardened hosts ignore ICMP echoes, so a peer has missed a probe only if it also ignores an attempt to connect.
+//! Hardened hosts ignore ICMP echo requests, so a probe counts as missed only if the peer also ignores a TCP connection
+//! attempt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,14 +28,17 @@ use crate::shared::{Shared, replace};
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while there is nothing to probe.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3);
-/// A node that is down and has not answered for this long is probed this rarely, as each miss delays the other probes by a second.
+/// A node that is down and has not responded for this long is probed only at this interval, because each miss delays
+/// the other probes by a second.
 const DOWN_INTERVAL: Duration = Duration::from_secs(25);
-/// The time that a new peer has for its first answer. It must learn this node's key first.
+/// The timeout for a new peer's first response. The peer must learn this node's key first.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a node that is suspect anyway. Its miss resets connections, which one lost packet must not do.
+/// The timeout for a node that is already suspect. A miss resets its connections, which a single lost packet must not
+/// cause.
 const SUSPECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
-/// Silence after which a node counts for the report. By then the leader has noticed a node that is away altogether.
+/// How long a node must be unresponsive to count toward the report. By then, the leader has detected a node that is
+/// completely down.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 const ISOLATED: &str = "most nodes do not answer through the mesh; open its UDP port in both directions";
 const LOSSY: &str =
@@ -42,7 +47,7 @@ const LOSSY: &str =
 struct Probed {
     at: Instant,
     has_ever_answered: bool,
-    /// The first of the misses since its last answer.
+    /// The time of the first miss since its last response.
     missed_since: Option<Instant>,
 }
 
@@ -58,7 +63,7 @@ fn status(view: &View, node: NodeId) -> Option<&NodeStatus> {
 }
 
 impl Probes {
-    /// Forgets all nodes but these, and returns those whose turn it is.
+    /// Drops all nodes except `peers`, and returns those that are due for a probe.
     fn due(&mut self, view: &View, peers: &[NodeId]) -> Vec<NodeId> {
         self.peers.retain(|node, _| peers.contains(node));
         let at = Instant::now();
@@ -92,7 +97,7 @@ impl Probes {
         }
     }
 
-    /// A new peer counts as answering.
+    /// A new peer counts as responding.
     fn is_answering(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|probed| probed.missed_since.is_none() || !probed.has_ever_answered)
     }
@@ -111,7 +116,7 @@ impl Probes {
         self.peers.iter().map(|(node, probed)| (*node, answers(*node, probed))).collect()
     }
 
-    /// Whether most of the nodes that the leader hears do not answer.
+    /// Whether most of the nodes that are in contact with the leader do not respond to this node.
     fn is_isolated(&self, view: &View) -> bool {
         let echoes = self.echoes(view);
         let heard =
@@ -135,7 +140,7 @@ impl Pass {
         Pass { shared, host, probes: Probes::default(), link: LinkQuality::default() }
     }
 
-    /// Returns whether a peer has answered after a lost echo or a miss.
+    /// Probes these peers. Returns whether any peer responded after a lost ping or a missed probe.
     async fn probe(&mut self, peers: Vec<Peer>) -> std::io::Result<bool> {
         if peers.is_empty() {
             return Ok(false);
@@ -146,7 +151,7 @@ impl Pass {
             (peer.node, answering.contains_key(&peer.address) || answers_connect(peer.address, CONNECT_TIMEOUT).await)
         });
         let results = join_all(results).await;
-        // That is the only sign among hosts that ignore ICMP.
+        // This is the only sign of packet loss among hosts that ignore ICMP.
         let is_back = results.iter().any(|(node, has_answered)| *has_answered && !self.probes.is_answering(*node));
         self.probes.note(results);
         self.publish();
@@ -210,7 +215,7 @@ mod tests {
             Prober { cluster, probes: Probes::default() }
         }
 
-        /// Makes a pass for each of these seconds, and returns the nodes that the last one has probed.
+        /// Runs one pass per second for `seconds`, and returns the nodes that the last pass probed.
         async fn passes(&mut self, seconds: u64, silent: &[u64]) -> Vec<u64> {
             let mut due = Vec::new();
             for _ in 0..seconds {

@@ -1,7 +1,7 @@
-//! Keeps IP forwarding on, and reports another firewall that drops the packets of containers.
+//! Keeps IP forwarding enabled, and reports other firewalls that drop container traffic.
 //!
-//! A reload of hardening settings turns forwarding off. The engine turns it on once, at its start. If it was never on, that is the
-//! operator's choice, and is only reported: the host's firewall may not be made for a router.
+//! Reloading hardening settings disables forwarding, and Docker enables it only once, at startup. If it was never
+//! enabled, that is the operator's choice and is only reported: the host's firewall may not be designed for a router.
 
 use std::io;
 use std::sync::Arc;
@@ -27,10 +27,10 @@ const QUERIES_DROPPED: &str = "another firewall drops the DNS queries of contain
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// One connection makes this many attempts within 3 s.
 const MIN_DROPPED: u64 = 3;
-/// Without traffic nothing shows whether the firewall has been repaired.
+/// How long a drop report lasts. Without traffic, there is no way to tell whether the firewall has been fixed.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
-/// The attempts to connect that other firewalls have dropped, since the last one that has passed.
+/// The connection attempts that other firewalls have dropped since the last successful one.
 #[derive(Default)]
 struct Drops {
     seen: Attempts,
@@ -41,7 +41,7 @@ struct Drops {
 impl Drops {
     fn note(&mut self, now: Attempts) {
         let before = std::mem::replace(&mut self.seen, now);
-        // A new table counts from 0.
+        // The counters restart at 0 when the table is replaced.
         let is_new = now.allowed < before.allowed || now.forwarded < before.forwarded;
         let before = if is_new { Attempts::default() } else { before };
         if now.forwarded > before.forwarded || self.last_at.is_some_and(|at| at.elapsed() >= FORGET_AFTER) {
@@ -60,7 +60,7 @@ pub(super) struct Pass {
     shared: Arc<Shared>,
     host: Arc<Host>,
     was_on: bool,
-    /// For each direction of the mesh, and for the resolver, as a firewall may block only one.
+    /// One for each direction of the mesh and one for the resolver, because a firewall may block only one of them.
     drops: [Drops; 3],
 }
 
@@ -69,7 +69,7 @@ impl Pass {
         Pass { shared, host, was_on: false, drops: Default::default() }
     }
 
-    /// Works in the network namespace of the calling thread.
+    /// Restores or reports disabled forwarding, in the calling thread's network namespace.
     fn repair(&mut self) -> io::Result<()> {
         let mut is_on = std::fs::read_to_string(SETTING)?.trim() != "0";
         if !is_on && self.was_on {
@@ -80,7 +80,7 @@ impl Pass {
             );
         }
         self.was_on = is_on;
-        // It is off until the engine has started, and a single node reaches its containers without it.
+        // Forwarding is off until Docker has started, and a single node does not need it to reach its containers.
         let has_engine = self.shared.local.borrow().containers.is_some();
         let is_needed = has_engine && self.shared.options.store.view().count::<Node>() > 1;
         self.shared.report(NetworkProblem::Forwarding, (is_needed && !is_on).then_some(OFF));

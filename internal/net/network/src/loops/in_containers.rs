@@ -1,4 +1,4 @@
-//! Limits the passes that work inside containers, and reports their failures.
+//! Applies a timeout to the passes that work inside containers, and reports their failures.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use jaco_task::TaskContext;
 use crate::error::{ContainerError, HelperError, LoopError};
 use crate::shared::Shared;
 
-/// A longer pass would count as hanging. The next one continues its work.
+/// A longer pass would be considered hung. The next pass continues the work.
 const PASS_LIMIT: Duration = Duration::from_secs(20);
 
-/// Does the work of one pass within its time limit; `None` when the daemon stops first.
+/// Runs one pass with a timeout. Returns `None` if the daemon shuts down first.
 pub(super) async fn limited(
     context: &TaskContext,
     work: impl Future<Output = Result<(), HelperError>>,
@@ -23,7 +23,8 @@ pub(super) async fn limited(
     })
 }
 
-/// Reports a problem while passes fail in a row. One failure is not reported: the container may have ended just then.
+/// Reports a problem while consecutive passes fail. A single failure is not reported, because the container may have
+/// just stopped.
 pub(super) struct Failures {
     problem: NetworkProblem,
     has_failed: bool,
@@ -34,7 +35,7 @@ impl Failures {
         Failures { problem, has_failed: false }
     }
 
-    /// Takes note of the result of a pass.
+    /// Records the result of a pass.
     pub(super) fn note(&mut self, shared: &Shared, result: &Result<(), LoopError>) {
         let has_failed_before = std::mem::replace(&mut self.has_failed, result.is_err());
         let repeated = if has_failed_before { result.as_ref().err() } else { None };

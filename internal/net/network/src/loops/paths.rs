@@ -1,4 +1,5 @@
-//! Measures the MTU of the way to each node, and reports nodes that the leader hears but the mesh does not reach.
+//! Measures the path MTU to each node, and reports nodes that are in contact with the leader but unreachable over the
+//! mesh.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -16,16 +17,18 @@ use crate::mesh::config::{Peer, PublicKey};
 use crate::probe::{self, Path};
 use crate::shared::Shared;
 
-/// Silence after which a node is reported. By then the leader has noticed a node that is away altogether.
+/// How long a node must be unresponsive before it is reported. By then, the leader has detected a node that is
+/// completely down.
 const PATIENCE: Duration = Duration::from_secs(6);
-/// Maximum number of nodes that the report names.
+/// Maximum number of nodes listed in the report.
 const NAMED: usize = 5;
-/// How long a measurement holds.
+/// How long a measurement stays valid.
 const MEASURED_FOR: Duration = Duration::from_secs(25);
-/// Ways whose measurements end within this time are measured in one pass.
+/// Paths whose measurements expire within this window are measured in the same pass.
 const TOGETHER: Duration = Duration::from_secs(5);
 
-/// The facts about a peer on which the way to it depends. Its ranges change far more often, on all nodes at once.
+/// The peer properties that identify the path to it. Its ranges are excluded: they change far more often, and on all
+/// nodes at once.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Way {
     key: PublicKey,
@@ -39,12 +42,12 @@ impl Way {
     }
 }
 
-/// The ways that have answered lately.
+/// The paths that responded recently.
 #[derive(Default)]
 struct Measured(BTreeMap<Way, (Path, Instant)>);
 
 impl Measured {
-    /// Forgets what is old, or leads to none of these peers. Returns the peers that must be measured.
+    /// Drops expired measurements and those for other peers. Returns the peers that must be measured.
     fn due(&mut self, peers: &[Peer]) -> Vec<Peer> {
         let mut known = std::mem::take(&mut self.0);
         known.retain(|_, (_, at)| at.elapsed() < MEASURED_FOR);
@@ -79,7 +82,7 @@ impl Pass {
         Pass { shared, host, measured: Measured::default(), silent_since: BTreeMap::new() }
     }
 
-    /// Takes note of the ways that were measured. Fails while a node is silent, so that it is measured again soon.
+    /// Records the measured paths. Fails while a node is unresponsive, so that it is measured again soon.
     fn conclude(&mut self, peers: &[Peer], paths: &BTreeMap<Ipv4Addr, Path>) -> Result<(), LoopError> {
         let mtus = peers.iter().map(|peer| (peer.node, paths.get(&peer.address).map_or(peer.mtu, |path| path.mtu)));
         self.shared.set_local(|local| &mut local.mtus, mtus.collect());
@@ -128,7 +131,7 @@ impl LoopBody for Pass {
     }
 }
 
-// These tests make no whole pass, which would send echoes.
+// These tests do not run a full pass, which would send pings.
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -179,7 +182,7 @@ mod tests {
         let node = TestNode::isolated();
         node.cluster.set_state(2, NodeState::Ready);
         let mut pass = pass(&node);
-        // The second time shows that an answer restarts the wait.
+        // The second iteration shows that a response resets the delay.
         for _ in 0..2 {
             for wait in [Duration::ZERO, PATIENCE - Duration::from_millis(1)] {
                 tokio::time::advance(wait).await;

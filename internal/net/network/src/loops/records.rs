@@ -1,4 +1,5 @@
-//! Writes this node's mesh record and the audit events of repairs, and warns of a pool that is filling up.
+//! Writes this node's mesh record and the audit events for firewall repairs, and warns when the address pool is filling
+//! up.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Keeps the redirects of the containers up to date, and reports when that fails.
+//! Keeps the containers' stale address redirects up to date, and reports failures.
 
 use std::sync::Arc;
 
@@ -41,7 +41,8 @@ mod tests {
     use crate::dns::table::{Client, NameTable};
     use crate::loops::testing::{NO_ENGINE_NO_HELPER, TestNode, failure, failure_of, run_of, stopping};
 
-    /// The names of a node with one container. The fake engine does not have it, so a request enters no namespace.
+    /// Returns the name table of a node with one container. The fake engine does not have that container, so a request
+    /// enters no namespace.
     fn names() -> NameTable {
         let client = Client {
             container: "web".to_owned(),

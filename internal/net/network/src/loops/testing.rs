@@ -1,4 +1,5 @@
-//! Builds a node for the tests of the loops. It has a store in memory and a fake engine, and leaves the network of the host alone.
+//! Builds a node for the control loop tests. It has an in-memory store and a fake engine, and does not touch the host's
+//! network.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use crate::local::Run;
 use crate::shared::{Options, Shared};
 use crate::testing::TestCluster;
 
-/// Why work in a container fails while the engine is down. The tests have no network helper.
+/// The error for an operation in a container while the engine is down. The tests have no network helper.
 pub(super) const NO_ENGINE_NO_HELPER: &str = "the container engine at fake cannot be reached: it is down, \
     and the network helper does not answer (No such file or directory (os error 2)): \
     systemctl start jaco-network.socket";
 
-/// Node 1 of a cluster of seven.
+/// Node 1 of a seven-node cluster.
 pub(super) struct TestNode {
     pub(super) cluster: TestCluster,
     pub(super) engine: Arc<FakeEngine>,
@@ -28,7 +29,7 @@ pub(super) struct TestNode {
 }
 
 impl TestNode {
-    /// Before the first pass of the main loop.
+    /// Returns a node before the first pass of the main loop.
     pub(super) fn starting() -> Self {
         let cluster = TestCluster::new(7, "10.244.0.0/16");
         let folder = tempfile::tempdir().unwrap();
@@ -38,14 +39,14 @@ impl TestNode {
         TestNode { cluster, engine, shared, host, _folder: folder }
     }
 
-    /// After the main loop has put the firewall in force.
+    /// Returns a node after the main loop has applied the firewall.
     pub(super) fn isolated() -> Self {
         let node = TestNode::starting();
         node.shared.report(NetworkProblem::Isolation, None);
         node
     }
 
-    /// The reason that the node's status gives for a problem.
+    /// Returns the reason that the node status gives for a problem.
     pub(super) fn reported(&self, problem: NetworkProblem) -> Option<String> {
         self.shared.status.borrow().as_ref().unwrap().problems.get(&problem).cloned()
     }
@@ -55,18 +56,18 @@ pub(super) fn run_of(container: &str, started_at_ms: u64) -> Run {
     Run { container: container.to_owned(), started_at_ms, namespace: String::new() }
 }
 
-/// The text that the supervisor would log for this result.
+/// Returns the message that the supervisor would log for this result.
 pub(super) fn failure<E: Display>(result: Result<(), E>) -> Option<String> {
     result.err().map(|error| error.to_string())
 }
 
-/// Makes one pass, and returns the text of its failure.
+/// Runs one pass, and returns its error message.
 pub(super) async fn failure_of<B: LoopBody>(pass: &mut B) -> Option<String> {
     let context = TaskContext::standalone("network");
     failure(pass.run(&context).await)
 }
 
-/// The context of a pass while the daemon stops.
+/// Returns the context of a pass during daemon shutdown.
 pub(super) fn stopping() -> TaskContext {
     let context = TaskContext::standalone("network");
     context.shutdown.cancel();

@@ -1,6 +1,6 @@
-//! Configures the kernel's WireGuard device. Only differences are written, so that tunnels survive a restart of the daemon.
+//! Configures the kernel WireGuard device. Only differences are written, so that tunnels survive a daemon restart.
 //!
-//! The numbers are those of `linux/wireguard.h`.
+//! The numbers come from `linux/wireguard.h`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,11 +34,12 @@ const REPLACE_RANGES: u32 = 2;
 
 pub(super) struct KernelDevice {
     socket: Socket,
-    /// The number that the kernel has given to WireGuard's messages.
+    /// The generic netlink family ID that the kernel assigned to WireGuard.
     family: u16,
     key: PrivateKey,
     port: u16,
-    /// The endpoints that were last written. The kernel's own differ for a peer behind a NAT, and must then stay.
+    /// The endpoints that were last written. For a peer behind NAT, the kernel's endpoint differs and must not be
+    /// overwritten.
     endpoints: BTreeMap<PublicKey, SocketAddr>,
 }
 
@@ -58,7 +59,7 @@ impl KernelDevice {
     }
 
     pub(super) fn set_peers(&mut self, peers: &[Peer]) -> io::Result<()> {
-        // The kernel ignores a key and a port that it has already.
+        // The kernel ignores the key and the port if they are unchanged.
         self.call(
             SET_DEVICE,
             0,
@@ -122,7 +123,7 @@ fn range(range: &Ipv4Net) -> Attribute {
     nested(0, [family, bytes(RANGE_ADDRESS, range.network().octets()), bytes(RANGE_PREFIX, [range.prefix_len()])])
 }
 
-/// A `struct sockaddr_in` or `struct sockaddr_in6`.
+/// Encodes a `struct sockaddr_in` or `struct sockaddr_in6`.
 fn socket_address(address: SocketAddr) -> Vec<u8> {
     let port = address.port().to_be_bytes();
     match address {

@@ -1,4 +1,4 @@
-//! Makes and keeps the node's WireGuard key, in the format of `wg`. The private half never leaves the node.
+//! Generates and stores the node's WireGuard key, in the format that `wg` uses. The private key never leaves the node.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 
 use super::config::PublicKey;
 
-/// Has no `Debug`, so that it cannot get into a log.
+/// Does not implement `Debug`, so that it cannot be logged.
 pub(crate) struct PrivateKey(pub(super) StaticSecret);
 
 impl PrivateKey {
@@ -20,7 +20,8 @@ impl PrivateKey {
         Ok(PrivateKey(decode(text.trim()).ok_or(io::ErrorKind::InvalidData)?.into()))
     }
 
-    /// Makes a new key when the file is missing or damaged. That loses nothing: the other nodes learn the new one from the store.
+    /// Loads the key, or generates a new one if the file is missing or corrupt. Nothing is lost: the other nodes learn
+    /// the new key from the cluster state.
     pub(crate) fn load_or_create(path: &Path) -> io::Result<Self> {
         match PrivateKey::load(path) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {}

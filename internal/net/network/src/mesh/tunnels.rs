@@ -1,6 +1,7 @@
-//! Encrypts and decrypts the packets of the userspace device, without any I/O.
+//! Encrypts and decrypts the userspace device's packets, without any I/O.
 //!
-//! The protocol is gotatun's. This module finds the peer of each packet, and checks that a peer sends only from its own addresses.
+//! gotatun implements the protocol. This module finds the peer for each packet, and checks that a peer sends only from
+//! its own addresses.
 
 #[cfg(test)]
 mod tests;
@@ -22,27 +23,28 @@ use ipnet::Ipv4Net;
 use super::config::{KEEPALIVE_SECONDS, Peer, PublicKey};
 use super::key::PrivateKey;
 
-/// Handshakes in a second from one address, above which the sender must prove that the address is its own.
+/// The handshake rate per source address above which the sender must prove that it owns the address.
 const HANDSHAKES_PER_SECOND: u64 = 100;
-/// Pause before an unanswered handshake is repeated. With WireGuard's usual 5 s, a node would be cut off that much longer after an outage.
+/// The delay before an unanswered handshake is retried. With WireGuard's usual 5 s, a node would stay unreachable that
+/// much longer after an outage.
 const HANDSHAKE_RETRY: std::ops::RangeInclusive<Duration> = Duration::from_millis(700)..=Duration::from_millis(1000);
-/// Offsets in the header of an IPv4 packet.
+/// Offsets in the IPv4 header.
 const LENGTH: usize = 2;
 const SOURCE: usize = 12;
 const DESTINATION: usize = 16;
 
-/// Takes the encrypted datagrams.
+/// A sink for encrypted datagrams.
 pub(super) trait Wire {
     fn send(&mut self, to: SocketAddr, datagram: &[u8]);
 }
 
-/// The encrypted connection with one peer.
+/// The encrypted connection to one peer.
 struct Tunnel {
     peer: Peer,
     protocol: Tunn,
-    /// The address from which the peer's last authentic packet came.
+    /// The source address of the peer's last authenticated packet.
     endpoint: SocketAddr,
-    /// When this node last began or repeated a handshake.
+    /// When this node last initiated or retried a handshake.
     greeted: Option<Instant>,
 }
 
@@ -51,9 +53,9 @@ pub(super) struct Tunnels {
     public_key: x25519::PublicKey,
     limiter: Arc<RateLimiter>,
     tunnels: BTreeMap<PublicKey, Tunnel>,
-    /// The ranges of all peers, by their first address. They do not overlap.
+    /// The ranges of all peers, by first address. They do not overlap.
     ranges: BTreeMap<Ipv4Addr, (Ipv4Net, PublicKey)>,
-    /// The numbers by which peers name a tunnel in their packets.
+    /// The indexes by which peers identify a tunnel in their packets.
     indexes: IndexTable,
     by_index: HashMap<u32, PublicKey>,
 }
@@ -72,7 +74,8 @@ impl Tunnels {
         }
     }
 
-    /// Known peers keep their tunnels. The next [`Tunnels::tick`] greets the new ones.
+    /// Replaces the peer list. Existing peers keep their tunnels, and the next [`Tunnels::tick`] initiates handshakes
+    /// with new ones.
     pub(super) fn set_peers(&mut self, peers: Vec<Peer>) {
         let mut known = std::mem::take(&mut self.tunnels);
         self.ranges.clear();
@@ -99,7 +102,8 @@ impl Tunnels {
     pub(super) fn tick(&mut self, wire: &mut impl Wire) {
         self.by_index.retain(|index, _| self.indexes.in_use(*index));
         for tunnel in self.tunnels.values_mut() {
-            // The protocol gives up on a peer after 90 s. A node is tried for as long as it belongs to the cluster.
+            // The protocol gives up on a peer after 90 s, but a node must be retried as long as it belongs to the
+            // cluster.
             let due = tunnel
                 .protocol
                 .update_timers()
@@ -108,13 +112,13 @@ impl Tunnels {
         }
     }
 
-    /// Whether a handshake may have to be repeated after the tick at this time. All other timers of the protocol last 10 s or more.
+    /// Whether a handshake may need a retry after the tick at this time. All other protocol timers are 10 s or longer.
     pub(super) fn may_repeat_handshake(&self, ticked: Instant) -> bool {
         let mut greetings = self.tunnels.values().filter_map(|tunnel| tunnel.greeted);
         greetings.any(|greeted| ticked <= greeted + *HANDSHAKE_RETRY.end())
     }
 
-    /// Sends an IP packet to the peer that has its destination.
+    /// Sends an IP packet to the peer that owns its destination address.
     pub(super) fn encrypt(&mut self, packet: &[u8], wire: &mut impl Wire) {
         let Some(tunnel) = self.owner(packet, DESTINATION).and_then(|key| self.tunnels.get_mut(&key)) else { return };
         let mut mtu = MtuWatcher::new(tunnel.peer.mtu);
@@ -122,7 +126,7 @@ impl Tunnels {
         tunnel.send(message, &mut self.by_index, wire);
     }
 
-    /// Handles a datagram from the network. Returns the IP packet in it, if it has one that may pass.
+    /// Handles a datagram from the network. Returns the IP packet that it contains, if there is one and it is allowed.
     pub(super) fn decrypt(&mut self, from: SocketAddr, datagram: &[u8], wire: &mut impl Wire) -> Option<Packet> {
         let message = match self.limiter.verify_packet(from, Packet::from_bytes(datagram.into())) {
             Ok(message) => message,
@@ -145,7 +149,7 @@ impl Tunnels {
             }
             TunnResult::WriteToTunnel(mut packet) => {
                 tunnel.endpoint = from;
-                // The sender has padded the packet.
+                // Strip the sender's padding.
                 let length = u16::from_be_bytes(*packet.get(LENGTH..)?.first_chunk()?);
                 packet.truncate(length.into());
                 let is_from_own_range = self.owner(&packet, SOURCE) == Some(key);
@@ -154,7 +158,7 @@ impl Tunnels {
         }
     }
 
-    /// The peer that a message claims to come from.
+    /// Returns the peer that a message claims to come from.
     fn sender(&self, message: &WgKind) -> Option<PublicKey> {
         let index = match message {
             WgKind::HandshakeInit(first) => {
@@ -167,7 +171,7 @@ impl Tunnels {
         self.by_index.get(&index.get()).copied()
     }
 
-    /// The peer that has the address at this offset of an IPv4 packet.
+    /// Returns the peer that owns the address at this offset in an IPv4 packet.
     fn owner(&self, packet: &[u8], offset: usize) -> Option<PublicKey> {
         let header: &[u8; 20] = packet.first_chunk().filter(|header| header[0] >> 4 == 4)?;
         let address = Ipv4Addr::from(*header[offset..].first_chunk::<4>()?);

@@ -1,4 +1,4 @@
-//! Sends and receives the datagrams of the userspace device, up to 64 KiB of them in one system call.
+//! Sends and receives the userspace device's datagrams, in batches of up to 64 KiB per system call.
 
 use std::io::{self, IoSliceMut};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -9,18 +9,18 @@ use rustix::net::sockopt;
 
 use super::tunnels::Wire;
 
-/// The most that the kernel takes or gives as one batch of datagrams.
+/// The maximum size of a datagram batch that the kernel accepts or returns.
 pub(super) const BATCH_BYTES: usize = 65_535;
-/// Room for the headers that count towards the size of a batch.
+/// Space reserved for the headers that count toward the batch size.
 const HEADER_BYTES: usize = 100;
-/// Queues of the socket. The default ones overflow within a millisecond at full speed.
+/// The socket buffer size. The default buffers overflow within a millisecond at full speed.
 const QUEUE_BYTES: usize = 4 << 20;
 
 pub(super) struct Udp {
     pub(super) socket: UdpSocket,
     state: UdpSocketState,
     offload: bool,
-    /// Datagrams that wait to be sent together. They have one receiver and one size; only the last may be shorter.
+    /// Datagrams waiting to be sent together. They have the same destination and size; only the last may be shorter.
     batch: Vec<u8>,
     receiver: SocketAddr,
     size: usize,
@@ -30,13 +30,13 @@ impl Udp {
     pub(super) fn bind(address: SocketAddr, offload: bool) -> io::Result<Self> {
         let socket = UdpSocket::bind(address)?;
         let state = UdpSocketState::new((&socket).into())?;
-        // Both fail in a user namespace, where the device is merely slower.
+        // Both calls fail in a user namespace, where the device is merely slower.
         let _ = sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES);
         let _ = sockopt::set_socket_send_buffer_size_force(&socket, QUEUE_BYTES);
         Ok(Udp { socket, state, offload, batch: Vec::new(), receiver: address, size: 0 })
     }
 
-    /// The next datagrams of one sender; `None` when there are none.
+    /// Receives the next datagrams from one sender, or returns `None` if there are none.
     pub(super) fn receive<'a>(&self, buffer: &'a mut [u8]) -> Option<(SocketAddr, std::slice::Chunks<'a, u8>)> {
         let mut meta = [RecvMeta::default()];
         self.state.recv((&self.socket).into(), &mut [IoSliceMut::new(buffer)], &mut meta).ok()?;
@@ -44,7 +44,7 @@ impl Udp {
         Some((addr, buffer.get(..len)?.chunks(stride.max(1))))
     }
 
-    /// Sends the waiting datagrams. One that cannot be sent is lost, as on any link.
+    /// Sends the pending datagrams. A datagram that cannot be sent is dropped, as on any link.
     pub(super) fn flush(&mut self) {
         if self.batch.is_empty() {
             return;
@@ -76,7 +76,8 @@ impl Wire for Udp {
     }
 }
 
-/// Sends a batch over loopback, and checks that it arrives as the same datagrams. Some kernels offer the offload and corrupt the data.
+/// Sends a batch over loopback and checks that it arrives as the same datagrams. Some kernels advertise the offload but
+/// corrupt the data.
 pub(super) fn check_offload() -> io::Result<()> {
     let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let mut sender = Udp::bind(loopback, true)?;

@@ -1,6 +1,8 @@
-//! Runs WireGuard in this process, for kernels without it: one thread moves packets between a tun device and a UDP socket.
+//! Runs WireGuard in userspace, for kernels that lack it: one thread moves packets between a tun device and a UDP
+//! socket.
 //!
-//! With offloads, the kernel hands over and takes TCP segments of up to 64 KiB, so its share of the work is paid once for about 45 packets.
+//! With segmentation offload, the kernel passes TCP segments of up to 64 KiB, so its overhead is paid once per roughly
+//! 45 packets.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -18,20 +20,21 @@ use super::tunnels::Tunnels;
 use super::udp::{self, BATCH_BYTES, Udp};
 use crate::interfaces::MESH;
 
-/// Time between two looks at the timers of the protocol.
+/// The interval at which the protocol timers are checked.
 const TICK: Duration = Duration::from_millis(500);
-/// The same without traffic. A keepalive may be this late: a peer allows for 5 s, and so does a NAT that forgets after 30 s.
+/// The interval when there is no traffic. A keep-alive may be this late: a peer tolerates 5 s, and so does a NAT with a
+/// 30 s timeout.
 const IDLE_TICK: Duration = Duration::from_secs(3);
-/// Reads in one direction before the other one is served.
+/// Maximum number of reads in one direction before the other is served.
 const READS_IN_A_ROW: usize = 16;
-/// Decrypted packets that are merged and written together.
+/// Maximum number of decrypted packets that are merged and written together.
 const WRITES_AT_ONCE: usize = 64;
 
-/// Owns the thread. Dropping it ends the traffic; the interface stays.
+/// Owns the worker thread. Dropping it stops the traffic; the interface remains.
 pub(super) struct UserspaceDevice {
     pub(super) listen: SocketAddr,
     orders: Sender<Order>,
-    /// Wakes the thread after an order.
+    /// Wakes the thread after a command is sent.
     wake: OwnedFd,
     thread: Option<JoinHandle<()>>,
 }
@@ -66,7 +69,7 @@ impl UserspaceDevice {
         Ok(UserspaceDevice { listen, orders, wake, thread: Some(thread) })
     }
 
-    /// Fails when the thread has ended.
+    /// Fails if the thread has exited.
     pub(super) fn set_peers(&self, peers: &[Peer]) -> io::Result<()> {
         self.order(Order::SetPeers(peers.to_vec()))
     }
@@ -91,9 +94,9 @@ struct Worker {
     tun: TunWriter,
     udp: Udp,
     tunnels: Tunnels,
-    /// One read from either side.
+    /// The buffer for one read from either side.
     buffer: Vec<u8>,
-    /// The packets into which a large segment is cut.
+    /// The packets into which a large segment is split.
     segments: Vec<Vec<u8>>,
 }
 
@@ -131,7 +134,7 @@ impl Worker {
                     }
                 }
             }
-            // Before any packet, as the protocol dates packets by its last tick.
+            // Tick before handling any packet, because the protocol timestamps packets with its last tick.
             if woken || ticked.elapsed() >= TICK {
                 ticked = Instant::now();
                 self.tunnels.tick(&mut self.udp);
@@ -139,7 +142,7 @@ impl Worker {
             if from_peers {
                 self.receive();
             }
-            // The host mostly answers a packet while it is being written.
+            // The host usually responds to a packet while it is being written.
             if from_host || from_peers {
                 self.send()?;
             }
@@ -148,7 +151,7 @@ impl Worker {
         }
     }
 
-    /// Returns which of device, socket and `wake` can be read.
+    /// Waits, and returns which of the device, the socket and `wake` are readable.
     fn wait(&self, wake: &OwnedFd, until: Instant) -> io::Result<[bool; 3]> {
         let mut sources = [
             PollFd::new(&self.tun.device, PollFlags::IN),
@@ -168,7 +171,7 @@ impl Worker {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 // The interface was deleted.
                 Err(error) if error.raw_os_error() == Some(libc::EBADFD) => return Err(error),
-                // A container has sent a segment that cannot be cut.
+                // A container sent a segment that cannot be split.
                 Err(_) => 0,
             };
             for (segment, size) in self.segments.iter().zip(sizes).take(count) {
@@ -189,11 +192,11 @@ impl Worker {
     }
 }
 
-/// Collects packets for the host, so that those of one connection can be merged.
+/// Batches packets for the host, so that packets of the same connection can be merged.
 struct TunWriter {
     device: SyncDevice,
     flows: GROTable,
-    /// Buffers, of which the first `waiting` hold a packet. Each has room for the packets that are merged into it.
+    /// Buffers, of which the first `waiting` hold a packet. Each has capacity for the packets that are merged into it.
     packets: Vec<Vec<u8>>,
     waiting: usize,
     at_once: usize,

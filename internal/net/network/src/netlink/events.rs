@@ -1,4 +1,4 @@
-//! Receives the kernel's announcements of changed routes and rules.
+//! Receives the kernel's netlink notifications about changed routes and firewall rules.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use tokio::net::UdpSocket;
 
 use super::{DATAGRAM_BYTES, Received, Socket};
 
-/// A subscription to announcements.
+/// A subscription to netlink notifications.
 pub(crate) struct Events {
     /// A netlink socket. Receiving works the same on every datagram socket, and this type needs no unsafe code.
     socket: UdpSocket,
@@ -15,17 +15,17 @@ pub(crate) struct Events {
 }
 
 impl Events {
-    /// Changes of links, and of IPv4 addresses and routes.
+    /// Subscribes to changes of links, IPv4 addresses and IPv4 routes.
     pub(crate) fn routing() -> io::Result<Self> {
         Events::subscribe(Socket::routing()?, libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV4_ROUTE)
     }
 
-    /// Changes of IPv4 settings such as `ip_forward`.
+    /// Subscribes to changes of IPv4 settings such as `ip_forward`.
     pub(crate) fn ipv4_settings() -> io::Result<Self> {
         Events::subscribe(Socket::routing()?, 1 << (libc::RTNLGRP_IPV4_NETCONF - 1))
     }
 
-    /// Changes of any table of nftables.
+    /// Subscribes to changes of any nftables table.
     pub(crate) fn nftables() -> io::Result<Self> {
         Events::subscribe(Socket::netfilter()?, 1 << (libc::NFNLGRP_NFTABLES - 1))
     }
@@ -35,7 +35,7 @@ impl Events {
         Ok(Events { socket: UdpSocket::from_std(socket.0.into())?, buffer: vec![0; DATAGRAM_BYTES] })
     }
 
-    /// Waits for an announcement that matters, by its kind and body. Also returns when announcements were lost.
+    /// Waits for a notification whose type and body match the filter. Also returns if notifications were lost.
     pub(crate) async fn next(&mut self, matters: impl Fn(u16, Received<'_>) -> bool) -> io::Result<()> {
         loop {
             let length = match self.socket.recv(&mut self.buffer).await {

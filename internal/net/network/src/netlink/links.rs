@@ -1,4 +1,4 @@
-//! Finds, creates, sets up and deletes network interfaces.
+//! Finds, creates, configures and deletes network interfaces.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -41,7 +41,7 @@ impl Socket {
         }))
     }
 
-    /// Whether any interface is plugged into this bridge.
+    /// Whether any interface is attached to this bridge.
     pub(crate) fn has_ports(&self, bridge: &Link) -> io::Result<bool> {
         let links = self.call(&link_message(libc::RTM_GETLINK, DUMP, 0, 0, Vec::new()))?;
         Ok(links
@@ -49,7 +49,7 @@ impl Socket {
             .any(|body| Received(body).after(LINK_HEADER).get(libc::IFLA_MASTER).number() == Some(bridge.index)))
     }
 
-    /// Sets those interfaces up that are down, have this prefix, and are bridges with a port. Returns their names.
+    /// Brings up the bridges that have this prefix, are down, and have a port. Returns their names.
     pub(crate) fn set_bridges_up(&self, prefix: &str) -> io::Result<Vec<String>> {
         let links = self.call(&link_message(libc::RTM_GETLINK, DUMP, 0, 0, Vec::new()))?;
         let down = links.iter().filter_map(|body| announced_as_down(libc::RTM_NEWLINK, Received(body)));
@@ -65,7 +65,7 @@ impl Socket {
         Ok(names)
     }
 
-    /// The name of an interface; empty when it is gone.
+    /// Returns the name of an interface, or an empty string if it no longer exists.
     pub(crate) fn link_name(&self, index: u32) -> String {
         rustix::net::netdevice::index_to_name(&self.0, index).unwrap_or_default()
     }
@@ -89,7 +89,7 @@ impl Socket {
         self.call(&link_message(libc::RTM_NEWLINK, 0, link.index, UP, attributes)).map(drop)
     }
 
-    /// Gives an interface this IPv4 address and no other.
+    /// Assigns this IPv4 address to an interface, and removes all others.
     pub(crate) fn set_address(&self, link: &Link, address: Ipv4Addr) -> io::Result<()> {
         let call = |kind, flags, address: Option<Ipv4Addr>| {
             // Family, prefix length, flags, scope, index.
@@ -111,12 +111,12 @@ impl Socket {
     }
 }
 
-/// The name of the interface that an announcement shows as down.
+/// Returns the name of the interface that a netlink message reports as down.
 pub(crate) fn announced_as_down(kind: u16, body: Received<'_>) -> Option<&str> {
     announced_link(kind, body).filter(|_| body.after(8).number().is_some_and(|flags| flags & UP == 0))
 }
 
-/// The name of the interface that an announcement is about, if it is about an interface.
+/// Returns the name of the interface that a netlink message refers to, if it is a link message.
 pub(crate) fn announced_link(kind: u16, body: Received<'_>) -> Option<&str> {
     matches!(kind, libc::RTM_NEWLINK | libc::RTM_DELLINK).then(|| body.after(LINK_HEADER).get(libc::IFLA_IFNAME).text())
 }

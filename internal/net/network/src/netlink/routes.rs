@@ -1,4 +1,4 @@
-//! Reads the IPv4 routes of the main table and of Tailscale's, and keeps our own routes in them as wanted.
+//! Reads the IPv4 routes in the main table and in Tailscale's table, and reconciles JACO's own routes in them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,9 +8,10 @@ use ipnet::Ipv4Net;
 
 use super::{CREATE, DUMP, IPV4, Message, REPLACE, Received, Socket, bytes, if_present, nested};
 
-/// The number that marks our routes: `ip route show proto 74`.
+/// The protocol number that identifies JACO's routes: `ip route show proto 74`.
 const PROTOCOL: u8 = 74;
-/// Tailscale puts accepted routes and its exit node there, with a rule that comes before the main table.
+/// The table in which Tailscale installs accepted routes and its exit node. Its rule takes precedence over the main
+/// table.
 const TAILSCALE_TABLE: u8 = 52;
 /// Size of `struct rtmsg`.
 const HEADER: usize = 12;
@@ -34,14 +35,14 @@ pub(crate) enum NextHop {
     },
     Gateway(Ipv4Addr),
     Unreachable,
-    /// A `throw` route in Tailscale's table, after which the main table decides.
+    /// A `throw` route in Tailscale's table, which passes the lookup on to the main table.
     PastTailscale,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
     pub(crate) ours: BTreeSet<Route>,
-    /// Of the main table.
+    /// The routes in the main table that JACO did not create.
     pub(crate) foreign: Vec<Route>,
     /// The ranges that Tailscale routes.
     pub(crate) of_tailscale: Vec<Ipv4Net>,
@@ -65,7 +66,7 @@ impl Socket {
         Ok(routes)
     }
 
-    /// Makes our routes exactly these. A route that the kernel refuses does not hold up the others.
+    /// Replaces JACO's routes with exactly these. A route that the kernel rejects does not block the others.
     pub(crate) fn set_routes(&self, wanted: &BTreeSet<Route>) -> io::Result<()> {
         let found = self.routes()?.ours;
         let mut result = Ok(());
@@ -81,7 +82,7 @@ impl Socket {
         result
     }
 
-    /// Makes `source` the source of all packets to an address on loopback.
+    /// Sets `source` as the source address of all packets to a loopback address.
     pub(crate) fn set_source_towards(&self, to: Ipv4Addr, source: Ipv4Addr) -> io::Result<()> {
         let attributes = vec![
             bytes(libc::RTA_DST, to.octets()),
@@ -102,14 +103,14 @@ impl Route {
 
 struct Listed {
     route: Route,
-    /// The number of its maker.
+    /// The routing protocol number, which identifies the route's creator.
     protocol: u8,
     table: u8,
 }
 
 fn read(body: Received<'_>) -> Option<Listed> {
     let [_family, prefix, _source_prefix, _tos, table, protocol, _scope, kind] = body.array()?;
-    // The kernel also lists what it has learned about single addresses, such as their path MTU.
+    // The kernel also lists cached entries for single addresses, such as their path MTU.
     if ![libc::RT_TABLE_MAIN, TAILSCALE_TABLE].contains(&table) || body.after(8).number()? & libc::RTM_F_CLONED != 0 {
         return None;
     }

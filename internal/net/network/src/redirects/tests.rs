@@ -7,7 +7,7 @@ use super::*;
 use crate::local::Local;
 use crate::testing::{TestCluster, service};
 
-/// The container of `shop-front-0`, beside three replicas of `app` on three nodes and one of `db`.
+/// The container of `shop-front-0`, in a cluster with three replicas of `app` on three nodes and one replica of `db`.
 struct Front {
     cluster: TestCluster,
     held: HeldAddresses,
@@ -40,7 +40,7 @@ impl Front {
         self.cluster.view().get::<ReplicaObserved>(replica).unwrap().clone()
     }
 
-    /// Gives a replica a container with this address, and returns the former one.
+    /// Gives a replica a container with this address, and returns the previous address.
     fn replace_at(&self, replica: &str, address: Ipv4Addr) -> Ipv4Addr {
         let (before, mut observed) = (self.cluster.address(replica), self.observed(replica));
         observed.endpoints[0].address = address.into();
@@ -48,7 +48,7 @@ impl Front {
         before
     }
 
-    /// The same with a free address. Returns both.
+    /// Like `replace_at`, but with a free address. Returns the old and the new address.
     fn replace(&self, replica: &str) -> (Ipv4Addr, Ipv4Addr) {
         let next = Ipv4Addr::from(u32::from(self.cluster.address(replica)) + 16);
         (self.replace_at(replica, next), next)

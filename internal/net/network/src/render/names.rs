@@ -1,4 +1,4 @@
-//! Derives the names that the containers of this node can resolve. Pure.
+//! Derives the DNS names that this node's containers can resolve. Pure.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::{Input, Zones};
 use crate::dns::table::{Client, NameTable};
 use crate::local::{LocalContainer, ipv4, spec_of};
 
-/// A daemon that has just started takes a return within this time for one that it has not acted on.
+/// A daemon that has just started treats a node recovery within this window as not yet handled.
 const RECENT_RETURN_MS: u64 = 300_000;
 
 pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -> NameTable {
@@ -23,7 +23,7 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
     let containers = input.local.containers.as_ref().map(|all| all.iter().map(|found| found.id.clone()).collect());
     let mut table = NameTable { inside: inside.to_vec(), containers, ..NameTable::default() };
     table.own_return = own_return(input);
-    // A node that is not probed yet may well answer.
+    // A node that has not been probed yet may well be reachable.
     for status in view.list::<NodeStatus>().filter(|status| input.local.echoes.contains_key(&status.id)) {
         let blocks = || view.on_node::<AddressBlock>(status.id).map(|block| block.cidr);
         let reachability = status.reachability(&input.local.echoes);
@@ -37,7 +37,7 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
             table.lost.extend(blocks());
         }
     }
-    // With its engine, this node stops its replaced containers itself.
+    // While Docker works, this node stops its replaced containers itself.
     let own_status = view.get::<NodeStatus>(&input.node.to_string());
     if own_status.is_some_and(|status| status.is_evicted() && !status.conditions().can_run) {
         table.abandoned.extend(view.on_node::<AddressBlock>(input.node).map(|block| block.cidr));
@@ -58,7 +58,7 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
         };
         table.by_subnet.insert(zone.subnet.network(), (zone.subnet, Arc::new(client)));
     }
-    // The engine may be away when the daemon starts. The store still knows the running containers.
+    // Docker may be down when the daemon starts. The cluster state still lists the running containers.
     if input.local.containers.is_none() {
         let replicas = view.on_node::<ReplicaDesired>(input.node);
         for client in replicas.filter_map(|replica| stored_client(input, zones, inside, replica)) {
@@ -73,7 +73,7 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net], zones: &mut Zones) -
 
 fn own_return(input: &Input<'_>) -> Option<u64> {
     let (view, now_ms) = (input.view, input.view.now_ms());
-    // This spares most passes the audit log.
+    // This check lets most passes skip the audit log.
     let silences = view.get::<NodeStatus>(&input.node.to_string())?.short_silences;
     let hostname = view.hostname(input.node).filter(|_| silences.has_returned_within(RECENT_RETURN_MS, now_ms))?;
     let mut recent = view.audit().rev().take_while(|record| now_ms.abs_diff(record.time_ms) < RECENT_RETURN_MS);
@@ -83,7 +83,7 @@ fn own_return(input: &Input<'_>) -> Option<u64> {
     recovery.map(|record| record.time_ms)
 }
 
-/// The container of a replica as the store knows it; `None` without its spec or its observation.
+/// Builds the client for a replica from the cluster state. Returns `None` if its spec or observed state is missing.
 fn stored_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], replica: &ReplicaDesired) -> Option<Client> {
     let (spec, service) = spec_of(input.view, replica)?;
     let observed = input.view.get::<ReplicaObserved>(replica.id.as_str())?;
@@ -97,9 +97,10 @@ fn stored_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], replica: 
 }
 
 fn container_client(input: &Input<'_>, zones: &Zones, inside: &[Ipv4Net], container: &LocalContainer) -> Client {
-    // Without a spec it has no addresses here, and so gets the names of the bridge on which it asks.
+    // Without a spec, the container has no addresses here, so it resolves the names of the bridge that its query
+    // arrives on.
     let Some((spec, service)) = container.spec(input.view) else { return Client::default() };
-    // A stopped container may still name an address whose subnet has gone to another scope.
+    // A stopped container may still list an address whose subnet was reassigned to another network.
     let with_gateway = spec.networks_of(service).into_iter().filter_map(|network| {
         let address = (*container.addresses.get(&network.scope.engine_name())?)?;
         let subnet = input.scopes.get(&network.scope)?.own;
@@ -128,7 +129,7 @@ fn client(
     let networks = spec.networks_of(service);
     let scopes = || networks.iter().filter_map(|network| input.scopes.get(&network.scope));
     let has_way_out = scopes().any(|subnets| !subnets.own.internal);
-    // The daemon asks the upstream from the host, which reaches more than the container may.
+    // The daemon queries the upstream server from the host, which can reach more than the container is allowed to.
     let may_reach = |address: Ipv4Addr| {
         if inside.iter().any(|range| range.contains(&address)) {
             return scopes().any(|subnets| subnets.contains(address) && subnets.own.gateway() != address);

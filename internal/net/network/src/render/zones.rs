@@ -1,7 +1,8 @@
-//! Derives the zone of each scope that has a bridge on this node. Pure.
+//! Derives the DNS zone of each network that has a bridge on this node. Pure.
 //!
-//! A zone has the replicas of all nodes, and every change in the cluster leads to a pass. So a pass keeps each zone of the one before
-//! whose inputs are the same: the subnets of its scope, the deployments that may join it, and the troubled nodes.
+//! A zone includes the replicas on all nodes, and every cluster change triggers a pass. A pass therefore reuses each
+//! zone whose inputs are unchanged: its network's subnets, the deployments that may join the network, and the suspect
+//! or lost nodes.
 
 #[cfg(test)]
 mod tests;
@@ -20,13 +21,13 @@ use super::{Input, ScopeSubnets};
 use crate::dns::table::{Distance, Replica, Service, Zone};
 use crate::local::{ipv4, spec_of};
 
-/// Maximum number of ports of a service in its SRV records.
+/// Maximum number of ports in a service's SRV records.
 const MAX_PORTS: usize = 16;
 
-/// The nodes that are not simply reachable.
+/// The nodes that are suspect or lost.
 type TroubledNodes = BTreeMap<NodeId, Reachability>;
 
-/// The zones of one node, with the inputs from which they were made.
+/// One node's zones, with the inputs from which they were built.
 #[derive(Default)]
 pub(crate) struct Zones {
     view: View,
@@ -49,7 +50,7 @@ impl Zones {
         self.by_scope.iter().map(|(scope, rendered)| (scope, &rendered.zone))
     }
 
-    /// `specs` are those of all active revisions.
+    /// `specs` are the specs of all active revisions.
     pub(super) fn update(&mut self, input: &Input<'_>, specs: &[&DeploymentSpec]) {
         self.drop_outdated(input);
         let missing = input.scopes.iter().filter(|(scope, _)| !self.by_scope.contains_key(**scope));
@@ -87,7 +88,8 @@ impl Zones {
     }
 }
 
-/// Every stored revision counts, because replicas of older ones may still run.
+/// Whether a deployment may join a network. Every stored revision counts, because replicas of older revisions may still
+/// be running.
 fn may_join(view: &View, deployment: &DeploymentName, scope: &Scope) -> bool {
     if let Some(owner) = &scope.deployment {
         return owner == deployment;
@@ -98,7 +100,7 @@ fn may_join(view: &View, deployment: &DeploymentName, scope: &Scope) -> bool {
     attachments.any(|attachment| attachment.external.as_ref() == Some(&scope.network))
 }
 
-/// Adds the services of a deployment to those of these zones whose networks they use.
+/// Adds a deployment's services to the zones of the networks that they use.
 fn add_services(
     input: &Input<'_>,
     troubled: &TroubledNodes,
@@ -128,7 +130,7 @@ fn add_services(
     }
 }
 
-/// The networks of a service, and those that its replicas of older revisions still have during a rollout.
+/// Returns a service's networks, including those that replicas of older revisions still use during a rollout.
 fn networks_in_use(
     input: &Input<'_>,
     spec: &DeploymentSpec,
@@ -175,7 +177,7 @@ fn replica(
     }
 }
 
-/// The container ports that the manifests name.
+/// Returns the container ports that the manifests declare.
 fn ports(spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> BTreeSet<(Protocol, u16)> {
     let routed = spec.routes.iter().filter(|route| route.service == *name).map(|route| (Protocol::Tcp, route.port));
     let published = service.ports.iter().map(|port| (port.protocol, port.target));

@@ -1,7 +1,8 @@
-//! Ends the start of a command in a container that was paused in the middle of it, such as that of a health check.
+//! Aborts an exec, such as a health check, whose container was paused while the exec was starting.
 //!
-//! The runtime's process waits for its child, which is frozen. containerd 1.6.20 of Debian 12 then answers nothing about that container, not
-//! even the request to let it go on, until the command's timeout, and most commands have none. Engine 20.10 blocks in a similar way.
+//! The container runtime process waits for its frozen child. Debian 12's containerd 1.6.20 then responds to no request
+//! about that container, not even to unpause it, until the command times out, and most commands have no timeout. Docker
+//! 20.10 blocks in a similar way.
 
 use std::fs;
 
@@ -9,23 +10,24 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 
 use crate::processes::kill;
 
-/// Kills the processes of the runtime that start a command in one of these containers. Those commands fail; running ones are not touched.
+/// Kills the runtime processes that are starting a command in one of these containers. Those commands fail. Commands
+/// that are already running are not affected.
 pub(super) fn end(containers: &[&str]) {
     let Ok(entries) = fs::read_dir("/proc") else { return };
     for pid in entries.flatten().filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)) {
         if !starts_a_command(pid, containers) {
             continue;
         }
-        // The id may belong to a new process by now, so it is checked again after the process was opened.
+        // The PID may have been reused, so check again after opening the pidfd.
         let opened = pidfd_open(pid, PidfdFlags::empty());
         if starts_a_command(pid, containers) {
-            // It fails if the process has ended by itself.
+            // This fails if the process has already exited.
             kill(pid, opened).unwrap_or_default();
         }
     }
 }
 
-/// The name is read first, as reading the arguments of a process that hangs on a disk may hang, too.
+/// Reads the process name first, because reading the arguments of a process that is blocked on disk I/O may block too.
 fn starts_a_command(pid: Pid, containers: &[&str]) -> bool {
     let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default();
     if !matches!(read("comm").trim_end(), "runc" | "crun") {

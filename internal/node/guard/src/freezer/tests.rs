@@ -1,4 +1,4 @@
-//! Tests the freezer against an engine that only knows which containers are paused.
+//! Tests the freezer against a fake Docker daemon that only tracks which containers are paused.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -17,7 +17,7 @@ struct Rig {
     _folder: tempfile::TempDir,
 }
 
-/// The engine refuses to pause `broken`, and `ended` does not run.
+/// The fake daemon fails to pause `broken`, and `ended` is not running.
 fn answer(paused: &mut BTreeSet<String>, request: &str) -> u16 {
     let [_, _, _, container, action] = request.split(' ').nth(1).unwrap().split('/').collect::<Vec<_>>()[..] else {
         panic!("{request}")
@@ -116,7 +116,8 @@ fn a_container_that_cannot_be_paused_leaves_none_frozen() {
     assert!(rig.paused().is_empty());
 }
 
-/// A shell with the name of the runtime and these last arguments. It ends with its input.
+/// Spawns a shell with the container runtime's process name and these trailing arguments. It exits when its input
+/// closes.
 fn runtime_process(folder: &std::path::Path, arguments: &str) -> Child {
     let runc = folder.join("runc");
     drop(std::os::unix::fs::symlink("/bin/sh", &runc));
@@ -141,7 +142,8 @@ fn only_the_start_of_a_command_in_a_container_that_it_has_paused_is_ended() {
         let mut rig = Rig::start(&format!("60000 db-{id} users-{id}{rest_of_order}"), &[&format!("users-{id}")]);
         assert_eq!(rig.line(), answer);
         assert_eq!(processes.map(|mut child| child.wait().unwrap().signal()), [Some(9), None, None, None]);
-        // Without its engine the freezer would take `users` for its own, and end the processes of the next round.
+        // Without its Docker daemon, the freezer would assume that it paused `users`, and kill the processes of the
+        // next iteration.
         drop(rig.daemon);
         rig.freezer.join().unwrap();
     }

@@ -53,7 +53,8 @@ fn orders_of_another_boot_are_ignored_and_unreadable_ones_are_an_error() {
     assert!(matches!(directory.read(), Err(OrdersError::Newer { format, .. }) if format == FORMAT + 1));
 }
 
-/// Waits until a lock is free. Other tests start programs, and each child has all files open for the moment between fork and exec.
+/// Waits until a lock is released. Other tests spawn processes, and each child holds all open files between fork and
+/// exec.
 fn is_released(mut is_held: impl FnMut() -> Result<bool, OrdersError>) -> bool {
     let end = std::time::Instant::now() + Duration::from_secs(10);
     while std::time::Instant::now() < end {

@@ -64,7 +64,7 @@ fn without_a_lease_nothing_may_run_and_without_containers_nothing_is_due() {
     assert_eq!(due(&nothing, 500 * SECOND), Due::default());
 }
 
-/// Finds a process of the container in the first search only, and counts the searches.
+/// Finds a container process in the first scan only, and counts the scans.
 #[derive(Clone, Default)]
 struct Found(Arc<AtomicUsize>);
 
@@ -83,7 +83,7 @@ fn wait_until(holds: impl Fn() -> bool) {
     }
 }
 
-/// A guard in a thread, over a directory that a daemon writes to.
+/// A guard running in a thread, watching a directory that a daemon writes to.
 struct Rig {
     dir: tempfile::TempDir,
     daemon: OrdersDir,
@@ -92,7 +92,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// Writes orders for one container, with a lease of this length.
+    /// Writes a spec for one container, with a lease of this length.
     fn new(lease: Duration) -> Rig {
         let dir = tempfile::tempdir().unwrap();
         let rig = Rig { daemon: OrdersDir::new(dir.path()), dir, found: Found::default(), guard: None };
@@ -106,12 +106,12 @@ impl Rig {
         self.guard = Some(std::thread::spawn(move || run_with(&options, &mut found)));
     }
 
-    /// Waits until the guard has searched for processes this many times.
+    /// Waits until the guard has scanned for processes this many times.
     fn until_searched(&self, times: usize) {
         wait_until(|| self.found.0.load(Ordering::Relaxed) >= times);
     }
 
-    /// Replaces the text of the orders atomically, as a daemon does.
+    /// Replaces the spec file atomically, as a daemon does.
     fn replace(&self, change: impl Fn(&str) -> String) {
         let (file, next) = (self.dir.path().join("charge"), self.dir.path().join("next"));
         let text = std::fs::read_to_string(&file).unwrap();
@@ -130,7 +130,7 @@ impl Rig {
 fn a_guard_ends_when_its_daemon_is_gone_and_nothing_is_left() {
     let mut rig = Rig::new(Duration::ZERO);
     rig.start();
-    // Twenty searches take a second, five times the idle time after which this guard may end.
+    // Twenty scans take a second, which is five times this guard's idle timeout.
     rig.until_searched(20);
     rig.daemon = OrdersDir::new(rig.dir.path());
     rig.end().unwrap();

@@ -7,7 +7,7 @@ use jaco_types::Protocol;
 use crate::dns::answer::{self, Content, Request};
 use crate::dns::table::{Client, Distance, NameTable, Replica, Service, Zone};
 
-/// The reply over UDP for a client whose network has the service `web` with 100 replicas.
+/// Returns the UDP response for a client whose network has the service `web` with 100 replicas.
 pub(super) fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
     let request = match Request::read(packet, Protocol::Udp) {
         Ok(request) => request,

@@ -1,4 +1,4 @@
-//! Tests the resolver on loopback, with upstreams that the test plays.
+//! Tests the resolver on loopback, with fake upstream servers.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -24,14 +24,14 @@ fn socket(address: &str) -> UdpSocket {
     socket
 }
 
-/// Sockets on a free port, and their address. A free TCP port may be taken for UDP.
+/// Returns sockets on a free port, and their address. Retries, because a free TCP port may be in use for UDP.
 fn free_sockets() -> (DnsSockets, SocketAddr) {
     let sockets = (0..20).find_map(|_| DnsSockets::bind(0).ok()).unwrap();
     let address = ([127, 0, 0, 1], sockets.udp.local_addr().unwrap().port()).into();
     (sockets, address)
 }
 
-/// A resolver for the networks 127.0.0.0/26 and 127.0.1.0/26.
+/// Starts a resolver for the networks 127.0.0.0/26 and 127.0.1.0/26.
 fn resolver(upstreams: Vec<SocketAddr>, timeout: Duration) -> (Resolver, SocketAddr) {
     let mut table = NameTable::default();
     for subnet in ["127.0.0.0/26", "127.0.1.0/26"].map(|subnet| subnet.parse::<Ipv4Net>().unwrap()) {
@@ -49,7 +49,7 @@ fn receive(socket: &UdpSocket) -> (Message, SocketAddr) {
     (Message::from_vec(&buffer[..length]).unwrap(), from)
 }
 
-/// Answers the next query with each of these changes.
+/// Responds to the next query once for each of these modifications.
 fn answer(upstream: &UdpSocket, changes: &[fn(&mut Message)]) {
     let (query, from) = receive(upstream);
     for change in changes {

@@ -1,4 +1,5 @@
-//! Sends packets through the rules: from the namespace of a sandbox, through that of its node, to one that has all other addresses.
+//! Tests the sandbox rules with real packets, sent from a sandbox namespace through its node's namespace to one that
+//! has all other addresses.
 
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -23,7 +24,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// The sandbox is on the bridge of `egress`, and the policy has `known`.
+    /// The sandbox is on the bridge for `egress`, and the firewall policy contains `known`.
     fn new(test: &str, egress: &Egress, known: &[&Egress]) -> Option<Scene> {
         let (sandbox, node, world) = (Namespace::new(test)?, Namespace::new(test)?, Namespace::new(test)?);
         let bridge = sandbox_bridge(egress.key());
@@ -53,7 +54,8 @@ impl Scene {
         Some(Scene { sandbox, node, world, firewall, policy })
     }
 
-    /// Those of the addresses to which the sandbox gets a connection. The world has all that the node has not.
+    /// Returns the addresses that the sandbox can connect to. The `world` namespace has every address that the node
+    /// does not.
     fn reached<'a>(&self, addresses: &[&'a str]) -> Vec<&'a str> {
         let listen = |namespace: &Namespace, port| namespace.inside(|| TcpListener::bind(("0.0.0.0", port))).unwrap();
         let _listeners = [listen(&self.world, 80), listen(&self.node, 80), listen(&self.node, 653)];
@@ -75,13 +77,14 @@ impl Scene {
         })
     }
 
-    /// Sends a packet to each of these ports, and returns how many entries the node then has for this source.
+    /// Sends a packet to each of these ports, and returns the node's number of conntrack entries for this source.
     fn entries_after_flood(&self, source: &str, ports: impl Iterator<Item = u16>) -> usize {
         let socket = self.sandbox.inside(|| UdpSocket::bind((source, 9))).unwrap();
         for port in ports {
             socket.send_to(b"?", (PUBLIC, port)).unwrap();
         }
-        // A slow kernel leaves the last packets in its backlog for ksoftirqd. One to the socket itself queues up behind them.
+        // A slow kernel leaves the last packets in its backlog for ksoftirqd. A packet to the socket itself queues up
+        // behind them.
         socket.send_to(b"?", (source, 9)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         socket.recv(&mut [0]).unwrap();
@@ -134,9 +137,9 @@ fn a_sandbox_reaches_its_egress_and_nothing_that_is_closed() {
 fn a_sandbox_cannot_fill_the_table_of_connections() {
     let open = egress(true, &[]);
     let Some(mut scene) = Scene::new("a_sandbox_cannot_fill_the_table_of_connections", &open, &[&open]) else { return };
-    // In an emulator a flood takes about as long as the kernel keeps its entries.
+    // In an emulator, a flood takes about as long as the default conntrack timeout.
     scene.node.shell("echo 3600 >/proc/sys/net/netfilter/nf_conntrack_udp_timeout");
-    // A flow whose first packets wait for the neighbours' addresses could be lost.
+    // Resolve the neighbors first: a flow whose first packets wait for ARP could be lost.
     assert_eq!(scene.reached(&["203.0.113.9:80"]).len(), 1);
     let entries = scene.entries_after_flood(OWN, 1..=10_000);
     assert!((1900..=2000).contains(&entries), "{entries}");

@@ -44,14 +44,14 @@ fn encrypt(sender: &mut Tunnels, packet: &[u8]) -> Sent {
     sent
 }
 
-/// Returns the packets that pass, and the answers.
+/// Returns the accepted packets and the responses.
 fn deliver(receiver: &mut Tunnels, from: u8, sent: &Sent) -> (Vec<Vec<u8>>, Sent) {
     let mut answers = Sent::new();
     let passed = sent.iter().filter_map(|(_, datagram)| receiver.decrypt(endpoint(from), datagram, &mut answers));
     (passed.map(|packet| packet.to_vec()).collect(), answers)
 }
 
-/// Nodes 1 and 2 after their handshake, and its first message.
+/// Returns nodes 1 and 2 after their handshake, and the handshake initiation message.
 fn connected() -> (Tunnels, Tunnels, Sent) {
     let (mut one, mut two) = (node(1, &[2]), node(2, &[1, 3]));
     let greeting = encrypt(&mut one, &packet(1, 2));

@@ -6,7 +6,7 @@ use crate::local::Local;
 use crate::render::render;
 use crate::testing::{TestCluster, scope, service};
 
-/// Two deployments on two nodes. Each has a network of its own, and both join an external one.
+/// Two deployments on two nodes. Each has its own network, and both join an external one.
 fn two_deployments() -> TestCluster {
     let cluster = TestCluster::new(2, "10.244.0.0/16");
     for name in ["shop", "shop-two"] {
